@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +37,29 @@ func (x lockout) setAll(acl []zk.ACL) {
 		return failureOf(x.operator.Txn(x.ctx, ops...)) == nil
 	})
 	time.Sleep(time.Second)
+}
+
+// setEach is setAll as zkctl does it: from the top down, with a write for each znode.
+func (x lockout) setEach(acl []zk.ACL) {
+	x.Helper()
+	for _, path := range slices.Sorted(slices.Values(below(x.T, x.ctx, x.c.Member(0), "/"))) {
+		if _, err := x.operator.SetACL(x.ctx, path, acl, zk.AnyVersion); !errors.Is(err, zk.ErrNoNode) {
+			must(x.T, err)
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// survives checks that a lockout does not end a call, which waits for the change after it.
+func (x lockout) survives(call, change task) {
+	x.Helper()
+	holdClients(x.c) // after a move it may have to read, and is refused
+	done := x.start(call)
+	time.Sleep(time.Second)
+	x.setEach(zk.CreatorACL())
+	x.setEach(zk.OpenACL())
+	must(x.T, change(x.ctx))
+	must(x.T, <-done)
 }
 
 // during calls fn while a is locked out, also of what b creates.
@@ -230,6 +254,34 @@ func lockedOutFollowers() map[string]func(lockout) {
 			must(x.T, failureOf(x.operator.Create(x.ctx, it, []byte("1"), zk.Persistent)))
 			check(x)
 		}
+		if slices.Contains([]string{"Latch.Wait", "Queue.Messages", "Queue of Curator", "ShardedQueue.Receive"}, name) {
+			rows[name+" survives"] = func(x lockout) {
+				must(x.T, set(x.ctx, x.b))
+				x.survives(func(c ctx) error { return row.await(c, x.a) }, func(c ctx) error { return row.change(c, x.b) })
+			}
+		}
+	}
+	rows["Put into a full queue survives"] = func(x lockout) {
+		q := &recipes.Queue[int]{Session: x.a, Path: it, MaxItems: 1}
+		put := func(c ctx) error { return q.Put(c, 1) }
+		must(x.T, put(x.ctx))
+		x.survives(put, func(c ctx) error { return failureOf(recipes.NewQueue[int](x.b, it).Take(c)) })
+	}
+	rows["TwoPhase.Proposals survives"] = func(x lockout) {
+		propose := func(c ctx, id string) error {
+			return failureOf(recipes.NewTwoPhase(x.b, it).Propose(c, id, nil, "site"))
+		}
+		must(x.T, propose(x.ctx, "a"))
+		got := ""
+		x.survives(func(c ctx) error {
+			return reaches(recipes.NewTwoPhase(x.a, it).Proposals(c, "site"), func(p *recipes.Proposal) bool {
+				got += p.ID()
+				return p.ID() == "b"
+			})
+		}, func(c ctx) error { return propose(c, "b") })
+		if got != "ab" {
+			x.Errorf("got the proposals %q, want a and b, each once", got)
+		}
 	}
 
 	type replica interface {
@@ -282,6 +334,54 @@ func lockedOutFollowers() map[string]func(lockout) {
 			if got := slices.Sorted(maps.Keys(content(k))); !slices.Equal(got, paths) {
 				x.Errorf("after opening %s it has %q, want %q", path, got, paths)
 			}
+		}
+	}
+	rows["Cache reads only what is opened"] = func(x lockout) {
+		holdClients(x.c) // after a move it may have to read everything anew
+		tree, k := recipes.NewTree(x.b, "/"), recipes.NewCache(x.a, it)
+		k.Depth = 3
+		defer k.Close()
+		must(x.T, errors.Join(tree.Put(x.ctx, "/it/a/b/deep", nil), tree.Put(x.ctx, "/it/a/gone", nil), k.Start(x.ctx)))
+		var resets atomic.Int32
+		go func() {
+			for c := range k.Changes(x.ctx) {
+				if c.Kind == recipes.Reset {
+					resets.Add(1)
+				}
+			}
+		}()
+		x.setAll(zk.CreatorACL())
+		must(x.T, errors.Join(x.operator.DeleteTree(x.ctx, "/it/a/gone"), tree.Put(x.ctx, "/it/a/b", []byte("2")),
+			tree.Put(x.ctx, "/it/a/open/deep", nil), tree.WithACL(zk.CreatorACL()...).Put(x.ctx, "/it/new/c", nil)))
+		time.Sleep(time.Second) // an event that comes during a read is read twice
+		x.setEach(zk.OpenACL())
+		fresh := &recipes.Cache{Session: x.b, Root: it, Depth: k.Depth}
+		defer fresh.Close()
+		must(x.T, fresh.Start(x.ctx))
+		same := func(a, b zk.Znode) bool { a.Stat.Aversion = b.Stat.Aversion; return a == b } // CACHE-S1
+		if got, want := maps.Collect(k.All()), maps.Collect(fresh.All()); !maps.EqualFunc(got, want, same) {
+			x.Errorf("it has %v, want %v", got, want)
+		}
+		if n := resets.Load(); n != 1 {
+			x.Errorf("it has read everything %d times, want once, for the root", n)
+		}
+	}
+	rows["Provider keeps its instances"] = func(x lockout) {
+		holdClients(x.c) // after a move it may have to read, and is refused
+		must(x.T, offer(x.ctx, x.b))
+		p := registry(x.a).Provider("it", nil)
+		defer p.Close()
+		p.Threshold = 1
+		must(x.T, failureOf(p.Pick(x.ctx)))
+		x.during(func() {
+			in, err := p.Pick(x.ctx)
+			must(x.T, err)
+			p.NoteError(in)
+			wants(x.T, failureOf(p.Pick(x.ctx)), zk.ErrNoAuth)
+			must(x.T, reaches(p.Picks(x.ctx), always))
+		})
+		if _, err := p.Pick(x.ctx); !errors.Is(err, recipes.ErrNoInstance) || errors.Is(err, zk.ErrNoAuth) {
+			x.Errorf("got %v, want only ErrNoInstance", err)
 		}
 	}
 	rows["Provider"] = func(x lockout) {
@@ -343,6 +443,7 @@ func lockedOutFollowers() map[string]func(lockout) {
 		resumes(x, sessionOf(x.T, x.a).WatchValue(x.ctx, it), func() {})
 		resumes(x, recipes.NewValue[int](x.a, it).Watch(x.ctx), func() {})
 		resumes(x, recipes.NewTree(x.a, "/").Watch(x.ctx, it), func() {})
+		resumes(x, recipes.NewElection(x.a, it).Observe(x.ctx), func() {})
 		resumes(x, registry(x.a).Watch(x.ctx, "it"), func() {})
 		resumes(x, recipes.NewGroup(x.a, it).Watch(x.ctx), func() {})
 		resumes(x, recipes.NewGroup(x.a, it).Changes(x.ctx), func() { must(x.T, join(x.ctx, x.b)) })

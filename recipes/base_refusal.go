@@ -14,15 +14,22 @@ import (
 // refusedRemoval is the warning about a znode that stays in the others' way for now.
 const refusedRemoval = "an ACL refuses the removal of a znode; retrying"
 
-// refusedToFollow is the warning of a copy that is locked out.
+// refusedToFollow is the warning of a copy or a wait that is locked out.
 const refusedToFollow = "an ACL keeps this session from following changes"
 
 // noAuth reports whether an ACL has refused a call.
 func noAuth(err error) bool { return errors.Is(err, zk.ErrNoAuth) }
 
+// outlastLockout is outlastRefusal with a warning, for a wait that only the change of an ACL
+// has woken. If that ended the wait, a wrong ACL would stop all idle instances at once.
+func outlastLockout(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
+	s.Logger().Warn(refusedToFollow, "path", path, "err", refusal)
+	return outlastRefusal(ctx, s, read)
+}
+
 // outlastRefusal calls fn, which uses s, and calls it again for as long as an ACL
-// refuses it. It is for work in the background, whose error no caller would get.
-// It polls, because no event says that a write is allowed again.
+// refuses it. It polls, because no event says that a write is allowed again, or a read
+// of several znodes.
 func outlastRefusal(ctx context.Context, s *zk.Session, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		if err := fn(); !noAuth(err) {

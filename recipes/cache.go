@@ -404,7 +404,10 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 // late, so that the watch does not overflow.
 func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *subtree.Backlog) error {
 	last := c.now.Load()
-	all := &subtree.Backlog{Access: last != nil && last.refused != nil}
+	all := &subtree.Backlog{}
+	if last != nil && last.refused != nil {
+		all.Recheck(c.Root)
+	}
 	all.Add(todo)
 	all.Add(late)
 	r := subtree.Reader{Root: c.Root, Depth: c.Depth, View: v, Remote: s.Member() == nil, Pause: late.Drain}
@@ -421,7 +424,7 @@ func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *subtree.Backlog) e
 		return err
 	}
 	next := cacheSnapshot{tree: tree, zxid: v.Zxid()}
-	if all.Whole || all.Access {
+	if all.ReadsAll(c.Root) {
 		next.walks = 1
 	}
 	c.fresh.follows(s, late.Since)

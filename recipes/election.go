@@ -289,9 +289,11 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 //
 // When a Leadership of this instance is lost, it yields no leader, even in a
 // partition. Of other leaders it then knows only the last.
+//
+// If an ACL refuses any read but the first, it yields [zk.ErrNoAuth] and continues.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
-		o := observer{election: e, yield: yield, seen: -1}
+		o := observer{election: e, yield: yield, seen: seenNothing}
 		err := checkContext(ctx, "observe", e.Path)
 		for err == nil && !o.stopped {
 			err = o.follow(ctx)
@@ -311,6 +313,12 @@ type observer struct {
 	own      *candidacy // of that leader, or nil
 }
 
+// These values of observer.seen are no mzxid.
+const (
+	seenNothing zk.Zxid = -1
+	seenRefusal zk.Zxid = -2
+)
+
 // follow yields leaders until one of this process is lost. That interrupts it, because
 // a client may be waiting for a member or a session.
 func (o *observer) follow(ctx context.Context) error {
@@ -321,7 +329,7 @@ func (o *observer) follow(ctx context.Context) error {
 	defer func() { disarm() }()
 	err := keepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
 		for {
-			z, changed, err := e.firstW(following, s)
+			z, changed, err := o.read(following, s)
 			if err != nil {
 				return err
 			}
@@ -342,6 +350,21 @@ func (o *observer) follow(ctx context.Context) error {
 		o.show(zk.Znode{}, nil)
 	}
 	return nil
+}
+
+// read is firstW. After the first result it yields the refusal of an ACL, and waits for its end.
+func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed leaderWatch, err error) {
+	read := func() (err error) {
+		z, changed, err = o.election.firstW(ctx, s)
+		return err
+	}
+	if err = read(); noAuth(err) && o.seen != seenNothing {
+		o.seen, o.stopped = seenRefusal, !o.yield(Leader{}, err)
+		if !o.stopped {
+			err = outlastRefusal(ctx, s, read)
+		}
+	}
+	return z, changed, err
 }
 
 // show yields the first candidate if that is news.

@@ -186,19 +186,26 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 		return preferContextError(ctx, err)
 	}
 	defer w.Close()
-	for {
+	full := false
+	read := func() error {
 		st, _, err := s.Exists(ctx, q.store().entries())
-		if err == nil && st.NumChildren > limit {
+		full = st.NumChildren > limit
+		if err == nil && full {
 			err = checkStrays(ctx, s, q.store().entries(), st.NumChildren, limit, func(name string) bool {
 				_, ok := q.names().parse(name)
 				return !ok
 			})
 		}
-		if err != nil || st.NumChildren <= limit {
-			return preferContextError(ctx, err)
-		}
-		if ev, ok := <-w.Events(); !ok || ev.Type == zk.EventSession {
+		return err
+	}
+	for err = read(); err == nil && full; {
+		ev, ok := <-w.Events()
+		if !ok || ev.Type == zk.EventSession {
 			return preferContextError(ctx, w.Err())
 		}
+		if err = read(); noAuth(err) && ev.Type == zk.EventACL {
+			err = outlastLockout(ctx, s, q.Path, err, read)
+		}
 	}
+	return preferContextError(ctx, err)
 }

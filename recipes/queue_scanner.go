@@ -155,13 +155,26 @@ func (i *idleConsumers) awaitEntry(
 	defer i.watchMu.Unlock()
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
+	var aclChanged atomic.Bool
+	wake := func(ev zk.Event) {
+		if ev.Type == zk.EventACL {
+			aclChanged.Store(true)
+		}
+		i.wake.notify()
+	}
 	for _, dir := range dirs {
-		if err := s.WatchFunc(watching, dir, kind|zk.WatchAccess, func(zk.Event) { i.wake.notify() }); err != nil {
+		if err := s.WatchFunc(watching, dir, kind|zk.WatchAccess, wake); err != nil {
 			return preferContextError(ctx, err)
 		}
 	}
 	for {
 		found, next, err := find()
+		if noAuth(err) && aclChanged.Load() {
+			err = outlastLockout(ctx, s, dirs[0], err, func() (err error) {
+				found, next, err = find()
+				return err
+			})
+		}
 		if found || err != nil {
 			return preferContextError(ctx, err)
 		}

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -37,6 +38,10 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // what it knew last until it has. So does any Provider that has no new session a
 // second after an expiry. It may pick an instance that has crashed until the
 // session of that one has expired, unless you report the error with [Provider.NoteError].
+//
+// If an ACL locks the session out of the service later, the Provider warns, and picks from
+// the last list. Pick's error matches [zk.ErrNoAuth] if that has no instance to pick,
+// or must be read again, as after an expiry or a minute without a Pick.
 type Provider[T any] struct {
 	_ noCopy
 
@@ -52,12 +57,13 @@ type Provider[T any] struct {
 	mirror   subtree.Mirror
 	next     nextSession
 
-	mu     sync.Mutex // guards the fields below
-	closed bool
-	tree   *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
-	pool   instancePool[T]
-	picks  uint64 // counts the picks without a strategy
-	spare  []*pickList[T]
+	mu      sync.Mutex // guards the fields below
+	closed  bool
+	tree    *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
+	refused error         // why tree is not followed now
+	pool    instancePool[T]
+	picks   uint64 // counts the picks without a strategy
+	spare   []*pickList[T]
 }
 
 // pickList is what a strategy chooses from, as of one version of the pool. Each
@@ -175,7 +181,12 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 		case p.mirror.Current(s):
 			return nil
 		}
-		src := subtree.Source{Session: s, Dir: dir, Publish: p.setTree, AwaitNextView: awaitNextView}
+		publish := func(tree *subtree.Tree, refused error) {
+			if lockedOut := p.setTree(tree, refused); lockedOut {
+				s.Logger().Warn(refusedToFollow, "path", dir, "err", refused)
+			}
+		}
+		src := subtree.Source{Session: s, Dir: dir, Publish: publish, AwaitNextView: awaitNextView}
 		err = p.mirror.CatchUp(ctx, src)
 		if err == nil {
 			p.next.used(s)
@@ -186,13 +197,16 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 	})
 }
 
-// setTree moves to another version of the service's directory.
-func (p *Provider[T]) setTree(tree *subtree.Tree) {
+// setTree moves to another version of the service's directory. It reports whether a
+// refusal has begun.
+func (p *Provider[T]) setTree(tree *subtree.Tree, refused error) (lockedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
-		p.tree = tree
+		lockedOut = refused != nil && p.refused == nil
+		p.tree, p.refused = tree, refused
 	}
+	return lockedOut
 }
 
 // fit returns the instances that Pick may return, at least one. The caller holds mu.
@@ -205,6 +219,9 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	}
 	p.pool.expireErrors(p.window())
 	if len(p.pool.fit) == 0 {
+		if p.refused != nil {
+			return nil, fmt.Errorf("%w: %w", ErrNoInstance, p.refused)
+		}
 		return nil, ErrNoInstance
 	}
 	return p.pool.fit, nil

@@ -207,6 +207,8 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 // alive is there. It stops when ctx is done, or on a read or write error. A full
 // tree, a quota or a session's limit only makes it wait. It stops with the session
 // only if that is a [*zk.Session]; a [*zk.Member] opens another one.
+//
+// If an ACL locks the session out while it waits, it warns and keeps waiting.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
 		_, err := t.find(ctx, "proposals")
@@ -220,10 +222,16 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 		yielded, stopped := map[string]zk.Token{}, false
 		err = keepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // the proposals that this session has seen
+			began := false
 			for _, err := range s.WatchChildren(ctx, t.Path) {
+				if noAuth(err) && began { // the watch goes on
+					s.Logger().Warn(refusedToFollow, "path", t.Path, "err", err)
+					continue
+				}
 				if err != nil {
 					return err
 				}
+				began = true
 				list, err := t.list(ctx, s, site, known)
 				if err != nil {
 					return err
@@ -266,9 +274,9 @@ func (t *TwoPhase) list(
 		list = nil
 		clear(there)
 		return subtree.EachChild(v, t.Path, func(id string) error {
+			there[id] = true // also if it is closed, or it would be yielded again once it is opened
 			z, err := v.Get(zkpath.Join(t.Path, id))
 			if err == nil {
-				there[id] = true
 				if known[id] == zk.Token(z.Stat.Czxid) {
 					return nil
 				}

@@ -75,24 +75,27 @@ func CheckExpiry(t *testing.T, adapt func(Service) *Service) {
 }
 
 // CheckRefusal checks that a call names the refusal of an ACL, and succeeds once that is over.
+// A caller that knows its servers keeps calling them during the next refusal.
 func CheckRefusal(t *testing.T, adapt func(Service) *Service) {
 	Run(t, 1, func(e *Ensemble) {
 		s := adapt(NewService(e))
 		s.Start("a")
 		services, err := s.Servers.Services(e.Ctx)
 		testkit.Must(e.T, err)
-		allow := func(perm zk.Perm) {
+		allow := func(perm zk.Perm, pause time.Duration) {
 			acl := []zk.ACL{{Perm: perm, Scheme: "world", ID: "anyone"}}
 			_, err := e.SessionOf(e.Member(0)).SetACL(e.Ctx, "/services/"+services[0], acl, zk.AnyVersion)
 			testkit.Must(e.T, err)
-			time.Sleep(time.Minute)
+			time.Sleep(pause)
 		}
-		allow(zk.PermAll &^ zk.PermRead)
+		allow(zk.PermAll&^zk.PermRead, time.Minute)
 		if _, err := s.Call(); err == nil || !strings.Contains(err.Error(), zk.ErrNoAuth.Error()) {
 			e.T.Errorf("got %v, want the text of ErrNoAuth", err)
 		}
 		s.Start("b")
-		allow(zk.PermAll)
+		allow(zk.PermAll, time.Minute)
+		s.Spread("a", "b")
+		allow(zk.PermAll&^zk.PermRead, time.Second)
 		s.Spread("a", "b")
 	})
 }

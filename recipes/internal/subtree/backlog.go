@@ -13,11 +13,11 @@ import (
 type Backlog struct {
 	Events <-chan zk.Event // for Wait and Drain
 	Whole  bool            // read the whole tree again
-	Access bool            // as Whole, but keep the znodes that were closed
 	Ended  bool            // the watch has ended
 	Since  time.Time       // when the first event was recorded
 
-	paths map[string]struct{}
+	paths  map[string]struct{}
+	access map[string]struct{} // the roots of subtrees that an ACL has opened or closed
 }
 
 // maxBacklog bounds the paths of a backlog. Beyond it, a full walk costs little
@@ -25,7 +25,7 @@ type Backlog struct {
 const maxBacklog = 1 << 16
 
 // Pending reports whether there is anything to do.
-func (b *Backlog) Pending() bool { return b.Whole || b.Access || b.Ended || len(b.paths) > 0 }
+func (b *Backlog) Pending() bool { return b.Whole || b.Ended || len(b.paths)+len(b.access) > 0 }
 
 // Wait records at least one event.
 func (b *Backlog) Wait() {
@@ -55,7 +55,7 @@ func (b *Backlog) record(ev zk.Event, ok bool) {
 	case ev.Type == zk.EventOverflow:
 		b.Whole = true
 	case ev.Type == zk.EventACL:
-		b.Access = true
+		b.Recheck(ev.Path)
 	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
 		dir := zkpath.Parent(ev.Path) // its Stat has changed, and no event says so
 		b.touch(dir)
@@ -65,16 +65,27 @@ func (b *Backlog) record(ev zk.Event, ok bool) {
 	}
 }
 
-func (b *Backlog) touch(path string) {
+// Recheck records that an ACL may have opened or closed path.
+func (b *Backlog) Recheck(path string) { b.insert(&b.access, path) }
+
+// ReadsAll reports whether everything in a copy of root must be read again.
+func (b *Backlog) ReadsAll(root string) bool {
+	_, recheck := b.access[root]
+	return b.Whole || recheck
+}
+
+func (b *Backlog) touch(path string) { b.insert(&b.paths, path) }
+
+func (b *Backlog) insert(set *map[string]struct{}, path string) {
 	if b.Whole {
 		return
 	}
-	if b.paths == nil {
-		b.paths = map[string]struct{}{}
+	if *set == nil {
+		*set = map[string]struct{}{}
 	}
-	b.paths[path] = struct{}{}
-	if len(b.paths) > maxBacklog {
-		b.Whole, b.paths = true, nil
+	(*set)[path] = struct{}{}
+	if len(*set) > maxBacklog {
+		b.Whole, b.paths, b.access = true, nil, nil
 	}
 }
 
@@ -83,5 +94,8 @@ func (b *Backlog) Add(o *Backlog) {
 	for path := range o.paths {
 		b.touch(path)
 	}
-	b.Whole, b.Access, b.Ended = b.Whole || o.Whole, b.Access || o.Access, b.Ended || o.Ended
+	for path := range o.access {
+		b.Recheck(path)
+	}
+	b.Whole, b.Ended = b.Whole || o.Whole, b.Ended || o.Ended
 }

@@ -34,15 +34,19 @@ type Mirror struct {
 
 	readMu   wait.Mutex // guards the fields below
 	tree     *Tree
-	children int // in tree
-	hidden   int // further children, which the session may not read
+	children int   // in tree
+	hidden   int   // further children, which the session may not read
+	refused  error // why the session may not read the directory; tree is then the last that it could read
 }
 
 // Source says what a Mirror copies, and who gets each version.
 type Source struct {
 	Session *zk.Session
 	Dir     string
-	Publish func(*Tree) // its calls do not overlap
+
+	// Publish gets each version, or the last one again with the refusal of an ACL.
+	// Its calls do not overlap.
+	Publish func(tree *Tree, refused error)
 
 	// AwaitNextView pauses before another attempt, after a View has expired.
 	AwaitNextView func(ctx context.Context, expired error, attempt int) error
@@ -202,10 +206,17 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		// The events that have come since todo was taken may be older or newer
 		// than v. So this read and the next both cover them.
 		w.locked(func() { todo.Add(&w.todo) })
-		if err := m.refresh(src.Session, v, src.Dir, &todo); err != nil {
+		if m.refused != nil {
+			todo.Recheck(src.Dir)
+		}
+		// A wrong ACL would stop all callers at once, so the tree stays unless it is known to be outdated.
+		outdated := todo.Whole || len(todo.paths) > 0
+		err := m.refresh(src.Session, v, src.Dir, &todo)
+		if err != nil && (outdated || !errors.Is(err, zk.ErrNoAuth)) {
 			return err
 		}
-		src.Publish(m.tree)
+		m.refused = err
+		src.Publish(m.tree, m.refused)
 		m.primed.Store(true)
 		done = true
 		if !todo.Ended { // otherwise the next reader must set another watch

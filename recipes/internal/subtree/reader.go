@@ -28,24 +28,18 @@ type Reader struct {
 // Refresh reads the paths of todo again, and returns the next version of tree.
 // It fails if the session may not read the root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
-	if todo.Whole || todo.Access {
+	if todo.Whole {
 		list, err := r.all()
 		if err != nil && !r.leavesOut(r.Root, err) {
 			return nil, err
 		}
-		if !todo.Whole {
-			return r.keepClosed(tree, grow(list))
-		}
 		return grow(list), nil
 	}
-	paths := make([]string, 0, len(todo.paths))
-	for path := range todo.paths {
-		if r.covers(path) {
-			paths = append(paths, path)
-		}
+	opened := r.covered(todo.access)
+	if todo.ReadsAll(r.Root) || len(opened) > maxOpened {
+		return r.reread(tree)
 	}
-	slices.SortFunc(paths, zkpath.Compare) // parents first
-	for some := range slices.Chunk(paths, readsAtOnce) {
+	for some := range slices.Chunk(r.covered(todo.paths), readsAtOnce) {
 		znodes, err := r.get(some)
 		if err != nil {
 			return nil, err
@@ -61,7 +55,70 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 			}
 		}
 	}
+	for _, path := range opened {
+		var err error
+		if tree, err = r.open(tree, path); err != nil {
+			return nil, err
+		}
+	}
 	return tree, nil
+}
+
+// maxOpened bounds the opened znodes that are read one by one, because each costs a
+// client round trips.
+const maxOpened = 256
+
+// covered returns the paths that belong into the copy, parents first.
+func (r *Reader) covered(set map[string]struct{}) []string {
+	paths := make([]string, 0, len(set))
+	for path := range set {
+		if r.covers(path) {
+			paths = append(paths, path)
+		}
+	}
+	slices.SortFunc(paths, zkpath.Compare)
+	return paths
+}
+
+// open reads the subtree of a znode below the root, which an ACL has opened. An operator
+// opens znodes one by one, so to read the whole copy each time would take quadratic time.
+func (r *Reader) open(tree *Tree, path string) (*Tree, error) {
+	dir, reachable := tree.Get(zkpath.Parent(path))
+	if !reachable {
+		return tree, nil
+	}
+	now, err := r.get([]string{dir.Path})
+	if err != nil {
+		return nil, err
+	}
+	if now[0].Stat.Pzxid > dir.Stat.Pzxid { // closed children have come or gone
+		path = dir.Path
+	}
+	sub := *r
+	sub.Root = path
+	if r.Depth > 0 {
+		sub.Depth -= level(path) - level(r.Root)
+	}
+	next, err := sub.reread(tree)
+	if r.leavesOut(path, err) { // it is closed again
+		return tree, nil
+	}
+	return next, err
+}
+
+// reread replaces the part of tree at and below the root, but keeps the znodes that are closed.
+func (r *Reader) reread(tree *Tree) (*Tree, error) {
+	list, err := r.all()
+	if err != nil && !r.leavesOut(r.Root, err) {
+		return nil, err
+	}
+	var before, after *Tree
+	if r.Root != "/" {
+		before, _, tree = tree.split(r.Root)
+		tree, _, after = tree.split(Beyond(r.Root))
+	}
+	tree, err = r.keepClosed(tree, grow(list))
+	return merge(merge(before, tree), after), err
 }
 
 // keepClosed adds to next the znodes of old that it lacks only because of an ACL. An
@@ -98,9 +155,10 @@ func (r *Reader) leavesOut(path string, err error) bool {
 	return errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) && path != r.Root
 }
 
+func level(path string) int { return strings.Count(strings.TrimSuffix(path, "/"), "/") }
+
 // covers reports whether a path belongs into the copy.
 func (r *Reader) covers(path string) bool {
-	level := func(path string) int { return strings.Count(strings.TrimSuffix(path, "/"), "/") }
 	return zkpath.Within(path, r.Root) && (r.Depth == 0 || level(path)-level(r.Root) < r.Depth)
 }
 

@@ -32,7 +32,8 @@ const (
 // In a synctest bubble a lap takes no time, so the throttle never holds back.
 type throttle struct {
 	loops, share int
-	step         int // how many jobs the limit rises by, and may run beside the older ones
+	step         int           // how many jobs the limit rises by, and may run beside the older ones
+	safe         time.Duration // a delay that is no threat to the session
 	scheduler    scheduler
 	log          *slog.Logger
 	wake         chan struct{} // asks run for a sample
@@ -43,6 +44,7 @@ type throttle struct {
 	holds int        // how often it has begun to hold back
 	older int        // the jobs that were there when it last began; they may only be waiting
 	most  int        // the capacity then, so that holding back never raises it
+	floor int        // the jobs that only waited before the delay; it fades while that lasts
 
 	heldSince time.Time // or since an older job last ended; zero unless it holds back
 	lowest    int       // load while it holds back
@@ -90,14 +92,14 @@ func (goScheduler) Load() int {
 	return int(n[0].Value.Uint64()+n[1].Value.Uint64()) - 1
 }
 
-func newThrottle(ctx context.Context, loops int, log *slog.Logger) *throttle {
+func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slog.Logger) *throttle {
 	s, ok := ctx.Value(schedulerKey{}).(scheduler)
 	if !ok {
 		s = goScheduler{}
 	}
 	t := &throttle{
 		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, scheduler: s, log: log,
-		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(),
+		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(), safe: timeout / 25,
 	}
 	t.freed.L = &t.mu
 	return t
@@ -162,10 +164,12 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.load = min(count, t.load+1+(count-t.load)/4) // Goroutines that only wake up cause spikes.
 	t.learn(now)
 	room := t.loops
-	if t.delay > tolerated {
-		if t.holdBack(now, count) {
-			return time.After(growEvery)
-		}
+	switch t.floor = t.floor * 15 / 16; {
+	case t.delay <= tolerated:
+		t.floor = max(t.jobs-count, 0)
+	case t.holdBack(now, count):
+		return time.After(growEvery)
+	default:
 		room = t.room(count)
 	}
 	t.heldSince = time.Time{}
@@ -194,7 +198,10 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 	if load < t.lowest && t.scheduler.Jobs().Load() > int64(t.jobs) { // Another Work may be giving way.
 		t.heldSince = now
 	}
-	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), 0))
+	if t.delay > t.safe {
+		t.floor = 0
+	}
+	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), t.floor))
 	return true
 }
 

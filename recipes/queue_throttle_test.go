@@ -349,6 +349,32 @@ func TestShortJobsKeepTheirWorkersWhileTheHostsLoadComesAndGoes(t *testing.T) {
 	})
 }
 
+// Q-L8
+func TestWaitingJobsKeepTheirWorkersThroughABurst(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.put(400, cpuJob{Wait: 501 * time.Millisecond})
+		defer h.work(60)()
+		time.Sleep(900 * time.Millisecond)
+		h.own.Store(30)
+		h.wantFor(800*time.Millisecond, "running", &h.running, 30, 60)
+		h.own.Store(0)
+		h.wantFor(time.Second, "running after the burst", &h.running, 30, 60)
+	})
+}
+
+// Q-L8
+func TestComputingJobsInheritNoWorkersFromWaitingOnes(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.put(30, cpuJob{Wait: 2 * time.Second})
+		h.put(100, cpuJob{CPU: 400 * time.Millisecond})
+		defer h.work(30)()
+		time.Sleep(700 * time.Millisecond)
+		h.own.Store(6)
+		time.Sleep(10 * time.Second) // The first of them start together.
+		h.wantFor(5*time.Second, "computing", &h.computing, 0, 25)
+	})
+}
+
 // Q-L8. The host's own delay is accepted, but not what the jobs would add to it.
 func TestComputingJobsStayFewOnABusyHost(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {

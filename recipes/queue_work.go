@@ -272,7 +272,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
 	w.limits = &limitWaiter{src: w.src, warning: noRoomToClaim, about: slog.String("queue", w.path)}
-	w.throttle = newThrottle(ctx, n, w.log)
+	w.throttle = newThrottle(ctx, n, s.Timeout(), w.log)
 	defer announceJobs(some, w.running, s, w.throttle.busy)()
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
 	w.delayed = make(chan struct{}, 1)

@@ -54,7 +54,7 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 	if err != nil {
 		return 0, preferContextError(ctx, err)
 	}
-	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid, quotas: map[string]bool{}}
+	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid, quotas: map[string]*quota{}}
 	add := func(e entry) bool {
 		err = r.add(ctx, e)
 		return err == nil

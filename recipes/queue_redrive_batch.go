@@ -7,10 +7,8 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
 )
 
 // maxRedriveRead bounds the bytes of the dead letters that Redrive reads together.
@@ -28,7 +26,7 @@ type redriver[T any] struct {
 	// job which fails again at once is not redriven in circles.
 	newest zk.Zxid
 
-	quotas map[string]bool // what mayHaveHardQuota has said of each destination
+	quotas map[string]*quota // by destination
 
 	unread     []entry
 	bytesRead  int // up to maxRedriveRead
@@ -126,48 +124,31 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	removal := z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
 	unclaimed := []zk.Op{zk.OpCheckAbsent(r.from.store().claimPath(e))}
 	ops := slices.Concat(unclaimed, removal, m.acl.apply(m.record...), m.createOps(items))
-	r.batch, r.parentACL = append(r.batch, batchedMove{e, ops, len(items)}), m.parentACL
-	r.ops += len(ops)
-	r.bytes += len(z.Path) + len(z.Data)
-	dest := m.dest.store().entries()
-	if _, known := r.quotas[dest]; !known {
-		r.quotas[dest] = mayHaveHardQuota(ctx, r.s, dest)
+	dest, bytes := m.dest.store().entries(), len(z.Path)+len(z.Data)
+	if r.quotas[dest] == nil {
+		r.quotas[dest] = findQuota(ctx, r.s, dest)
 	}
 	// A quota goes by the usage before a transaction, so it would let a whole batch pass (DM-65).
-	if r.quotas[dest] || r.ops >= maxBulkOps || r.bytes >= maxBulkBytes {
+	// The bytes count twice, for the znodes that come with an entry.
+	if len(r.batch) > 0 && !r.quotas[dest].hasRoom(ctx, r.ops+len(ops), 2*(r.bytes+bytes)) {
+		if err := r.flush(ctx); err != nil {
+			return err
+		}
+	}
+	r.batch, r.parentACL = append(r.batch, batchedMove{e, ops, len(items)}), m.parentACL
+	r.ops += len(ops)
+	r.bytes += bytes
+	if r.ops >= maxBulkOps || r.bytes >= maxBulkBytes {
 		return r.flush(ctx)
 	}
 	return nil
 }
 
-// mayHaveHardQuota reports whether the quota that covers path (DM-73) has a hard limit, or cannot
-// be read. Quotas lie outside the prefix of a Sub, so there a client finds none.
-func mayHaveHardQuota(ctx context.Context, s *zk.Session, path string) bool {
-	for path = s.FullPath(path); path != "/"; path = zkpath.Parent(path) {
-		if limits, err := readQuota(ctx, s, path); !noNode(err) {
-			return err != nil || strings.Count(limits, "HardLimit=") > strings.Count(limits, "HardLimit=-1")
-		}
-	}
-	return false
-}
-
-// readQuota returns the limits of a full path (DM-71).
-func readQuota(ctx context.Context, s *zk.Session, path string) (limits string, err error) {
-	path = "/zookeeper/quota" + path + "/zookeeper_limits"
-	if s.Member() == nil {
-		limits, _, err = s.GetString(ctx, path)
-		return limits, err
-	}
-	err = s.Member().View(ctx, func(v *zk.View) error {
-		z, err := v.Get(path)
-		limits = z.Data
-		return err
-	})
-	return limits, err
-}
-
 // flush writes the batch.
 func (r *redriver[T]) flush(ctx context.Context) error {
+	for _, q := range r.quotas {
+		q.usage = ""
+	}
 	batch := r.batch
 	r.batch, r.ops, r.bytes = nil, 0, 0
 	return r.write(ctx, batch)

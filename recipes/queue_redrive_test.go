@@ -155,9 +155,10 @@ func TestRedriveStopsAtAHardQuota(t *testing.T) {
 	}
 }
 
-func TestRedriveSharesWritesBesideOtherQuotas(t *testing.T) {
-	const hard, soft = "countHardLimit=1000", "count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=-1"
+func TestRedriveSharesWritesUnlessAQuotaIsNear(t *testing.T) {
+	const hard, soft = "countHardLimit=2", "count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=-1"
 	for name, quotas := range map[string]map[string]string{
+		"far from its limits":   {"/app/jobs": "byteHardLimit=100000;countHardLimit=1000"},
 		"a neighbour's":         {"/jobs": hard},
 		"soft below a hard one": {"/app": hard, "/app/jobs": soft},
 	} {
@@ -179,4 +180,16 @@ func TestRedriveSharesWritesBesideOtherQuotas(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRedriveShrinksItsWritesTowardsAQuota(t *testing.T) {
+	bubble(t, 1, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		dead := deadLettersOf(t, ctx, s, slices.Repeat([]string{"x"}, 50))
+		must(t, c.Quiesce(ctx))
+		hardQuota(t, ctx, s, "/jobs/entries", "countHardLimit=38")
+		moved, err := dead.Redrive(ctx, nil)
+		wants(t, err, zk.ErrQuotaExceeded)
+		same(t, "moved", []int{moved}, 37)
+	})
 }

@@ -630,6 +630,7 @@ func TestEndOfAllSessionsOpensNoBarrier(t *testing.T) {
 				waiter, err := newSession(ctx, c.Member(2), patient)
 				must(t, err)
 				must(t, (&recipes.Barrier{Session: holder, Path: "/b", Ephemeral: true}).Set(ctx))
+				must(t, recipes.NewBarrier(holder, "/p").Set(ctx))
 				lease, next := holder.Context(), source(ctx, c.Member(2))
 				passed := started(n, func(int) error {
 					err := recipes.NewBarrier(next, "/b").Wait(ctx)
@@ -653,6 +654,7 @@ func TestEndOfAllSessionsOpensNoBarrier(t *testing.T) {
 						})
 					}),
 				}
+				waits["persistent barrier"] = started(n, func(int) error { return recipes.NewBarrier(waiter, "/p").Wait(ctx) })
 				still(t, "it is up", passed)
 				if name == "recovery" {
 					isolateMember(c, 1) // or the lost members would go on renewing the lease

@@ -253,25 +253,38 @@ func (z *barrierZnode) compareACL(ctx context.Context, s *zk.Session, path strin
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // [*zk.Session] if it ends, as in a restore that deletes the barrier.
 func (b *Barrier) Wait(ctx context.Context) error {
-	var seen zk.Zxid
+	var seen zk.Stat
 	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
 		if err := s.Sync(ctx); err != nil {
 			return preferContextError(ctx, err)
 		}
 		err := b.awaitFall(ctx, s, &seen)
-		if err == nil && seen != 0 {
-			// A restore or a recovery deletes the barrier while its owner may still have a lease. It ends
-			// this session too, so this read fails, and the next session begins after that lease.
-			_, _, err = s.Exists(ctx, b.Path)
-			err = unlessRefused(err) // a later barrier may have another ACL
+		if err == nil && seen.Czxid != 0 {
+			err = b.confirmFall(ctx, s, seen)
 		}
 		return endOfWait(ctx, s, err)
 	})
 }
 
-// awaitFall returns nil once the barrier that was created at seen is gone. If
-// seen is 0, it becomes that of the present barrier.
-func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Zxid) error {
+// confirmFall fails if a restore or a recovery has deleted the barrier, whose owner may still have
+// a lease. That has ended s too, and the next session begins after that lease. The ensemble may
+// also stop right after a lift, so only an ephemeral barrier insists on an answer.
+func (b *Barrier) confirmFall(ctx context.Context, s *zk.Session, seen zk.Stat) error {
+	if seen.EphemeralOwner != 0 {
+		_, _, err := s.Exists(ctx, b.Path)
+		return unlessRefused(err) // a later barrier may have another ACL
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.Timeout())
+	defer cancel()
+	if _, _, err := s.Exists(ctx, b.Path); errors.Is(err, zk.ErrSessionExpired) {
+		return err
+	}
+	return nil
+}
+
+// awaitFall returns nil once the barrier that has the Czxid of seen is gone. If
+// that is 0, seen becomes the Stat of the present barrier.
+func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Stat) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for {
@@ -282,10 +295,10 @@ func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Zxid) e
 		if err != nil {
 			return err
 		}
-		if *seen == 0 {
-			*seen = st.Czxid
+		if seen.Czxid == 0 {
+			*seen = st
 		}
-		if st.Czxid != *seen {
+		if st.Czxid != seen.Czxid {
 			return nil
 		}
 		if st.NumChildren > 0 { // the znode may be only their parent, not a barrier
@@ -405,9 +418,9 @@ func (b *Barrier) hold(ctx context.Context, z *barrierZnode) (*Held, error) {
 	standing, end := context.WithCancelCause(lease)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		created := z.stat.Czxid
+		seen := z.stat
 		err := onSession(standing, b.Session, "watch barrier", b.Path, func(s *zk.Session) error {
-			return outlastRefusal(standing, s, func() error { return b.awaitFall(standing, s, &created) })
+			return outlastRefusal(standing, s, func() error { return b.awaitFall(standing, s, &seen) })
 		})
 		if err != nil || b.lifts.Load() != lifts {
 			return

@@ -496,3 +496,24 @@ func TestBarrierWithoutQuorum(t *testing.T) {
 		residue(t, ctx, c, "/b")
 	})
 }
+
+// The lift is the last thing that the only member does, so no read of its client gets an answer.
+func TestClientPassesABarrierWhoseEnsembleThenStops(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		b := recipes.NewBarrier(c.Member(0), "/b")
+		must(t, b.Set(ctx))
+		c.ClientNetwork().Latency(10*time.Millisecond, 10*time.Millisecond)
+		remote, err := c.Client(ctx, "worker")
+		must(t, err)
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		passed := started(1, func(int) error { return recipes.NewBarrier(remote, "/b").Wait(ctx) })
+		time.Sleep(time.Second)
+		must(t, b.Lift(ctx))
+		time.Sleep(time.Millisecond) // The event is on its way.
+		must(t, c.Member(0).Close())
+		must(t, <-passed)
+		must(t, ctx.Err())
+	})
+}

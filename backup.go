@@ -8,6 +8,7 @@ import (
 	"io"
 
 	"github.com/zk/zk/internal/backup"
+	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
 )
@@ -118,7 +119,7 @@ func streamError(ctx context.Context, op string, err error) error {
 // take effect.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	return m.adminCall(ctx, "restore", unless(r != nil, "nil reader"), func() error {
-		parts, err := m.readBackup(ctx, r)
+		parts, err := m.readBackup(ctx, r, m.ensemble.Space.BackupGate(ctx))
 		if err != nil {
 			return err
 		}
@@ -129,9 +130,8 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 // readBackup reads a backup to its end and returns it in parts, if it is whole and fits.
 // One of a newer format than this ensemble has yet is put into the one that all
 // its members know.
-func (m *Member) readBackup(ctx context.Context, r io.Reader) ([][]byte, error) {
+func (m *Member) readBackup(ctx context.Context, r io.Reader, limits *ensemble.BackupGate) ([][]byte, error) {
 	src := &source{r: &stream{ctx, nil, r}}
-	limits := m.ensemble.Space.BackupGate(ctx)
 	b, err := backup.ReadWithin(src, limits)
 	if errors.Is(err, ErrNoSpace) && src.err == nil {
 		io.Copy(io.Discard, src) // the refusal says how large the whole backup is

@@ -8,9 +8,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/state"
@@ -45,7 +49,7 @@ func TestZkctlBackupIsJudgedByItsTree(t *testing.T) {
 		var file bytes.Buffer
 		list := []*backup.Record{{Path: "/a", Data: make([]byte, size), ACL: state.OpenACL()}}
 		testkit.Must(t, backup.Write(&file, backup.Header{Root: "/", Zxid: "1"}, list))
-		if _, err := m.readBackup(ctx, &file); CodeOf(err) != want {
+		if _, err := m.readBackup(ctx, &file, m.ensemble.Space.BackupGate(ctx)); CodeOf(err) != want {
 			t.Errorf("%d bytes: %v, want code %d", size, err, want)
 		}
 	}
@@ -66,6 +70,19 @@ func TestBackupOfAFullTreeIsRestored(t *testing.T) {
 	testkit.Must(t, m.Restore(ctx, &file))
 }
 
+// GOMEMLIMIT stands for any limit, such as that of a disk which still holds the old directory.
+func TestRecoverTakesATreeAboveItsLimit(t *testing.T) {
+	testsize.SkipByDefault(t, "it writes many MiB")
+	file := filepath.Join(t.TempDir(), "backup")
+	testkit.Must(t, os.WriteFile(file, backupOfMiB(t, 38), 0o600))
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(164 << 20)) // for a tree of 32 MiB
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		_, err := Recover(t.Context(), file, Config{ID: "a", Dir: dir, Logger: slog.New(slog.DiscardHandler)})
+		testkit.Must(t, err)
+	})
+}
+
 // heapGauge is an empty reader that notes how much of the heap is in use.
 type heapGauge int64
 
@@ -82,7 +99,7 @@ func TestRestoreHoldsTheBackupOnce(t *testing.T) {
 	ctx, m, _ := alone(t, Config{})
 	file := backupOfMiB(t, 16)
 	var before, after heapGauge
-	_, err := m.readBackup(ctx, io.MultiReader(&before, bytes.NewReader(file), &after))
+	_, err := m.readBackup(ctx, io.MultiReader(&before, bytes.NewReader(file), &after), m.ensemble.Space.BackupGate(ctx))
 	if err != nil || int(after-before) > len(file)*3/2 {
 		t.Errorf("%v, and %d bytes for a backup of %d; want one copy", err, after-before, len(file))
 	}

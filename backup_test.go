@@ -23,7 +23,7 @@ func TestBackupIsRestoredIntoAnotherFormat(t *testing.T) {
 		for _, to := range []uint64{1, 2, 3} {
 			ctx, m, _ := alone(t, Config{})
 			tamper(m, func(st *state.State) { st.Format = to }) // until the next write
-			parts, err := m.readBackup(ctx, bytes.NewReader(backup(from)))
+			parts, err := m.readBackup(ctx, bytes.NewReader(backup(from)), m.ensemble.Space.BackupGate(ctx))
 			if err != nil {
 				t.Fatal(err)
 			}

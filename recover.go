@@ -234,7 +234,6 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	defer func() { err = errors.Join(err, busyfile.RemoveAll(staging)) }()
 	m, err := Open(ctx, Config{
 		ID: cfg.ID, Dir: staging, Logger: cfg.Logger, Now: cfg.Now, SnapshotBytes: math.MaxInt64,
-		MaxDataBytes: math.MaxInt64, // like a restart, it takes a tree that is above its limit
 	})
 	if err != nil {
 		return err
@@ -244,7 +243,12 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	}
 	parts, err := st.IntoParts()
 	if err == nil {
-		err = m.Restore(ctx, (*net.Buffers)(&parts)) // this reader frees what it has read
+		// Like a restart, it takes a tree that is above its limit. The old directory may still
+		// take much of the disk. This reader frees what it has read.
+		parts, err = m.readBackup(ctx, (*net.Buffers)(&parts), m.ensemble.Space.OpenGate())
+	}
+	if err == nil {
+		err = public(m.ensemble.Leases.Restore(ctx, parts))
 	}
 	if err = errors.Join(err, m.Close()); err != nil {
 		return err

@@ -77,6 +77,9 @@ func (s *Space) BackupGate(ctx context.Context) *BackupGate {
 	return &BackupGate{s, s.ownBudget().backup, s.budget(true).backup}
 }
 
+// OpenGate returns a gate that refuses no backup.
+func (s *Space) OpenGate() *BackupGate { return &BackupGate{space: s} }
+
 // Tree returns ErrNoSpace unless znodes of that cost can replace the tree.
 func (g *BackupGate) Tree(c state.Cost) error {
 	const advice = "raise that limit, or restore a subtree with zkctl restore"

@@ -179,6 +179,9 @@ func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 
 // call runs the job's function, unless the job is canceled already.
 func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) {
+	calls := a.throttle.scheduler.Jobs()
+	calls.Add(1)
+	defer calls.Add(-1)
 	m := a.m
 	ctx, cancel := m.Context(a.running)
 	defer cancel()

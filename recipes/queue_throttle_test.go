@@ -339,8 +339,8 @@ func TestShortJobsKeepTheirWorkersWhileTheHostsLoadComesAndGoes(t *testing.T) {
 		h.put(5, cpuJob{Wait: forever})
 		h.own.Store(20)
 		time.Sleep(time.Second)
-		h.put(200, cpuJob{Wait: 1001 * time.Millisecond})
-		for range 10 {
+		h.put(500, cpuJob{Wait: 1001 * time.Millisecond})
+		for range 5 {
 			for _, own := range []int64{20, 8} {
 				h.own.Store(own)
 				h.wantFor(time.Second, "running", &h.running, 8, 50)
@@ -359,6 +359,19 @@ func TestWaitingJobsKeepTheirWorkersThroughABurst(t *testing.T) {
 		h.wantFor(800*time.Millisecond, "running", &h.running, 30, 60)
 		h.own.Store(0)
 		h.wantFor(time.Second, "running after the burst", &h.running, 30, 60)
+	})
+}
+
+// Q-L8. The host has many goroutines that each compute only briefly, as a saturated server does.
+func TestJobsThatWaitForEachOtherFinishBesideManyShortRequests(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.noise = func() float64 { return 0.05 }
+		h.own.Store(200)
+		defer h.work(50)()
+		h.put(20, cpuJob{Wait: time.Second})
+		h.wantWithin(time.Minute, "done", &h.done, 20)
+		h.put(40, cpuJob{Party: 40})
+		h.wantWithin(time.Minute, "done", &h.done, 60)
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 const (
 	tolerated    = 50 * time.Millisecond // delay
 	sharePerProc = 4                     // runnable goroutines that jobs may add to those of the host
-	minPatience  = 3 * time.Second
+	minPatience  = 1500 * time.Millisecond
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
@@ -45,22 +45,26 @@ type throttle struct {
 	older int        // the jobs that were there when it last began; they may only be waiting
 	most  int        // the capacity then, so that holding back never raises it
 
-	load, host int // smoothed, and the host's part of it
-	waiting    int // the jobs that have lately added nothing to it
-
-	heldSince time.Time     // or since an older job last ended; zero unless it holds back
-	lowest    int           // load while it holds back
-	accepted  int           // load that holding back has not ended
-	rest      int           // that load minus the jobs of the process
-	patience  time.Duration // how long it held back before it accepted that
+	heldSince time.Time // or since an older job last ended; zero unless it holds back
+	lowest    int       // load while it holds back
+	ceiling   int       // of the load
+	basis     estimate  // of ceiling
 
 	lap, delay time.Duration // the last ones
+	load       int           // smoothed
+	waiting    int           // by how many the running jobs have lately outnumbered the load
 	lapBegan   time.Time     // zero between samples
 
 	sampled, grown, progressed, warned time.Time
 
 	taken int       // slots; above the capacity until enough loops have noticed
 	freed sync.Cond // for loops without a slot
+}
+
+// estimate is what the throttle saw when it last raised the ceiling.
+type estimate struct {
+	jobs, all, load, margin int // all is the jobs of the process; the ceiling stays within margin of the load
+	patience                time.Duration
 }
 
 // scheduler is Go's, unless a test has put a model into the context of Work.
@@ -95,15 +99,19 @@ func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slo
 	}
 	t := &throttle{
 		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, scheduler: s, log: log,
-		wake: make(chan struct{}, 1), limit: loops, safe: timeout / 25,
+		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(), safe: timeout / 25,
 	}
 	t.freed.L = &t.mu
 	return t
 }
 
-// room returns by how much a load may rise. The share grows with jobs that wait, and with a large host load.
+// room returns by how much a load may rise. Jobs that wait make room, unless the session is in danger.
 func (t *throttle) room(load int) int {
-	return max(t.host+max(t.share, t.waiting, t.host/4), t.accepted) - load
+	if t.delay > t.safe {
+		return t.ceiling - load
+	}
+	added := min(t.jobs-t.basis.jobs, int(t.scheduler.Jobs().Load())-t.basis.all)
+	return t.ceiling + max(t.waiting, (added-(load-t.basis.load))/2) - load
 }
 
 // capacity returns how many jobs may run. The caller holds mu.
@@ -151,23 +159,30 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	now := time.Now()
 	t.lap, t.delay = lap, max(lap, t.lap) // One lap may be short by luck.
 	t.lapBegan, t.sampled = time.Time{}, now
-	load, all, room := t.scheduler.Load(), int(t.scheduler.Jobs().Load()), t.loops
-	t.learn(now, load, all)
+	count := t.scheduler.Load()
+	if t.load <= t.step {
+		t.load = count
+	}
+	t.load = min(count, t.load+1+(count-t.load)/4)         // Goroutines that only wake up cause spikes.
+	running := min(t.jobs, int(t.scheduler.Jobs().Load())) // The others are being acknowledged.
+	t.waiting = max(running-count, t.waiting*15/16)
+	t.learn(now)
+	room := t.loops
 	if t.delay > tolerated {
-		if t.holdBack(now, load) {
+		if t.holdBack(now, count) {
 			return time.After(growEvery)
 		}
-		room = t.room(load)
+		room = t.room(count)
 	}
 	t.heldSince = time.Time{}
 	if now.Sub(t.grown) >= growEvery { // It rises slowly, because the new jobs may compute only after a wait.
-		next := max(t.limit+t.step+t.limit/32, min(t.jobs, all)+1)
+		next := max(t.limit+t.step+t.limit/32, running+1)
 		t.grown, t.limit = now, max(t.limit, min(next, t.jobs+room+1, t.loops))
 	}
 	switch {
 	case t.limit < t.loops:
 		return time.After(growEvery)
-	case t.jobs > t.step || max(t.host, t.accepted, t.waiting) > t.step || now.Sub(t.progressed) < growEvery:
+	case t.jobs > t.step || t.ceiling > t.share || now.Sub(t.progressed) < growEvery:
 		return time.After(wait.UntilTick(maxSampleGap))
 	}
 	return nil
@@ -175,9 +190,6 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 
 // holdBack cuts the limit by as many jobs as load is too high. It ignores a spike, unless many more jobs could start.
 func (t *throttle) holdBack(now time.Time, load int) bool {
-	if t.delay > t.safe { // The session comes before the jobs that wait.
-		t.waiting = 0
-	}
 	if t.room(load) >= 0 || t.room(t.load) >= 0 && t.limit <= t.jobs+t.share {
 		return false
 	}
@@ -185,30 +197,45 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 		t.heldSince, t.lowest, t.older, t.most = now, load, t.jobs, t.capacity()
 		t.holds++
 	}
+	if load < t.lowest && t.scheduler.Jobs().Load() > int64(t.jobs) { // Another Work may be giving way.
+		t.heldSince = now
+	}
 	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), 0))
 	return true
 }
 
-// learn estimates the host's load. Go does not tell whose goroutines compute, so that shows only while
-// few jobs run. If jobs do not end, they may wait for others. So it accepts their load, and a little more.
-func (t *throttle) learn(now time.Time, load, all int) {
-	t.load = min(load, t.load+1+(load-t.load)/4) // Goroutines that only wake up cause spikes.
-	t.host = min(t.host, t.load)
-	if t.jobs <= t.step { // One share of other calls' jobs counts too. With more, the calls would outbid each other.
-		t.load = max(t.load, min(load, t.share*int(t.delay/tolerated))) // So much is no spike.
-		t.host = max(t.load-max(t.jobs, all-t.share), 0)
+// learn estimates the host's own load. Go does not tell whose goroutines compute, so that
+// shows only while few jobs run. If the jobs do not end, it guesses that they wait.
+func (t *throttle) learn(now time.Time) {
+	all := int(t.scheduler.Jobs().Load())
+	if t.load < t.basis.load {
+		t.basis.jobs, t.basis.all, t.basis.load = t.jobs, all, t.load
 	}
-	t.waiting = max(min(t.jobs, all)+t.host/2-load, t.waiting*15/16)
+	t.ceiling = max(min(t.ceiling, t.load+t.basis.margin), t.share) // Jobs must not fill the host's gaps.
+	// The jobs of other calls of Work count as the host's up to one share, or the calls would outbid each other.
+	host := t.load - max(t.jobs, all-t.share)
+	switch {
+	case t.load <= t.step:
+		t.basis = estimate{}
+	case t.heldSince.IsZero():
+	case t.jobs <= t.step && host+t.share > t.ceiling:
+		t.ceiling, t.basis = host+t.share, estimate{t.jobs, all, t.load, t.share, 0}
+	case t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= t.patience(all):
+		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowest-all, 0)/8 // The host's load varies.
+		t.basis = estimate{t.jobs, all, t.lowest, margin, t.patience(all)}
+		t.ceiling, t.heldSince = t.ceiling+margin-t.room(t.lowest), time.Time{}
+	}
+}
 
-	margin, patience := max(t.step-1, (t.load-all)/6), minPatience // The host's load varies.
-	t.accepted = max(min(t.accepted, t.load+margin), 0)
-	if t.accepted > t.host+t.share { // The patience quadruples, unless the jobs that it has let in added no load.
-		idleSteps := max(t.rest-(t.lowest-all), 0) / t.step
-		patience = max(patience, (4*t.patience)>>(4*idleSteps))
+// patience returns how long to hold back before a guess. It quadruples if the load has risen with the jobs.
+func (t *throttle) patience(all int) time.Duration {
+	d := max(t.basis.patience, minPatience)
+	if added := all - t.basis.all; added > 0 && 2*(t.lowest-t.basis.load) >= added {
+		return 4 * d
+	} else if added >= t.step {
+		return max(d/4, minPatience)
 	}
-	if !t.heldSince.IsZero() && t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= patience {
-		t.accepted, t.rest, t.patience, t.heldSince = t.lowest+margin, t.lowest-all, patience, time.Time{}
-	}
+	return d
 }
 
 // start reports whether a claimed job may start. If so, the caller must pass holds to finish.
@@ -239,9 +266,9 @@ func (t *throttle) finish(holds int) {
 	defer t.mu.Unlock()
 	t.jobs, t.progressed = t.jobs-1, time.Now()
 	if holds != t.holds {
-		t.older, t.accepted = t.older-1, t.accepted-1 // Its own load may have been accepted.
-		if !t.heldSince.IsZero() {
-			t.heldSince = t.progressed
+		t.older--
+		if !t.heldSince.IsZero() && t.room(t.load) < 0 && t.jobs >= t.share {
+			t.heldSince, t.ceiling = t.progressed, max(t.ceiling-1, t.share) // It may have counted as host load.
 		}
 	}
 }

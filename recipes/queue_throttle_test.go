@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -245,7 +246,10 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 
 // Q-L8
 func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
-	for name, own := range map[string][]int64{"idle": {0}, "busy": {16}, "varying": {8, 16, 24, 12, 20}} {
+	pausing := func(after int) []int64 { return append(slices.Repeat([]int64{20}, after), 0) }
+	for name, own := range map[string][]int64{
+		"idle": {0}, "busy": {16}, "varying": {8, 16, 24, 12, 20}, "pausing": pausing(9), "seldom pausing": pausing(19),
+	} {
 		for _, cpu := range []time.Duration{30 * time.Second, forever} {
 			t.Run(fmt.Sprint(name, "/", cpu), func(t *testing.T) {
 				testsize.LongUnless(t, name == "idle" && cpu == forever)

@@ -274,12 +274,13 @@ func (b *Barrier) confirmFall(ctx context.Context, s *zk.Session, seen zk.Stat) 
 		_, _, err := s.Exists(ctx, b.Path)
 		return unlessRefused(err) // a later barrier may have another ACL
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.Timeout())
+	reading, cancel := context.WithTimeout(ctx, s.Timeout())
 	defer cancel()
-	if _, _, err := s.Exists(ctx, b.Path); errors.Is(err, zk.ErrSessionExpired) {
-		return err
+	_, _, err := s.Exists(reading, b.Path)
+	if reading.Err() != nil && ctx.Err() == nil || errors.Is(err, zk.ErrClosed) {
+		return nil
 	}
-	return nil
+	return unlessRefused(err)
 }
 
 // awaitFall returns nil once the barrier that has the Czxid of seen is gone. If

@@ -412,7 +412,7 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 			}
 			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, func() {}}, err
 		}
-		w, err := s.Watch(ctx, e.Path, zk.WatchChildSet|zk.WatchAccess)
+		w, err := s.Watch(ctx, e.Path, zk.WatchSubtree|zk.WatchAccess) // an ACL may also open a candidate
 		if err != nil {
 			return z, leaderWatch{}, err
 		}

@@ -78,8 +78,7 @@ func TestWrongAdvertisedAddressStopsBootstrap(t *testing.T) {
 }
 
 func TestWrongAdvertisedAddressStopsJoin(t *testing.T) {
-	testsize.SkipByDefault(t, "it waits in real time")
-	for _, wrong := range []string{"nowhere", "m1"} {
+	for _, wrong := range []string{"nowhere", "m1"}[:testsize.Scale(1, 2, 2)] {
 		rig.Bubble(t, 0, threeDiscovered, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			startDiscovering(t, ctx, c, 3, func(int, *zk.Config) {})
 			must(t, c.Member(0).Ready(ctx))

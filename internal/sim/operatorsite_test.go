@@ -132,7 +132,7 @@ func (s *site) close() {
 	if s.t.Failed() {
 		path := filepath.Join(artifactDir(s.t, s.seed), "record.txt")
 		s.must(os.WriteFile(path, []byte(s.record.text()), 0o644))
-		s.t.Logf("the schedule was\n%sthe members' logs are in %s\nrepeat it with: go test ./internal/sim "+
+		s.t.Logf("the schedule was\n%sthe members' logs are in %s\nrepeat it with: ZK_TEST_LONG=1 go test ./internal/sim "+
 			"-run TestOperatorMistakes -sim.first %d -sim.operators 1 -count 10", s.schedule.text(), path, s.seed)
 	}
 }

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"github.com/zk/zk/internal/testsize"
 )
 
 // add records a member and lists it, as a leader does.
@@ -214,7 +212,6 @@ func BenchmarkDropBacklog(b *testing.B) {
 
 // Releases before format 6 write blocks that they refuse to read.
 func TestOversizeSnapshotOfFormat5IsRead(t *testing.T) {
-	testsize.SkipByDefault(t, "its snapshot is large")
 	w := newWorldOf(formatForgetting - 1)
 	for i := range 17 {
 		w.do(Request{Kind: ReqMember, Member: Member{ID: podID(i), Addr: strings.Repeat("h", 1<<20)}})

@@ -12,14 +12,12 @@ import (
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
-	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/zookeeper"
 )
 
 // A new member joins as an observer, and takes over the vote of the member that
 // is removed.
 func TestMembersReplacesMember(t *testing.T) {
-	testsize.SkipByDefault(t, "it waits for real elections")
 	t.Parallel()
 	super := "super:" + digestOf("super:secret")
 	_, addrs := serve(t, "--dev-cluster", "3", "--reconfig", "--super-digest", super, "--words", "*")

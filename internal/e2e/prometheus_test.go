@@ -86,7 +86,7 @@ func TestPrometheusSeesAnIncident(t *testing.T) {
 		tell("enqueue", all[0])
 		prom.await(`min(zk_queue_dead_letters{queue="/app/jobs-dead"})`, round*batch)
 		prom.await(`max(zk_queue_jobs{queue="/app/jobs"})`, 0)
-		prom.await(`sum(zk_lock_wait_seconds_count{dir="/app/locks",outcome="ok"})`, locks)
+		prom.await(`sum(zk_lock_wait_seconds_count{dir="/locks",outcome="ok"})`, locks)
 	}
 	good, bad := tell("good", all...), tell("bad", all...)
 	for query, want := range map[string]int{

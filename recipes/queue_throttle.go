@@ -61,7 +61,7 @@ type throttle struct {
 	freed sync.Cond // for loops without a slot
 }
 
-// estimate is what the throttle saw when it last raised the ceiling.
+// estimate is what the throttle saw when it last raised the ceiling, or at the lowest load since.
 type estimate struct {
 	jobs, all, load, margin int // all is the jobs of the process; the ceiling stays within margin of the load
 	patience                time.Duration
@@ -197,8 +197,8 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 		t.heldSince, t.lowest, t.older, t.most = now, load, t.jobs, t.capacity()
 		t.holds++
 	}
-	if load < t.lowest && t.scheduler.Jobs().Load() > int64(t.jobs) { // Another Work may be giving way.
-		t.heldSince = now
+	if load < t.lowest && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
+		t.heldSince = now // No job of this Work explains the fall, so another may be giving way.
 	}
 	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), 0))
 	return true

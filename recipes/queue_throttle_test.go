@@ -292,6 +292,19 @@ func TestWaitingJobsGetAllWorkersOnABusyHost(t *testing.T) {
 }
 
 // Q-L8
+func TestWaitingJobsGetAllWorkersBesideAnotherWork(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.jobs.Add(1) // of the other Work
+		defer h.work(30)()
+		h.put(5, cpuJob{Wait: forever})
+		h.own.Store(20)
+		time.Sleep(5 * time.Second)
+		h.put(300, cpuJob{Wait: 1001 * time.Millisecond})
+		h.wantWithin(time.Minute, "running", &h.running, 30)
+	})
+}
+
+// Q-L8
 func TestWorkTakesNoJobsForTheHostsLoad(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		for i := range 2 {

@@ -198,9 +198,11 @@ func TestGraceRestored(t *testing.T) {
 func TestBarrierRestored(t *testing.T) {
 	for name, cell := range map[string]struct {
 		before, after bool // the barrier is up in the backup, and when that is restored
+		lifted        bool // in between
 		ephemeral     bool
 	}{
 		"stays up":            {before: true, after: true},
+		"is an older one":     {before: true, lifted: true, after: true},
 		"goes":                {after: true},
 		"comes back":          {before: true},
 		"ephemeral, and goes": {before: true, after: true, ephemeral: true},
@@ -218,6 +220,9 @@ func TestBarrierRestored(t *testing.T) {
 				}
 				set(cell.before)
 				backup()
+				if cell.lifted {
+					set(false)
+				}
 				set(cell.after)
 				var done <-chan error
 				if cell.after {

@@ -252,6 +252,9 @@ func (z *barrierZnode) compareACL(ctx context.Context, s *zk.Session, path strin
 // began, even if it has been set again since. If there are znodes below the
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // [*zk.Session] if it ends, as in a restore that deletes the barrier.
+//
+// To tell a lift from a restore, a client needs one more answer from a member. At
+// a persistent barrier it waits for that no longer than its session's timeout.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var seen zk.Stat
 	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
@@ -296,7 +299,7 @@ func (b *Barrier) awaitFall(ctx context.Context, s *zk.Session, seen *zk.Stat) e
 		if err != nil {
 			return err
 		}
-		if seen.Czxid == 0 {
+		if seen.Czxid == 0 || st.Czxid < seen.Czxid { // a restore has put an older barrier in its place
 			*seen = st
 		}
 		if st.Czxid != seen.Czxid {

@@ -267,15 +267,21 @@ func lockedOutFollowers() map[string]func(lockout) {
 		must(x.T, put(x.ctx))
 		x.survives(put, func(c ctx) error { return failureOf(recipes.NewQueue[int](x.b, it).Take(c)) })
 	}
-	rows["Observe sees a leader that is opened after its directory"] = func(x lockout) {
+	rows["Observe sees a leader that is opened last"] = func(x lockout) {
 		holdClients(x.c)
 		must(x.T, failureOf(x.operator.Create(x.ctx, it, nil, zk.Persistent)))
 		leadership, err := recipes.NewElection(x.operator.WithACL(zk.CreatorACL()...), it).Campaign(x.ctx, nil)
 		must(x.T, err)
 		defer leadership.Close()
+		x.start(func(c ctx) error { return failureOf(recipes.NewElection(x.operator, it).Campaign(c, nil)) })
+		e := recipes.NewElection(x.a, it)
 		seen := x.start(func(c ctx) error {
-			return reaches(recipes.NewElection(x.a, it).Observe(c), func(l recipes.Leader) bool { return l.Token != 0 })
+			return reaches(e.Observe(c), func(l recipes.Leader) bool { return l.Token == leadership.Token() })
 		})
+		time.Sleep(time.Second)
+		if l, err := e.Leader(x.ctx); !errors.Is(err, recipes.ErrNoLeader) {
+			x.Errorf("Leader: %+v, %v, want ErrNoLeader", l, err)
+		}
 		x.setEach(zk.OpenACL())
 		must(x.T, <-seen)
 	}

@@ -67,6 +67,11 @@ func (e *Election) prefix() string {
 	return contenderPrefix(layout.Latch, e.Layout)
 }
 
+func isCandidate(name string) bool {
+	_, ok := candidateLayout(name)
+	return ok
+}
+
 // candidateLayout reports whether a name is a candidate's, and in which layout.
 func candidateLayout(name string) (Layout, bool) {
 	if l, ok := contenderLayout(layout.Latch, name); ok {
@@ -243,7 +248,7 @@ func leaderOf(z zk.Znode) Leader {
 	return l
 }
 
-// Leader returns the leader that this member knows. It is a local read, however
+// Leader returns the leader that this member knows. It takes two local reads, however
 // many candidates there are. The error is [ErrNoLeader] if there is no leader,
 // with [ErrMismatch] if there can be none, because the first candidate is a znode
 // that no session owns; or that of a read. The leader may have lost its place
@@ -278,7 +283,7 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contenders(ctx, s, e.Path, func(name string) bool { _, ok := candidateLayout(name); return ok })
+	return contenders(ctx, s, e.Path, isCandidate)
 }
 
 // Observe yields the leader, and then every change of the leader or its value.
@@ -379,16 +384,29 @@ func (o *observer) show(z zk.Znode, own *candidacy) {
 	}
 }
 
-// first reads the first candidate. Czxid is 0 if there is none.
-func (e *Election) first(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
-	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
-		_, ok := candidateLayout(zkpath.Base(z.Path))
-		if ok {
-			first = z
+// first reads the first candidate. Czxid is 0 if there is none, or if an ACL hides it.
+func (e *Election) first(ctx context.Context, s *zk.Session) (zk.Znode, error) {
+	for {
+		var first zk.Znode
+		err := forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
+			ok := isCandidate(zkpath.Base(z.Path))
+			if ok {
+				first = z
+			}
+			return !ok
+		})
+		if err != nil || first.Path == "" {
+			return first, err
 		}
-		return !ok
-	})
-	return first, err
+		_, hidden, err := s.Preceding(ctx, first.Path, isCandidate)
+		switch {
+		case noNode(err): // it left in between
+		case hidden:
+			return zk.Znode{}, nil
+		default:
+			return first, err
+		}
+	}
 }
 
 // leaderWatch fires when the first candidate may have changed.

@@ -267,23 +267,32 @@ func lockedOutFollowers() map[string]func(lockout) {
 		must(x.T, put(x.ctx))
 		x.survives(put, func(c ctx) error { return failureOf(recipes.NewQueue[int](x.b, it).Take(c)) })
 	}
-	rows["Observe sees a leader that is opened last"] = func(x lockout) {
-		holdClients(x.c)
-		must(x.T, failureOf(x.operator.Create(x.ctx, it, nil, zk.Persistent)))
-		leadership, err := recipes.NewElection(x.operator.WithACL(zk.CreatorACL()...), it).Campaign(x.ctx, nil)
-		must(x.T, err)
-		defer leadership.Close()
-		x.start(func(c ctx) error { return failureOf(recipes.NewElection(x.operator, it).Campaign(c, nil)) })
-		e := recipes.NewElection(x.a, it)
-		seen := x.start(func(c ctx) error {
-			return reaches(e.Observe(c), func(l recipes.Leader) bool { return l.Token == leadership.Token() })
-		})
-		time.Sleep(time.Second)
-		if l, err := e.Leader(x.ctx); !errors.Is(err, recipes.ErrNoLeader) {
-			x.Errorf("Leader: %+v, %v, want ErrNoLeader", l, err)
+	for then, next := range map[string]string{"is opened": "first", "resigns": "second"} {
+		rows["Observe notices that a hidden leader "+then] = func(x lockout) {
+			holdClients(x.c)
+			must(x.T, failureOf(x.operator.Create(x.ctx, it, nil, zk.Persistent)))
+			hidden := lead(x.T, x.ctx, recipes.NewElection(x.operator.WithACL(zk.CreatorACL()...), it), "first")
+			defer hidden.Close()
+			x.start(func(c ctx) error {
+				return failureOf(recipes.NewElection(x.operator, it).Campaign(c, []byte("second")))
+			})
+			e := recipes.NewElection(x.a, it)
+			var got recipes.Leader
+			seen := x.start(func(c ctx) error {
+				return reaches(e.Observe(c), func(l recipes.Leader) bool { got = l; return l.Token != 0 })
+			})
+			time.Sleep(time.Second)
+			wants(x.T, failureOf(e.Leader(x.ctx)), recipes.ErrNoLeader)
+			if next == "first" {
+				x.setEach(zk.OpenACL())
+			} else {
+				must(x.T, hidden.Resign(x.ctx))
+			}
+			must(x.T, <-seen)
+			if string(got.Value) != next {
+				x.Errorf("got the leader %q, want %q", got.Value, next)
+			}
 		}
-		x.setEach(zk.OpenACL())
-		must(x.T, <-seen)
 	}
 	rows["TwoPhase.Proposals survives"] = func(x lockout) {
 		propose := func(c ctx, id string) error {

@@ -113,7 +113,7 @@ func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
 			return opError("cron status", c.Path, zk.ErrNoNode)
 		}
 		if r.unfinished() {
-			leader, err := c.election().first(ctx, s)
+			leader, _, err := c.election().first(ctx, s)
 			if err != nil {
 				return err
 			}

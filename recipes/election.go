@@ -259,7 +259,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	if err != nil {
 		return Leader{}, err
 	}
-	z, err := e.first(ctx, s)
+	z, _, err := e.first(ctx, s)
 	if err != nil {
 		return Leader{}, preferContextError(ctx, err)
 	}
@@ -344,7 +344,10 @@ func (o *observer) follow(ctx context.Context) error {
 				return nil
 			}
 			disarm = o.own.afterLoss(interrupt)
-			<-changed.events // the channel is closed when following ends, so this cannot hang
+			select {
+			case <-changed.events: // the channel is closed when following ends, so this cannot hang
+			case <-changed.poll:
+			}
 			changed.stop()
 		}
 	})
@@ -385,7 +388,7 @@ func (o *observer) show(z zk.Znode, own *candidacy) {
 }
 
 // first reads the first candidate. Czxid is 0 if there is none, or if an ACL hides it.
-func (e *Election) first(ctx context.Context, s *zk.Session) (zk.Znode, error) {
+func (e *Election) first(ctx context.Context, s *zk.Session) (_ zk.Znode, hidden bool, _ error) {
 	for {
 		var first zk.Znode
 		err := forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
@@ -396,15 +399,15 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (zk.Znode, error) {
 			return !ok
 		})
 		if err != nil || first.Path == "" {
-			return first, err
+			return first, false, err
 		}
-		_, hidden, err := s.Preceding(ctx, first.Path, isCandidate)
+		_, hidden, err = s.Preceding(ctx, first.Path, isCandidate)
 		switch {
 		case noNode(err): // it left in between
 		case hidden:
-			return zk.Znode{}, nil
+			return zk.Znode{}, true, nil
 		default:
-			return first, err
+			return first, false, err
 		}
 	}
 }
@@ -413,13 +416,14 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (zk.Znode, error) {
 type leaderWatch struct {
 	events <-chan zk.Event
 	stop   func()
+	poll   <-chan time.Time // nil, unless an ACL hides the first candidate, and so its deletion
 }
 
 // firstW is first, with a watch. No candidate can get ahead of the first, so it
 // watches only that znode, or the directory if there is none.
 func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
-		z, err := e.first(ctx, s)
+		z, _, err := e.first(ctx, s)
 		if err != nil {
 			return z, leaderWatch{}, err
 		}
@@ -428,15 +432,18 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 			if noNode(err) {
 				continue // it left in between
 			}
-			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, func() {}}, err
+			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, func() {}, nil}, err
 		}
 		w, err := s.Watch(ctx, e.Path, zk.WatchSubtree|zk.WatchAccess) // an ACL may also open a candidate
 		if err != nil {
 			return z, leaderWatch{}, err
 		}
-		z, err = e.first(ctx, s)
+		z, hidden, err := e.first(ctx, s)
+		if hidden {
+			return z, leaderWatch{w.Events(), w.Close, time.After(time.Second)}, nil
+		}
 		if err == nil && z.Stat.Czxid == 0 {
-			return z, leaderWatch{w.Events(), w.Close}, nil
+			return z, leaderWatch{w.Events(), w.Close, nil}, nil
 		}
 		w.Close() // a candidate has just arrived
 		if err != nil {

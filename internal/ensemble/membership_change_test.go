@@ -270,6 +270,33 @@ func TestElectionAfterUnfinishedDemotion(t *testing.T) {
 	})
 }
 
+// Raft still calls c a voter when it begins to send the demotion. An older entry must reach
+// c, or a new leader could lack a quorum for it.
+func TestOnlyTheNewestDemotionIsWithheld(t *testing.T) {
+	inBubble(t, func(t *testing.T, _ context.Context, network *memnet.Network, a, _, _ *member) {
+		demotion := raft.EncodeConfiguration(raft.Configuration{
+			Servers: []raft.Server{{ID: "a"}, {ID: "b"}, {ID: "c", Suffrage: raft.Nonvoter}},
+		})
+		network.Isolate("a")
+		a.raft.Barrier(0)
+		a.raft.Barrier(0)
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		for _, row := range []struct {
+			to     string
+			behind uint64 // the end of the log
+			sent   int
+		}{{"b", 0, 1}, {"c", 0, 0}, {"c", 1, 1}} {
+			entry := &raft.Log{Type: raft.LogConfiguration, Index: a.raft.LastIndex() - row.behind, Data: demotion}
+			args := &raft.AppendEntriesRequest{Entries: []*raft.Log{entry}}
+			(&transport{node: a.node}).withholdConfig(row.to, args)
+			if len(args.Entries) != row.sent {
+				t.Errorf("%+v: %d entries are sent", row, len(args.Entries))
+			}
+		}
+	})
+}
+
 // b and d are two of the three voters, but b has missed that d has joined, or only
 // that d was promoted (P20).
 func TestElectionAfterMissedPromotion(t *testing.T) {

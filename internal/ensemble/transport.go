@@ -183,7 +183,7 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	n := t.node
 	uncommitted := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration && l.Index > n.raft.CommitIndex() }
 	i := slices.IndexFunc(args.Entries, uncommitted)
-	if i < 0 || n.isVoter(id) {
+	if i < 0 || t.votesAfter(id, args.Entries[i]) {
 		return
 	}
 	if i == 0 { // nothing is left to send, and without a wait raft would call again at once
@@ -195,4 +195,11 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	if i >= 0 {
 		args.Entries = args.Entries[:i]
 	}
+}
+
+// votesAfter reports whether a member votes in the newest configuration, which is that of
+// entry or a later one. Raft sends the last entry of its log before it adopts its configuration.
+func (t *transport) votesAfter(id string, entry *raft.Log) bool {
+	adopted := entry.Index < t.node.raft.LastIndex() // read first, or isVoter could be older
+	return t.node.isVoter(id) && (adopted || slices.Contains(Servers(entry), state.Server{ID: id, Voter: true}))
 }

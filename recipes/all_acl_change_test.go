@@ -267,6 +267,18 @@ func lockedOutFollowers() map[string]func(lockout) {
 		must(x.T, put(x.ctx))
 		x.survives(put, func(c ctx) error { return failureOf(recipes.NewQueue[int](x.b, it).Take(c)) })
 	}
+	rows["Observe sees a leader that is opened after its directory"] = func(x lockout) {
+		holdClients(x.c)
+		must(x.T, failureOf(x.operator.Create(x.ctx, it, nil, zk.Persistent)))
+		leadership, err := recipes.NewElection(x.operator.WithACL(zk.CreatorACL()...), it).Campaign(x.ctx, nil)
+		must(x.T, err)
+		defer leadership.Close()
+		seen := x.start(func(c ctx) error {
+			return reaches(recipes.NewElection(x.a, it).Observe(c), func(l recipes.Leader) bool { return l.Token != 0 })
+		})
+		x.setEach(zk.OpenACL())
+		must(x.T, <-seen)
+	}
 	for then, next := range map[string]string{"is opened": "first", "resigns": "second"} {
 		rows["Observe notices that a hidden leader "+then] = func(x lockout) {
 			holdClients(x.c)

@@ -89,7 +89,8 @@ func TestApplyLagCountsWrites(t *testing.T) {
 		s := rig.Session(t, ctx, c.Member(leader))
 		rig.Quiesce(t, ctx, c)
 		c.StallDisk(slow, 10*time.Second)
-		setRoot(t, s, 4)
+		setRoot(t, s, 1) // the member may still apply the batch that its disk holds, however large that is
+		setRoot(t, s, 3)
 		brief, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		if c.Member(slow).Ready(brief) == nil { // it learns what is committed

@@ -113,7 +113,7 @@ func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
 			return opError("cron status", c.Path, zk.ErrNoNode)
 		}
 		if r.unfinished() {
-			leader, _, err := c.election().first(ctx, s)
+			leader, err := c.election().firstVisible(ctx, s)
 			if err != nil {
 				return err
 			}

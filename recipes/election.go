@@ -249,7 +249,8 @@ func leaderOf(z zk.Znode) Leader {
 }
 
 // Leader returns the leader that this member knows. It takes two local reads, however
-// many candidates there are. The error is [ErrNoLeader] if there is no leader,
+// many candidates there are, and lists their names only if the leader leaves in between.
+// The error is [ErrNoLeader] if there is no leader or an ACL hides it,
 // with [ErrMismatch] if there can be none, because the first candidate is a znode
 // that no session owns; or that of a read. The leader may have lost its place
 // already. What it does with its token or guard then fails. But a Leadership of this
@@ -388,28 +389,44 @@ func (o *observer) show(z zk.Znode, own *candidacy) {
 }
 
 // first reads the first candidate. Czxid is 0 if there is none, or if an ACL hides it.
-func (e *Election) first(ctx context.Context, s *zk.Session) (_ zk.Znode, hidden bool, _ error) {
-	for {
-		var first zk.Znode
-		err := forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
-			ok := isCandidate(zkpath.Base(z.Path))
-			if ok {
-				first = z
-			}
-			return !ok
-		})
-		if err != nil || first.Path == "" {
-			return first, false, err
+func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden bool, err error) {
+	if z, err = e.firstVisible(ctx, s); err != nil || z.Path == "" {
+		return z, false, err
+	}
+	if hidden, err = e.preceded(ctx, s, z.Path); hidden {
+		return zk.Znode{}, true, nil
+	}
+	return z, false, err
+}
+
+// firstVisible reads the first candidate that s may read.
+func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
+	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
+		ok := isCandidate(zkpath.Base(z.Path))
+		if ok {
+			first = z
 		}
-		_, hidden, err = s.Preceding(ctx, first.Path, isCandidate)
-		switch {
-		case noNode(err): // it left in between
-		case hidden:
-			return zk.Znode{}, true, nil
-		default:
-			return first, false, err
+		return !ok
+	})
+	return first, err
+}
+
+// preceded reports whether a candidate is ahead of the one at path, even if that has left.
+// A distant client that started over instead would never catch up with short leaderships.
+func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
+	if _, found, err := s.Preceding(ctx, path, isCandidate); !noNode(err) {
+		return found, err
+	}
+	place, _ := zkpath.Sequence(path)
+	for name, err := range s.ChildrenSeq(ctx, e.Path, "") {
+		if err != nil && !noNode(err) {
+			return false, err
+		}
+		if n, _ := zkpath.Sequence(name); n < place && isCandidate(name) {
+			return true, nil
 		}
 	}
+	return false, nil
 }
 
 // leaderWatch fires when the first candidate may have changed.
@@ -423,16 +440,27 @@ type leaderWatch struct {
 // watches only that znode, or the directory if there is none.
 func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
-		z, _, err := e.first(ctx, s)
+		z, err := e.firstVisible(ctx, s)
 		if err != nil {
 			return z, leaderWatch{}, err
 		}
 		if z.Stat.Czxid != 0 {
-			data, st, events, err := s.GetW(ctx, z.Path)
+			watching, stop := context.WithCancel(ctx) // the watch goes first, before the candidate leaves
+			data, st, events, err := s.GetW(watching, z.Path)
+			hidden := false
+			if err == nil {
+				hidden, err = e.preceded(ctx, s, z.Path)
+			}
+			if err == nil && !hidden {
+				return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, stop, nil}, nil
+			}
+			stop()
 			if noNode(err) {
 				continue // it left in between
 			}
-			return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, func() {}, nil}, err
+			if err != nil {
+				return z, leaderWatch{}, err
+			}
 		}
 		w, err := s.Watch(ctx, e.Path, zk.WatchSubtree|zk.WatchAccess) // an ACL may also open a candidate
 		if err != nil {

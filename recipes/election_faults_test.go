@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -369,4 +370,68 @@ func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 		synctest.Wait()
 		residue(t, ctx, c, "/e")
 	})
+}
+
+// Each candidate leaves between two reads of the client.
+func TestDistantClientKeepsUpWithShortLeaderships(t *testing.T) {
+	const roundTrip = 100 * time.Millisecond
+	for name, row := range map[string]struct {
+		term            time.Duration
+		observe, hidden bool
+	}{
+		"Leader":                          {term: roundTrip * 8 / 10},
+		"Leader, behind a hidden leader":  {term: roundTrip * 8 / 10, hidden: true},
+		"Observe":                         {term: roundTrip * 19 / 10, observe: true},
+		"Observe, behind a hidden leader": {term: roundTrip * 19 / 10, observe: true, hidden: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				holdClients(c)
+				s, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("a:b")}}})
+				must(t, err)
+				must(t, failureOf(s.Create(ctx, "/e", nil, zk.Persistent)))
+				if row.hidden {
+					defer lead(t, ctx, recipes.NewElection(s.WithACL(zk.CreatorACL()...), "/e"), "hidden").Close()
+				}
+				c.ClientNetwork().Latency(roundTrip/2, roundTrip/2)
+				client, err := c.Client(ctx, "far")
+				must(t, err)
+
+				var turns sync.WaitGroup
+				defer turns.Wait()
+				asking, cancel := context.WithTimeout(ctx, 100*roundTrip)
+				defer cancel()
+				turns.Go(func() {
+					if err := replaceCandidates(asking, s, row.term); asking.Err() == nil {
+						t.Error(err)
+					}
+				})
+				e := recipes.NewElection(client, "/e")
+				var got recipes.Leader
+				if row.observe {
+					err = reaches(e.Observe(asking), func(l recipes.Leader) bool { got = l; return true })
+				} else if got, err = e.Leader(asking); errors.Is(err, recipes.ErrNoLeader) {
+					err = nil
+				}
+				must(t, err)
+				if (got.Token == 0) != row.hidden {
+					t.Errorf("got the leader %+v", got)
+				}
+			})
+		})
+	}
+}
+
+// replaceCandidates keeps one candidate at /e, and replaces it after each term, until ctx is done.
+func replaceCandidates(ctx context.Context, s *zk.Session, term time.Duration) error {
+	for last := ""; ; time.Sleep(term) {
+		z, err := s.Create(ctx, "/e/0123456789abcdef0123456789abcdef__lock__", nil, zk.Ephemeral|zk.Sequential)
+		if err == nil && last != "" {
+			err = s.Delete(ctx, last, zk.AnyVersion)
+		}
+		if err != nil {
+			return err
+		}
+		last = z.Path
+	}
 }

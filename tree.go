@@ -316,7 +316,7 @@ func (s *Session) FullPath(path string) string { return state.AddPrefix(s.prefix
 
 // Sequential yields the children of a znode that have a sequence number, in the
 // order of these numbers, whatever their names start with. It reads them in
-// pages, as [Session.ChildrenSeq] does.
+// pages, as [Session.ChildrenSeq] does, and leaves out those that the session may not read.
 func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return s.SequentialAfter(ctx, path, "", opt...)
 }

@@ -197,7 +197,8 @@ func (m *layoutMix) warnIfMixed(log *slog.Logger) {
 }
 
 // Contender is a waiter or a holder, as of the moment when it was listed. It is
-// a plain value.
+// a plain value. A list lacks the contenders that an ACL hides from the caller, and
+// Holding does not take them into account.
 type Contender struct {
 	// Path is the contender's znode.
 	Path string
@@ -240,10 +241,7 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		return nil, preferContextError(ctx, err)
 	}
 	for i := range layout.Holders(list, func(c Contender) string { return zkpath.Base(c.Path) }) {
-		// A znode without a session holds nothing. But a Token of 0 means that
-		// an ACL hides the Stat, so that contender is assumed to have a
-		// session.
-		list[i].Holding = list[i].Session != 0 || list[i].Token == 0
+		list[i].Holding = list[i].Session != 0 // a znode without a session holds nothing
 	}
 	return list, nil
 }

@@ -274,8 +274,8 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	return Leader{}, ErrNoLeader
 }
 
-// Candidates lists the candidates, the leader first. Data is the value with
-// which they campaigned, or which they have proclaimed. It shows what this
+// Candidates lists the candidates that no ACL hides, the leader first. Data is the
+// value with which they campaigned, or which they have proclaimed. It shows what this
 // member knows, and may or may not reflect concurrent changes. It costs no
 // message, but time and memory grow with the number of candidates. If you only
 // need the leader, call Leader. Errors: those of every read.
@@ -437,7 +437,7 @@ type leaderWatch struct {
 }
 
 // firstW is first, with a watch. No candidate can get ahead of the first, so it
-// watches only that znode, or the directory if there is none.
+// watches only that znode, or the directory if there is none or an ACL hides it.
 func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
 		z, err := e.firstVisible(ctx, s)
@@ -445,7 +445,8 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 			return z, leaderWatch{}, err
 		}
 		if z.Stat.Czxid != 0 {
-			watching, stop := context.WithCancel(ctx) // the watch goes first, before the candidate leaves
+			// The watch is set before the check, during which the candidate may leave.
+			watching, stop := context.WithCancel(ctx)
 			data, st, events, err := s.GetW(watching, z.Path)
 			hidden := false
 			if err == nil {

@@ -72,8 +72,8 @@ func TestChangeIsVisibleOnReturn(t *testing.T) {
 		if voter, _ := has(b, "d"); !voter || !slices.Equal(b.voters(), []string{"a", "b", "c", "d"}) {
 			t.Errorf("the member that was asked does not show it: %v", b.voters())
 		}
-		if d.zxid()+maxLag < a.zxid() {
-			t.Errorf("it has a vote, and is at %v of %v; want it at most %d behind", d.zxid(), a.zxid(), maxLag)
+		if got, all := d.raft.LastIndex(), a.raft.LastIndex(); got+maxLag < all { // it may apply them later
+			t.Errorf("it has a vote, and is at %v of %v; want it at most %d behind", got, all, maxLag)
 		}
 		if err := errors.Join(b.Membership.Add(ctx, "op", Peer{ID: "d", Addr: "d", Voter: true}), c.Membership.Remove(ctx, "op", "stranger"), b.Membership.Add(ctx, "op", Peer{ID: "a", Addr: "the leader is a member already"})); err != nil {
 			t.Errorf("a change without effect: %v", err)

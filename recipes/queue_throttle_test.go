@@ -259,13 +259,7 @@ func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
 					defer h.work(200)()
 					for i := range testsize.Pick(60, 1200) {
 						h.own.Store(own[i%len(own)])
-						most := sessionBears - h.own.Load()
-						if len(own) > 1 && cpu != forever {
-							// Once jobs have ended, the throttle may estimate the host at its peak. Jobs
-							// then take its gaps, and can exceed what the session bears at the next peak.
-							most = sessionBears
-						}
-						h.wantFor(3*time.Second, "computing", &h.computing, 0, most)
+						h.wantFor(3*time.Second, "computing", &h.computing, 0, sessionBears-h.own.Load())
 					}
 					h.want("computing", &h.computing, int64(h.Procs()), sessionBears)
 				})

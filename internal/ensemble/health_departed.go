@@ -30,8 +30,8 @@ func (m *memberRecord) observeDeparture(incarnation uint64) {
 }
 
 // hasLeft reports whether a member has shut down, and has not been met since. A voter still
-// votes while it is stopping. So it must have said so itself, or, if it left before this
-// member could meet it, have missed the leader's poll.
+// votes while it is stopping. So it must have said so itself. If this member has never met it,
+// the leader's report has to do, which comes as soon as the voter is stopping.
 func (h *health) hasLeft(id string) bool {
 	m, met := h.roster.get(id), h.peers.lastHandshake(id).Incarnation
 	return m.departed != nil && m.departed.incarnation == met &&

@@ -77,9 +77,14 @@ func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server 
 }
 
 // quorumLeft reports whether so many voters have shut down that the rest are no quorum.
+// A leader also reports voters that are only stopping, and may be staying for this member's
+// jobs. So while it still leads, only their own goodbyes count.
 func (t *RoleTracker) quorumLeft() bool {
-	voters := t.node.voters()
-	rest := slices.DeleteFunc(slices.Clone(voters), t.health.hasLeft)
+	n, voters := t.node, t.node.voters()
+	led := time.Since(t.peers.net.LeaderHeard()) < n.load.Stretch(n.cfg.Heartbeat) && !t.health.hasLeft(n.leader())
+	rest := slices.DeleteFunc(slices.Clone(voters), func(id string) bool {
+		return t.health.hasLeft(id) && (!led || t.peers.saidGoodbye(id))
+	})
 	return len(voters) > 0 && len(rest) <= len(voters)/2
 }
 

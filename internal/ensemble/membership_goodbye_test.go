@@ -41,3 +41,37 @@ func TestLeaderTellsOfAVoterThatLeftEarlier(t *testing.T) {
 		}
 	})
 }
+
+// The observer has never met the followers, and cannot once the listeners are closed. It must
+// not give up on the job for which they stay (Q-S31), nor wait for them once they have stopped.
+func TestStoppingVotersAreAQuorumUntilTheirLeaderStops(t *testing.T) {
+	for name, goodbye := range map[string]bool{"with a goodbye": true, "in silence": false} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, c *member) {
+				time.Sleep(time.Second)
+				o := addObserver(t, ctx, network, a, "o")
+				leavesWithin := func(d time.Duration) bool {
+					ctx, cancel := context.WithTimeout(ctx, d)
+					defer cancel()
+					return o.Roles.AwaitQuorumLeft(ctx)
+				}
+				b.Membership.SetStopping(true)
+				c.Membership.SetStopping(true)
+				if leavesWithin(5 * pollEvery) {
+					t.Error("the quorum has left, want it to count while its voters are only stopping")
+				}
+				b.Close()
+				c.Close()
+				within := 1500 * time.Millisecond
+				if goodbye {
+					a.Membership.SayGoodbye(ctx)
+					within = 0
+				}
+				a.Close()
+				if !leavesWithin(within) {
+					t.Errorf("the quorum still counts %v after its stop, want it to have left", within)
+				}
+			})
+		})
+	}
+}

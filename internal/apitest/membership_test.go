@@ -496,7 +496,12 @@ func TestAnyIDWorksOverTLS(t *testing.T) {
 		checkWrites(t, m, fmt.Sprint("/", i))
 		if i == 0 {
 			first = m
-		} else if n := log.count(`"member joined the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"); n != 1 {
+			continue
+		}
+		// The new member may serve before the leader logs that it has joined.
+		joined := `"member joined the ensemble" zk=Zähler member=` + id + " addr=" + m.Addr() + " voter=true"
+		rig.Eventually(t, "the leader names "+id, func() bool { return log.count(joined) > 0 })
+		if n := log.count(joined); n != 1 {
 			t.Errorf("the leader names %s %d times, want 1: %s", id, n, log.take())
 		}
 	}

@@ -42,7 +42,7 @@ var (
 	ErrNotOwner = errors.New("recipes: not the owner of the key")
 
 	// ErrGiveUp makes Queue.Work fail a job at once, without retries, if the error
-	// of its function wraps it.
+	// of its function wraps it. A job that a shutdown has cut off is released instead.
 	ErrGiveUp = errors.New("recipes: job given up")
 
 	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.

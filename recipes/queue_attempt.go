@@ -130,6 +130,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
+	began := time.Now()
 	failure, canceled := a.call(retry.Timeout)
 	if canceled {
 		a.note(slog.LevelInfo, "job canceled", m.logArgs("attempt", m.attempts))
@@ -144,17 +145,22 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	m.failure = errorText(failure)
 	switch {
-	case errors.Is(failure, ErrGiveUp):
-		return a.fail(ctx, failure, m.attempts)
-	case failedByShutdown(a.running, failure):
+	case failedByShutdown(a.running, failure), a.forgives(failure, began, retry.Timeout):
 		return a.release(0, true)
-	case left == 0:
+	case errors.Is(failure, ErrGiveUp), left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	}
 	if chosen, ok := errors.AsType[*retryAfterError](failure); ok {
 		return a.retryLater(ctx, chosen.delay, false)
 	}
 	return a.retryLater(ctx, a.retry.after(m.attempts), false)
+}
+
+// forgives tells the throttle of a job that has failed after its timeout. It reports
+// whether the attempt does not count, because the throttle had let in too many jobs.
+func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
+	missed := timeout > 0 && time.Since(began) >= timeout
+	return missed && a.throttle.timedOut(began) && errors.Is(failure, context.DeadlineExceeded)
 }
 
 // decode sets the job's Value, and what retry leaves to each job.

@@ -189,6 +189,26 @@ func TestJobGivesUp(t *testing.T) {
 	})
 }
 
+// Q-S9
+func TestJobThatGivesUpInAShutdownIsReleased(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+		must(t, jobs.Put(ctx, "x"))
+		for _, retry := range []recipes.Retry[string]{{}, {Times: 1, Failed: dead}} {
+			began := make(chan struct{})
+			stop := startWork(t, ctx, jobs, 1, retry, func(ctx context.Context, _ *textMessage) error {
+				close(began)
+				<-ctx.Done()
+				return errors.Join(recipes.ErrGiveUp, errors.New("rpc error: canceled"))
+			})
+			soon(t, "the job", began)
+			stop()
+			if left := listJobs(t, ctx, jobs); len(left) != 1 || left[0].Attempts != 0 || left[0].Claimed {
+				t.Fatalf("got %+v, want the job, unclaimed and without attempts", left)
+			}
+		}
+	})
+}
+
 func TestJobTimesOut(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
 		must(t, jobs.Put(ctx, "x"))

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"log/slog"
+	"math"
 	"runtime"
 	"runtime/metrics"
 	"sync"
@@ -15,24 +16,36 @@ import (
 )
 
 const (
-	tolerated    = 50 * time.Millisecond // delay
-	sharePerProc = 4                     // runnable goroutines that jobs may add to those of the host
-	minPatience  = 1500 * time.Millisecond
+	toleratedDelay = 50 * time.Millisecond
+	sharePerProc   = 4 // runnable goroutines that jobs may add to those of the host
+	minPatience    = 1500 * time.Millisecond
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
 	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later, or the host is busy
 )
 
-// throttle keeps the computing jobs of one Work few (D74). More would finish no sooner, and
-// the session's heartbeats wait for a processor behind them all. That wait is the delay, and a
-// lap is one sample of it. The load is the number of goroutines that have or want a processor.
+// throttle keeps the computing jobs of one Work few. More would finish no sooner, and the
+// session's heartbeats wait for a processor behind them all.
 //
-// While the delay is too long, jobs may add only their share to the host's own load.
-// In a synctest bubble a lap takes no time, so the throttle never holds back.
+// It measures two things. The delay is how long a goroutine waits for a processor, and a
+// lap is one sample of it. The load is the number of goroutines that have or want a
+// processor. While the delay is tolerated, the limit of jobs rises to the number of loops.
+// Otherwise the load may reach a ceiling: the host's own load, and a share for the jobs.
+// Above the ceiling the throttle holds back, which cuts the limit by the excess.
+//
+// Go does not tell whose goroutines compute. So the host's load shows only while few jobs
+// run. If many run and none ends, the throttle guesses that they wait, and raises the
+// ceiling by a step. Its patience is the time before such a guess. A wrong guess adds to
+// the load, so the patience grows once that does harm: the delay nears what the session
+// bears, or a job has timed out.
+//
+// In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
+// a test, and the reasons are in D74.
 type throttle struct {
 	loops, share int
 	step         int           // how many jobs the limit rises by, and may run beside the older ones
+	tolerated    time.Duration // a delay at which it does not hold back
 	safe         time.Duration // a delay that is no threat to the session
 	scheduler    scheduler
 	log          *slog.Logger
@@ -41,19 +54,21 @@ type throttle struct {
 	mu    sync.Mutex // guards the fields below
 	limit int        // of jobs
 	jobs  int        // started, and not yet acknowledged or returned
-	holds int        // how often it has begun to hold back
-	older int        // the jobs that were there when it last began; they may only be waiting
-	most  int        // the capacity then, so that holding back never raises it
 
-	heldSince time.Time // or since an older job last ended; zero unless it holds back
-	lowest    int       // load while it holds back
-	ceiling   int       // of the load
-	basis     estimate  // of ceiling
+	holdBacks      int       // how often it has begun to hold back
+	olderJobs      int       // those that were there when it last began; they may only be waiting
+	capacityBefore int       // it last began, so that holding back never raises the capacity
+	heldSince      time.Time // or since an older job last ended; zero unless it holds back
+	lowestLoad     int       // while it holds back
 
-	lap, delay time.Duration // the last ones
-	load       int           // smoothed
-	waiting    int           // by how many the running jobs have lately outnumbered the load
-	lapBegan   time.Time     // zero between samples
+	ceiling      int // of the load
+	lastEstimate estimate
+	strictSince  time.Time // when a job first timed out among too many computing ones
+
+	lap, delay  time.Duration // the last ones
+	load        int           // smoothed
+	waitingJobs int           // by how many the running jobs have lately outnumbered the load
+	lapBegan    time.Time     // zero between samples
 
 	sampled, grown, progressed, warned time.Time
 
@@ -63,7 +78,8 @@ type throttle struct {
 
 // estimate is what the throttle saw when it last raised the ceiling, or at the lowest load since.
 type estimate struct {
-	jobs, all, load, margin int // all is the jobs of the process; the ceiling stays within margin of the load
+	jobs, processJobs, load int
+	margin                  int // the ceiling stays within it of the load
 	patience                time.Duration
 }
 
@@ -92,14 +108,18 @@ func (goScheduler) Load() int {
 	return int(n[0].Value.Uint64()+n[1].Value.Uint64()) - 1
 }
 
-func newThrottle(ctx context.Context, loops int, timeout time.Duration, log *slog.Logger) *throttle {
+func newThrottle(ctx context.Context, loops int, timeout time.Duration, disabled bool, log *slog.Logger) *throttle {
 	s, ok := ctx.Value(schedulerKey{}).(scheduler)
 	if !ok {
 		s = goScheduler{}
 	}
 	t := &throttle{
 		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, scheduler: s, log: log,
-		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(), safe: timeout / 25,
+		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(),
+		tolerated: toleratedDelay, safe: timeout / 25,
+	}
+	if disabled { // It still counts the jobs, for a shutdown and for the other calls of Work.
+		t.tolerated = math.MaxInt64
 	}
 	t.freed.L = &t.mu
 	return t
@@ -110,12 +130,15 @@ func (t *throttle) room(load int) int {
 	if t.delay > t.safe {
 		return t.ceiling - load
 	}
-	added := min(t.jobs-t.basis.jobs, int(t.scheduler.Jobs().Load())-t.basis.all)
-	return t.ceiling + max(t.waiting, (added-(load-t.basis.load))/2) - load
+	last := t.lastEstimate
+	added := min(t.jobs-last.jobs, int(t.scheduler.Jobs().Load())-last.processJobs)
+	return t.ceiling + max(t.waitingJobs, (added-(load-last.load))/2) - load
 }
 
 // capacity returns how many jobs may run. The caller holds mu.
-func (t *throttle) capacity() int { return min(max(t.limit, min(t.older+t.step, t.most)), t.loops) }
+func (t *throttle) capacity() int {
+	return min(max(t.limit, min(t.olderJobs+t.step, t.capacityBefore)), t.loops)
+}
 
 // workers returns how many loops may work.
 func (t *throttle) workers() int {
@@ -165,10 +188,10 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	}
 	t.load = min(count, t.load+1+(count-t.load)/4)         // Goroutines that only wake up cause spikes.
 	running := min(t.jobs, int(t.scheduler.Jobs().Load())) // The others are being acknowledged.
-	t.waiting = max(running-count, t.waiting*15/16)
+	t.waitingJobs = max(running-count, t.waitingJobs*15/16)
 	t.learn(now)
 	room := t.loops
-	if t.delay > tolerated {
+	if t.delay > t.tolerated {
 		if t.holdBack(now, count) {
 			return time.After(growEvery)
 		}
@@ -194,53 +217,71 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 		return false
 	}
 	if t.heldSince.IsZero() {
-		t.heldSince, t.lowest, t.older, t.most = now, load, t.jobs, t.capacity()
-		t.holds++
+		t.heldSince, t.lowestLoad, t.olderJobs, t.capacityBefore = now, load, t.jobs, t.capacity()
+		t.holdBacks++
 	}
-	if load < t.lowest && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
+	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
 		t.heldSince = now // No job of this Work explains the fall, so another may be giving way.
 	}
-	t.lowest, t.limit = min(t.lowest, load), min(t.limit, max(t.jobs+t.room(load), 0))
+	t.lowestLoad, t.limit = min(t.lowestLoad, load), min(t.limit, max(t.jobs+t.room(load), 0))
 	return true
 }
 
-// learn estimates the host's own load. Go does not tell whose goroutines compute, so that
-// shows only while few jobs run. If the jobs do not end, it guesses that they wait.
+// learn estimates the host's own load, and sets the ceiling by it.
 func (t *throttle) learn(now time.Time) {
-	all := int(t.scheduler.Jobs().Load())
-	if t.load < t.basis.load {
-		t.basis.jobs, t.basis.all, t.basis.load = t.jobs, all, t.load
+	processJobs, last := int(t.scheduler.Jobs().Load()), &t.lastEstimate
+	if t.load < last.load {
+		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
-	t.ceiling = max(min(t.ceiling, t.load+t.basis.margin), t.share) // Jobs must not fill the host's gaps.
+	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share) // Jobs must not fill the host's gaps.
 	// The jobs of other calls of Work count as the host's up to one share, or the calls would outbid each other.
-	host := t.load - max(t.jobs, all-t.share)
+	host := t.load - max(t.jobs, processJobs-t.share)
+	due, patience := t.patience(processJobs)
 	switch {
 	case t.load <= t.step:
-		t.basis = estimate{}
+		*last = estimate{}
 	case t.heldSince.IsZero():
 	case t.jobs <= t.step && host+t.share > t.ceiling:
-		t.ceiling, t.basis = host+t.share, estimate{t.jobs, all, t.load, t.share, 0}
-	case t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= t.patience(all):
-		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowest-all, 0)/8 // The host's load varies.
-		t.basis = estimate{t.jobs, all, t.lowest, margin, t.patience(all)}
-		t.ceiling, t.heldSince = t.ceiling+margin-t.room(t.lowest), time.Time{}
+		*last = estimate{jobs: t.jobs, processJobs: processJobs, load: t.load, margin: t.share}
+		t.ceiling = host + t.share
+	case t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= due:
+		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowestLoad-processJobs, 0)/8 // The host's load varies.
+		*last = estimate{jobs: t.jobs, processJobs: processJobs, load: t.lowestLoad, margin: margin, patience: patience}
+		t.ceiling, t.heldSince = t.ceiling+margin-t.room(t.lowestLoad), time.Time{}
 	}
 }
 
-// patience returns how long to hold back before a guess. It quadruples if the load has risen with the jobs.
-func (t *throttle) patience(all int) time.Duration {
-	d := max(t.basis.patience, minPatience)
-	if added := all - t.basis.all; added > 0 && 2*(t.lowest-t.basis.load) >= added {
-		return 4 * d
+// patience returns how long to hold back before a guess, and the patience after that guess.
+// Once more jobs may do harm, it quadruples if the load has risen with the jobs.
+func (t *throttle) patience(processJobs int) (due, next time.Duration) {
+	last := t.lastEstimate
+	if t.strictSince.IsZero() && t.delay < t.safe/2 {
+		return minPatience, last.patience // The host may only be pausing.
+	}
+	d := max(last.patience, minPatience)
+	if added := processJobs - last.processJobs; added > 0 && 2*(t.lowestLoad-last.load) >= added {
+		d *= 4
 	} else if added >= t.step {
-		return max(d/4, minPatience)
+		d = max(d/4, minPatience)
 	}
-	return d
+	return d, d
 }
 
-// start reports whether a claimed job may start. If so, the caller must pass holds to finish.
+// timedOut notes that a job has missed its Timeout. The first time that too many jobs compute then,
+// the throttle takes back its guesses. It reports whether the job began before that, and so is not to blame.
+func (t *throttle) timedOut(began time.Time) (forgiven bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if load := t.scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
+		t.ceiling, t.strictSince = t.share, time.Now()
+		t.holdBack(t.strictSince, load)
+	}
+	return began.Before(t.strictSince)
+}
+
+// start reports whether a claimed job may start. If so, the caller must pass holdBacks to finish.
 // Many claims can be under way when the first of their jobs fill the processors.
-func (t *throttle) start() (holds int, ok bool) {
+func (t *throttle) start() (holdBacks int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
@@ -250,23 +291,23 @@ func (t *throttle) start() (holds int, ok bool) {
 		t.lapBegan = now
 		wait.Signal(t.wake)
 	}
-	if t.delay > tolerated && t.jobs >= t.step {
+	if t.delay > t.tolerated && t.jobs >= t.step {
 		t.holdBack(now, t.scheduler.Load())
 	}
 	if t.jobs >= t.capacity() {
 		return 0, false
 	}
 	t.jobs, t.progressed = t.jobs+1, now
-	t.lowest++ // The next sample corrects this if the job only waits.
-	return t.holds, true
+	t.lowestLoad++ // The next sample corrects this if the job only waits.
+	return t.holdBacks, true
 }
 
-func (t *throttle) finish(holds int) {
+func (t *throttle) finish(holdBacks int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.jobs, t.progressed = t.jobs-1, time.Now()
-	if holds != t.holds {
-		t.older--
+	if holdBacks != t.holdBacks {
+		t.olderJobs--
 		if !t.heldSince.IsZero() && t.room(t.load) < 0 && t.jobs >= t.share {
 			t.heldSince, t.ceiling = t.progressed, max(t.ceiling-1, t.share) // It may have counted as host load.
 		}
@@ -284,7 +325,8 @@ func (t *throttle) warn() {
 	t.mu.Unlock()
 	if due {
 		t.log.Warn("holding back jobs, because goroutines wait for a processor",
-			"delay", delay.Round(time.Millisecond), "tolerated", tolerated,
-			"running", running, "workers", t.loops)
+			"delay", delay.Round(time.Millisecond), "tolerated", t.tolerated,
+			"running", running, "workers", t.loops,
+			"advice", "give long jobs a queue of their own, or set DisableThrottle in the Retry or the Pool")
 	}
 }

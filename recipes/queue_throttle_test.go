@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/recipes/jobs"
 	"github.com/zk/zk/zktest"
 )
 
@@ -32,12 +34,13 @@ type busyHost struct {
 	queue busyQueue
 	retry recipes.Retry[cpuJob]
 	noise func() float64 // by which a lap is multiplied; nil for none
+	late  error          // what a job returns after its Timeout
 
 	own       atomic.Int64 // the host's goroutines that compute
 	computing atomic.Int64 // jobs
 	jobs      atomic.Int64 // the throttles' count
 
-	running, done, short, redelivered, arrived atomic.Int64
+	running, done, short, redelivered, arrived, timedOut atomic.Int64
 }
 
 type busyQueue interface {
@@ -115,6 +118,10 @@ func (h *busyHost) run(ctx context.Context, m *recipes.Message[cpuJob]) error {
 	}
 	for left := job.CPU; left > 0 && ctx.Err() == nil; left -= timeSlice {
 		time.Sleep(max(h.lap(), timeSlice))
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		h.timedOut.Add(1)
+		return h.late
 	}
 	if job == shortJob {
 		h.short.Add(1)
@@ -212,6 +219,148 @@ func TestWorkRunsAllWorkersWhileFewJobsCompute(t *testing.T) {
 }
 
 // Q-L8
+func TestWorkRunsAllWorkersWhileTheSessionIsSafe(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		defer h.work(60)()
+		h.put(5, cpuJob{Wait: forever})
+		h.put(19, cpuJob{CPU: forever})
+		time.Sleep(time.Minute)
+		h.put(100, cpuJob{Wait: time.Minute})
+		h.wantWithin(20*time.Second, "running", &h.running, 60)
+		h.wantFor(5*time.Second, "running", &h.running, 60, 60)
+	})
+}
+
+// Q-L8
+func TestShortJobsPassLongOnesThatCompute(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		defer h.work(50)()
+		for range 16 {
+			h.put(1, cpuJob{CPU: time.Minute})
+			time.Sleep(250 * time.Millisecond)
+		}
+		for range 25 {
+			h.put(1, shortJob)
+			time.Sleep(200 * time.Millisecond)
+		}
+		h.wantWithin(5*time.Second, "done beside the long ones", &h.short, 25)
+		h.want("computing", &h.computing, 16, 16)
+	})
+}
+
+// timingOut puts 60 jobs, each with one attempt and a Timeout of 15 s. Jobs of 2 s miss that once more than 15 compute.
+func (h *busyHost) timingOut(cpu time.Duration, late error) (deadLetters func() int) {
+	dead := recipes.NewQueue[cpuJob](h.s, "/dead")
+	h.late, h.retry.Timeout, h.retry.Times, h.retry.Failed = late, 15*time.Second, 1, dead
+	h.put(60, cpuJob{CPU: cpu})
+	return func() int {
+		n, err := dead.Len(h.ctx)
+		must(h.t, err)
+		return n
+	}
+}
+
+// Q-L8, Q-S9
+func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
+	for name, late := range map[string]error{
+		"wrapped":  fmt.Errorf("resize: %w", context.DeadlineExceeded),
+		"given up": errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded),
+	} {
+		t.Run(name, func(t *testing.T) {
+			onBusyHost(t, "plain", func(h *busyHost) {
+				deadLetters := h.timingOut(2*time.Second, late)
+				defer h.slowWrites()()
+				defer h.work(40)()
+				h.wantWithin(3*time.Minute, "done", &h.done, 60)
+				h.want("timed out", &h.timedOut, 1, 25)
+				if n := deadLetters(); n > 0 {
+					h.t.Errorf("%d dead letters, want none", n)
+				}
+			})
+		})
+	}
+}
+
+// Q-S9
+func TestOnlyTheDeadlinesErrorIsForgiven(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		deadLetters := h.timingOut(2*time.Second, errors.New("the image is damaged"))
+		defer h.slowWrites()()
+		defer h.work(40)()
+		time.Sleep(3 * time.Minute)
+		h.want("timed out", &h.timedOut, 1, 25)
+		h.want("done", &h.done, 60-h.timedOut.Load(), 60-h.timedOut.Load())
+		if n := deadLetters(); int64(n) != h.timedOut.Load() {
+			h.t.Errorf("%d dead letters, want one for each of %d timeouts", n, h.timedOut.Load())
+		}
+	})
+}
+
+// Q-S9
+func TestJobThatAlwaysHangsBecomesADeadLetter(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		deadLetters := h.timingOut(forever, context.DeadlineExceeded)
+		defer h.work(40)()
+		time.Sleep(3 * time.Minute)
+		h.want("timed out", &h.timedOut, 61, 60+40) // Only those of the first round run again.
+		if n := deadLetters(); n != 60 {
+			h.t.Errorf("%d dead letters, want all 60 jobs", n)
+		}
+	})
+}
+
+// Q-L8
+func TestDisabledThrottleRunsAllWorkers(t *testing.T) {
+	onBusyHosts(t, func(h *busyHost) {
+		h.retry.DisableThrottle = true
+		h.own.Store(100)
+		defer h.work(60)()
+		h.put(30, cpuJob{CPU: forever})
+		time.Sleep(5 * time.Second)
+		h.put(70, cpuJob{CPU: forever})
+		time.Sleep(time.Second)
+		h.wantFor(5*time.Second, "computing", &h.computing, 60, 60)
+		h.want("redelivered", &h.redelivered, 0, 0)
+		h.wantWarnings(0)
+	})
+}
+
+// Q-S9
+func TestDisabledThrottleForgivesNoTimeout(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.retry.DisableThrottle = true
+		deadLetters := h.timingOut(2*time.Second, context.DeadlineExceeded)
+		defer h.work(60)()
+		time.Sleep(time.Minute)
+		if n := deadLetters(); n != 60 || h.timedOut.Load() != 60 {
+			h.t.Errorf("%d dead letters after %d timeouts, want 60 of each", n, h.timedOut.Load())
+		}
+	})
+}
+
+// Q-L8
+func TestPoolCanDisableTheThrottle(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		pool, report := jobs.NewPool(h.s, "/pool"), jobs.Kind[int]{Name: "report"}
+		pool.DisableThrottle = true
+		report.Handle(pool, func(ctx context.Context, _ *jobs.Job[int]) error {
+			h.computing.Add(1)
+			<-ctx.Done()
+			return nil
+		})
+		ctx, stop := context.WithCancel(context.WithValue(h.ctx, recipes.SchedulerKey{}, h))
+		ended := started(1, func(int) error { return pool.Work(ctx, 30) })
+		defer func() { stop(); <-ended }()
+		for i := range 30 {
+			_, err := report.Enqueue(ctx, pool, i, recipes.EnqueueOptions{})
+			must(h.t, err)
+			time.Sleep(100 * time.Millisecond)
+		}
+		h.want("computing", &h.computing, 30, 30)
+	})
+}
+
+// Q-L8
 func TestWorkSettlesAtWhatTheSessionBears(t *testing.T) {
 	onBusyHosts(t, func(h *busyHost) {
 		h.put(400, cpuJob{Wait: 300 * time.Millisecond, CPU: 200 * time.Millisecond})
@@ -223,6 +372,9 @@ func TestWorkSettlesAtWhatTheSessionBears(t *testing.T) {
 		h.wantWarnings(1)
 		if !h.log.has("tolerated=50ms") || !h.log.has("queue=/q") {
 			h.t.Error("the warning does not name the queue and the tolerated delay")
+		}
+		if !h.log.has("DisableThrottle") || !h.log.has("a queue of their own") {
+			h.t.Error("the warning does not name both remedies")
 		}
 	})
 }
@@ -244,7 +396,8 @@ func TestBusyWorkLeavesJobsToOthers(t *testing.T) {
 	})
 }
 
-// Q-L8
+// Q-L8. A lease lasts 9 s from the sending of a heartbeat. That one and the next must get their answers within it.
+// So what the session must bear is the mean delay of three phases of the host, and not that of its peak.
 func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
 	pausing := func(after int) []int64 { return append(slices.Repeat([]int64{20}, after), 0) }
 	for name, own := range map[string][]int64{
@@ -259,13 +412,25 @@ func TestJobsThatComputeForLongKeepTheSession(t *testing.T) {
 					defer h.work(200)()
 					for i := range testsize.Pick(60, 1200) {
 						h.own.Store(own[i%len(own)])
-						h.wantFor(3*time.Second, "computing", &h.computing, 0, sessionBears-h.own.Load())
+						h.wantFor(3*time.Second, "computing", &h.computing, 0, sessionBears-highestMean(own, 3))
 					}
 					h.want("computing", &h.computing, int64(h.Procs()), sessionBears)
 				})
 			})
 		}
 	}
+}
+
+// highestMean returns the highest mean of n loads in a row, if loads repeat.
+func highestMean(loads []int64, n int) (highest int64) {
+	for first := range loads {
+		var sum int64
+		for i := range n {
+			sum += loads[(first+i)%len(loads)]
+		}
+		highest = max(highest, sum/int64(n))
+	}
+	return highest
 }
 
 // Q-L8. Jobs of 0.4 s meet a Timeout of 5 s if at most 25 share the two processors.
@@ -315,7 +480,7 @@ func TestWorkTakesNoJobsForTheHostsLoad(t *testing.T) {
 				time.Sleep(20 * time.Millisecond)
 			}
 		}
-		time.Sleep(time.Minute) // The first jobs are too many, and end only after Work has accepted their delay.
+		time.Sleep(time.Minute) // The first jobs are too many, and end only after Work has let in more.
 		h.wantFor(time.Minute, "computing", &h.computing, 0, 60)
 	})
 }
@@ -345,7 +510,7 @@ func TestShortJobsFlowBesideLongOnesOnABusyHost(t *testing.T) {
 		h.put(30, shortJob)
 		h.wantWithin(time.Second, "done while Work holds back", &h.short, 30)
 		h.put(100, cpuJob{Wait: forever})
-		h.wantWithin(time.Minute, "running once the delay counts as the host's", &h.running, 60)
+		h.wantWithin(time.Minute, "running once the load counts as the host's", &h.running, 60)
 	})
 }
 
@@ -405,7 +570,7 @@ func TestComputingJobsInheritNoWorkersFromWaitingOnes(t *testing.T) {
 	})
 }
 
-// Q-L8. The host's own delay is accepted, but not what the jobs would add to it.
+// Q-L8. The ceiling has room for the host's own load, but not for all that the jobs would add.
 func TestComputingJobsStayFewOnABusyHost(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		h.own.Store(50)
@@ -417,7 +582,7 @@ func TestComputingJobsStayFewOnABusyHost(t *testing.T) {
 }
 
 // Q-L8
-func TestAcceptedDelayEndsWithTheHostsLoad(t *testing.T) {
+func TestCeilingFallsWithTheHostsLoad(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		h.own.Store(150)
 		defer h.work(200)()
@@ -467,23 +632,23 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 	long, party, short, computing := r.IntN(15), r.IntN(30), 1+r.IntN(40), r.IntN(2)*r.IntN(160)
 	cpu := time.Duration(1+r.IntN(25)) * timeSlice
 	h.t.Logf("host %d; jobs: %d long, %d in a party, %d short, %d of %v", own, long, party, short, computing, cpu)
-	var jobs []cpuJob
+	var mix []cpuJob
 	add := func(n int, job cpuJob) {
 		for range n {
-			jobs = append(jobs, job)
+			mix = append(mix, job)
 		}
 	}
 	add(long, cpuJob{Wait: forever})
 	add(party, cpuJob{Party: h.arrived.Load() + int64(party)})
 	add(short, shortJob)
 	add(computing, cpuJob{CPU: cpu})
-	r.Shuffle(len(jobs), func(i, j int) { jobs[i], jobs[j] = jobs[j], jobs[i] })
+	r.Shuffle(len(mix), func(i, j int) { mix[i], mix[j] = mix[j], mix[i] })
 
-	want := h.done.Load() + int64(len(jobs)-long)
+	want := h.done.Load() + int64(len(mix)-long)
 	h.own.Store(own)
 	var puts sync.WaitGroup
 	defer puts.Wait()
-	for _, job := range jobs {
+	for _, job := range mix {
 		puts.Go(func() {
 			if err := h.queue.Put(h.ctx, job); err != nil {
 				h.t.Errorf("Put: %v", err)
@@ -491,7 +656,7 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 		})
 		time.Sleep(timeSlice / 2) // The model starts any number of jobs in no time, which no processor can.
 	}
-	// On a host that threatens the session, a party may have to wait until Work accepts the delay.
+	// On a host that threatens the session, a party may have to wait until Work guesses that its jobs wait.
 	patience := 10 * time.Minute
 	if own < 30 {
 		patience = 30 * time.Second

@@ -60,6 +60,11 @@ type Retry[T any] struct {
 	// PerJob, if set, replaces Times and Timeout for each job, once that is decoded.
 	// It requires Failed. Package jobs uses it for its kinds of job.
 	PerJob JobPolicy[T]
+
+	// DisableThrottle makes Work always run n jobs, however busy the processors are.
+	// The price: too many computing jobs delay the heartbeats, and cost the process its
+	// session, with its locks and claims. Stay below 20 of them for each processor.
+	DisableThrottle bool
 }
 
 // JobPolicy lets the jobs of one queue differ in their attempts and their timeout.
@@ -133,18 +138,20 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // when retry.Timeout has passed; and by Cancel. If do returns any error after ctx
 // and the grace have ended, as in a graceful shutdown, the job is released at once,
 // and that delivery does not count as an attempt. Nor does it count if do snoozes
-// the job with [Message.Nack]. Every other delivery counts, also one that ends
-// because the process crashes or loses its session. So a job that crashes its
-// worker runs at most retry.Times times. A crash uses up an attempt of every job
-// that the process was running, or had prefetched: see [Retry.Prefetch].
+// the job with [Message.Nack], or if the throttle forgives its timeout: see below.
+// Every other delivery counts, also one that ends because the process crashes or
+// loses its session. So a job that crashes its worker uses up its attempts. A crash
+// uses up one of every job that the process was running, or had prefetched: see
+// [Retry.Prefetch].
 //
 // If do panics or calls runtime.Goexit, the attempt has failed. That is logged
 // with do's stack, and Work continues.
 //
 // A job without attempts left moves to retry.Failed in one transaction, with
 // its last error and its number of attempts: see [Queue.Jobs] and Redrive. So does a job
-// whose error wraps [ErrGiveUp]; without retry.Failed it is deleted. If the move
-// fails, as when retry.Failed is full, that is logged and the job is retried.
+// whose attempt counts and whose error wraps [ErrGiveUp]; without retry.Failed it is
+// deleted. If the move fails, as when retry.Failed is full, that is logged and the
+// job is retried.
 //
 // A job that cannot be decoded, or on which the codec panics, may come from a
 // newer release of your program. So it is logged and left to other workers, and
@@ -177,10 +184,13 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 //
 // In layout Kazoo, the calls of Work that have idle workers get jobs in turn.
 //
-// While goroutines wait for a processor longer than 50 ms, Work aims at four computing
-// jobs for each processor. It then logs a warning and runs fewer than n jobs, but at least
-// GOMAXPROCS+1. It returns to n step by step if more jobs add no load. A claimed job that
-// may not start goes back, which uses no attempt. In a synctest bubble none of this happens.
+// While goroutines wait for a processor longer than 50 ms, a throttle aims at four computing
+// jobs for each processor. Work then logs a warning and runs fewer than n jobs, but at least
+// GOMAXPROCS+1. It returns to n step by step while no job ends, or if more jobs add no load.
+// A claimed job that may not start goes back, which uses no attempt. The first time that a
+// job times out among too many computing ones, the throttle becomes stricter, and forgives the
+// jobs that run then: those that time out with an error that wraps context.DeadlineExceeded
+// go back too. None of this happens with retry.DisableThrottle, or in a synctest bubble.
 //
 // Cost: n+2 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout
@@ -272,7 +282,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
 	w.limits = &limitWaiter{src: w.src, warning: noRoomToClaim, about: slog.String("queue", w.path)}
-	w.throttle = newThrottle(ctx, n, s.Timeout(), w.log)
+	w.throttle = newThrottle(ctx, n, s.Timeout(), w.retry.DisableThrottle, w.log)
 	defer announceJobs(some, w.running, s, w.throttle.busy)()
 	go runAndReport(func() error { return w.throttle.run(some) }, report)
 	w.delayed = make(chan struct{}, 1)

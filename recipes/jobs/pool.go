@@ -29,6 +29,10 @@ type Pool struct {
 	Grace    time.Duration
 	Prefetch int
 
+	// DisableThrottle makes Work always run n jobs, as in recipes.Retry. The price: too
+	// many computing jobs cost the process its session.
+	DisableThrottle bool
+
 	// Wrap, if set, is called in place of every handler, for logging, tracing or
 	// recovery. next calls the handler, and Wrap's result counts as the handler's.
 	// job is a copy, whose Args have the kind's type.
@@ -63,6 +67,7 @@ func (p *Pool) Work(ctx context.Context, n int) error {
 	// Both queues get the same codec, so that a dead letter has the bytes of its job.
 	retry := recipes.Retry[Payload]{
 		Failed: withCodec(p.Failed, known), PerJob: known, Grace: p.Grace, Prefetch: p.Prefetch,
+		DisableThrottle: p.DisableThrottle,
 	}
 	return withCodec(p.Queue, known).Work(ctx, n, retry, func(ctx context.Context, m *message) error {
 		run := known.byName[m.Value.Kind].run

@@ -80,6 +80,7 @@ type Queue[T any] struct {
 	Codec   Codec[T] // default JSON
 	// MaxItems limits the entries, claimed ones included; 0 means no limit.
 	// Each put checks it. Each producer follows its own, so give all the same.
+	// Enqueue follow-up jobs through a Queue without it, or a full queue cannot drain.
 	MaxItems int
 	Layout   Layout // default Kazoo
 

@@ -93,6 +93,21 @@ func TestRunNowKeepsAttemptsIDAndOrderKey(t *testing.T) {
 	})
 }
 
+func TestRunNowResetsEnqueuedOnlyOfAJobThatHasNotRun(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		q := recipes.NewQueue[string](session(t, ctx, c.Member(0)), "/q")
+		addRetry(t, ctx, q, "retry", recipes.EnqueueOptions{})
+		enqueue(t, ctx, q, "scheduled", recipes.EnqueueOptions{Delay: time.Hour}, true)
+		time.Sleep(time.Minute)
+		counts(t, 2)(q.RunNow(ctx, recipes.JobDelayed))
+		for _, job := range listJobs(t, ctx, q) {
+			if reset := time.Since(job.Enqueued) < 30*time.Second; reset != (job.Value == "scheduled") {
+				t.Errorf("%s was enqueued %v ago", job.Value, time.Since(job.Enqueued))
+			}
+		}
+	})
+}
+
 func TestRunNowWakesWorkersAndRunsEachJobOnce(t *testing.T) {
 	testsize.SkipByDefault(t, "it runs many jobs")
 	for _, layout := range []recipes.Layout{recipes.Kazoo, recipes.CuratorDelay} {

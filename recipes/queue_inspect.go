@@ -51,7 +51,8 @@ type Job[T any] struct {
 	Error, Source string
 
 	// Enqueued is when the job was enqueued or redriven, for a dead letter into its
-	// source. In layout Kazoo it stays the same through retries and snoozes.
+	// source. In layout Kazoo it stays the same through retries and snoozes. RunNow
+	// resets it for a job that no worker has had yet.
 	Enqueued time.Time
 }
 

@@ -25,7 +25,8 @@ import (
 // names are those of [Job.Name]. Without names it moves every job that is in the
 // queue when it starts, except claimed ones. Each job moves in one transaction,
 // so it is never lost or duplicated, even if Redrive is called twice at once.
-// Many jobs share a transaction, and they keep the order of the names.
+// Many jobs share a transaction, and they keep the order of the names. A retry or a
+// snooze in this queue renames a dead letter, which then loses its place.
 // If the destination is full, Redrive waits for room until ctx is done.
 //
 // It stops at a hard quota, with [zk.ErrQuotaExceeded]. But a client cannot read quotas

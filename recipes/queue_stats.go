@@ -182,7 +182,11 @@ func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [histor
 			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
 				return n, err
 			}
-			n[groupOf(attemptsOf(stats[i]))]++
+			attempts := attemptsOf(stats[i])
+			if stats[i].Pzxid > stats[i].Mzxid { // The last attempt began after the delay, and was not refunded.
+				attempts--
+			}
+			n[groupOf(max(attempts, 0))]++
 		}
 		after = layout.AfterPriority(head.prio)
 	}

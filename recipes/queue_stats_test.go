@@ -77,3 +77,18 @@ func TestStatsFindsAStarvedJobBehindDelayedOnes(t *testing.T) {
 		}
 	})
 }
+
+func TestStatsCountsARetryOnlyAfterItsDelay(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		jobs := recipes.NewQueue[string](session(t, ctx, c.Member(0)), "/jobs")
+		enqueue(t, ctx, jobs, "reminder", recipes.EnqueueOptions{Delay: time.Second}, true)
+		for attempt, want := range [][2]int{{0, 0}, {1, 0}, {1, 0}, {1, 1}} {
+			m, err := jobs.Receive(ctx)
+			must(t, err)
+			if st, err := jobs.Stats(ctx); [2]int{st.Retrying, st.Failing} != want || err != nil {
+				t.Errorf("in attempt %d: got %+v, %v, want %v retrying and failing", attempt+1, st, err, want)
+			}
+			must(t, m.Nack(ctx, time.Second))
+		}
+	})
+}

@@ -155,8 +155,8 @@ func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string, orpha
 //
 // The job is not retried. If it is running, Work cancels its function's context
 // with the cause [ErrBroken], and an Ack fails with ErrBroken.
-// Cancel does not wait for the function. Until that returns, the job still holds
-// its order key and counts towards the limit.
+// Cancel does not wait for the function. Until that returns, or calls Ack or Nack,
+// the job still holds its order key and counts towards the limit.
 //
 // It is one write. Errors: those of every write.
 func (q *Queue[T]) Cancel(ctx context.Context, id string) (canceled bool, err error) {

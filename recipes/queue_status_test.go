@@ -180,6 +180,29 @@ func TestCancelStopsARunningJob(t *testing.T) {
 	})
 }
 
+// Q-S15
+func TestAckOfACanceledJobFreesItsOrderKey(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, _ *textQueue) {
+		for _, id := range []string{"first", "second"} {
+			enqueue(t, ctx, jobs, id, recipes.EnqueueOptions{ID: id, OrderKey: "k"}, true)
+		}
+		first, err := jobs.Receive(ctx)
+		must(t, err)
+		_, err = jobs.Cancel(ctx, "first")
+		must(t, err)
+		second := started(1, func(int) error {
+			m, err := jobs.Receive(ctx)
+			if err != nil {
+				return err
+			}
+			return m.Ack(ctx)
+		})
+		still(t, "the key is free before the Ack", second)
+		wants(t, first.Ack(ctx), recipes.ErrBroken)
+		must(t, soon(t, "the second job", second))
+	})
+}
+
 func TestRedriveKeepsIDAndKey(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, dead *textQueue) {
 		for _, id := range []string{"free", "reused"} {

@@ -4,11 +4,13 @@ package recipes
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
@@ -31,15 +33,20 @@ import (
 // watch, one local read for each change, and a goroutine until they return.
 //
 // A listed instance has a live session, but may still not answer: see
-// [Provider.NoteError]. A znode that is no instance never keeps the others from
-// being listed.
+// [Provider.Do]. A znode that is no instance never keeps the others from
+// being listed. An instance whose payload does not decode as T is such a znode, so a
+// caller that needs no payload should use struct{}, which ignores them all.
 type Registry[T any] struct {
 	_ noCopy
 
 	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session a registration ends with that one
 	Base    string
 	Codec   Codec[Instance[T]] // default: Curator's JSON
+
+	undecodable atomic.Pointer[sync.Map] // the paths that Instances left out last, by service; a pointer is comparable
 }
+
+const skipsUndecodable = "registry skips a znode that it cannot decode as an instance"
 
 // NewRegistry returns the registry below base.
 func NewRegistry[T any](s zk.SessionSource, base string) *Registry[T] {
@@ -317,7 +324,7 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 // Instances returns the instances of a service, in the order of their znodes,
 // all as of one zxid. This is what this member knows, which may be stale. It
 // includes those that are not enabled. It leaves out znodes that are no
-// instances, which Watch reports. It costs no message, but decodes every
+// instances, and warns once of each. It costs no message, but decodes every
 // instance each time; a Provider does so only once. Errors: those of every
 // read, and [zk.ErrBadArguments] for an invalid name.
 func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Instance[T], err error) {
@@ -330,12 +337,34 @@ func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Inst
 		return nil, err
 	}
 	list, err := readChildren(ctx, s, dir)
+	bad := map[string]error{}
 	for _, z := range list {
 		if in, err := r.decode(z); err == nil {
 			all = append(all, in)
+		} else {
+			bad[z.Path] = err
 		}
 	}
+	if err == nil {
+		r.warnOfNew(s.Logger(), service, bad)
+	}
 	return all, err
+}
+
+// warnOfNew logs the errors of the paths that the last list of service did not leave out.
+func (r *Registry[T]) warnOfNew(log *slog.Logger, service string, bad map[string]error) {
+	r.undecodable.CompareAndSwap(nil, &sync.Map{})
+	if len(bad) == 0 {
+		r.undecodable.Load().Delete(service)
+		return
+	}
+	last, _ := r.undecodable.Load().Swap(service, bad)
+	known, _ := last.(map[string]error)
+	for path, err := range bad {
+		if known[path] == nil {
+			log.Warn(skipsUndecodable, "err", err)
+		}
+	}
 }
 
 // decode reads an instance; the error is a *DecodeError.

@@ -115,9 +115,9 @@ func deref[V any](p *V, otherwise V) V {
 }
 
 // decodePayload decodes a payload. It also accepts an array of a Java class and
-// a payload, which is how Curator writes numbers and lists.
+// a payload, which is how Curator writes numbers and lists. struct{} ignores any.
 func decodePayload[T any](b json.RawMessage) (payload T, err error) {
-	if len(b) == 0 {
+	if _, unwanted := any(payload).(struct{}); unwanted || len(b) == 0 {
 		return payload, nil
 	}
 	if err = json.Unmarshal(b, &payload); err == nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // Picks yields each enabled instance once, for a call that may try several.
-// Stop when one has succeeded, and report the others with [Provider.NoteError]. The first
+// Stop when one has succeeded, and report each with [Provider.NoteResult]. The first
 // is the one that Pick would return. The strategy chooses each further one among
 // the rest; without a strategy, chance does. Instances that Pick skips come last,
 // so a service whose instances have all failed is reached as soon as one is back.

@@ -20,10 +20,13 @@ type instancePool[T any] struct {
 	tree          *subtree.Tree // the version that the instances were decoded from
 	byPath        map[string]*listedInstance[T]
 	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may have one
+	undecodable   map[string]bool                      // by path
+
+	results map[incarnation]results // only of those in byIncarnation
 
 	errors  list.List                       // of instanceError, oldest first
 	recent  map[incarnation][]*list.Element // in errors; at most the threshold
-	skipped map[incarnation]bool            // the incarnations that have reached the threshold
+	skipped map[incarnation]bool            // the failing incarnations that have reached the threshold
 }
 
 // incarnation names an instance since it was registered: one that was restarted
@@ -42,29 +45,42 @@ type instanceError struct {
 	at time.Time
 }
 
-// advance moves to another version of dir, and decodes only what differs.
-func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) {
+// advance moves to another version of dir, and decodes only what differs. bad has
+// an error for each znode that has become undecodable.
+func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (bad []error) {
+	if p.byPath == nil {
+		p.byPath, p.byIncarnation = map[string]*listedInstance[T]{}, map[incarnation][]*listedInstance[T]{}
+		p.undecodable, p.results = map[string]bool{}, map[incarnation]results{}
+	}
 	for _, c := range changes(p.tree, tree) {
 		if c.Path == dir {
 			continue
 		}
-		if old := p.byPath[c.Path]; old != nil {
+		old, reported := p.byPath[c.Path], p.undecodable[c.Path]
+		delete(p.undecodable, c.Path)
+		if old != nil {
 			p.remove(old)
 		}
-		if c.Kind == Removed {
-			continue
+		if c.Kind != Removed {
+			switch in, err := r.decode(c.New); {
+			case err != nil:
+				p.undecodable[c.Path] = true
+				if !reported {
+					bad = append(bad, err)
+				}
+			case in.Enabled:
+				p.add(&listedInstance[T]{c.Path, in})
+			}
 		}
-		if in, err := r.decode(c.New); err == nil && in.Enabled {
-			p.add(&listedInstance[T]{c.Path, in})
+		if old != nil && p.byIncarnation[incarnationOf(old.in)] == nil { // an update keeps them
+			delete(p.results, incarnationOf(old.in))
 		}
 	}
 	p.tree = tree
+	return bad
 }
 
 func (p *instancePool[T]) add(e *listedInstance[T]) {
-	if p.byPath == nil {
-		p.byPath, p.byIncarnation = map[string]*listedInstance[T]{}, map[incarnation][]*listedInstance[T]{}
-	}
 	i := incarnationOf(e.in)
 	p.byPath[e.path], p.byIncarnation[i] = e, append(p.byIncarnation[i], e)
 	p.setFit(e, !p.skipped[i])
@@ -92,16 +108,38 @@ func (p *instancePool[T]) setFit(e *listedInstance[T], fit bool) {
 	p.version++
 }
 
-// noteError counts an error of i, which is skipped while it has threshold of them.
-func (p *instancePool[T]) noteError(i incarnation, threshold int) {
+// noteResult records how a call of i has ended, and reports whether i is failing.
+func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
+	r := p.results[i]
+	if err == nil {
+		r.noteSuccess()
+	} else {
+		failing = r.noteError()
+	}
+	if p.byIncarnation[i] != nil {
+		p.results[i] = r
+	}
+	return failing
+}
+
+// noteError counts an error of i. If i is failing, it is skipped while it has threshold
+// of them. noteError reports whether that begins now.
+func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}
 	}
-	if p.skipped[i] {
+	if p.skipped[i] && !failing { // it has recovered, and a stray error must not keep it out
+		return false
+	}
+	if len(p.recent[i]) >= threshold {
 		p.dropOldestError(i)
 	}
 	p.recent[i] = append(p.recent[i], p.errors.PushBack(instanceError{i, time.Now()}))
-	p.skip(i, len(p.recent[i]) >= threshold)
+	ejected = failing && !p.skipped[i] && len(p.recent[i]) >= threshold
+	if ejected {
+		p.skip(i, true)
+	}
+	return ejected
 }
 
 // expireErrors forgets the errors that are no longer within window.

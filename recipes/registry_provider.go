@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -13,17 +14,19 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // ErrNoInstance means that a service has no instance that could be picked: none
-// is registered, enabled, and without too many recent errors, as far as this
-// member knows.
+// is registered and enabled, as far as this member knows. [Provider.Pick] also
+// returns it if all have had too many recent errors.
 var ErrNoInstance = errors.New("recipes: no instance")
 
 // Provider is a client-side load balancer. It picks an instance of a service
-// for each call, and skips those that keep failing.
+// for each call, and skips those that keep failing. It warns of that at most every
+// 10 s, and once of each znode that it cannot decode.
 //
 // Layout: that of its Registry. Cost: while nothing changes, Pick reads nothing
 // and takes constant time, also on a client. After a change it reads and decodes
@@ -47,7 +50,8 @@ type Provider[T any] struct {
 
 	// Pick skips an instance that has had Threshold errors within Window, until
 	// fewer of them are that recent. 0 means 2 errors and 30 s, as in Curator. Set
-	// them before the first call.
+	// them before the first call. With a Threshold above 1, Do and NoteResult also
+	// weigh an instance's successes.
 	Threshold int
 	Window    time.Duration
 
@@ -56,13 +60,16 @@ type Provider[T any] struct {
 	pick     Strategy[T] // nil: round robin
 	mirror   subtree.Mirror
 	next     nextSession
+	ejection logging.Limit
 
 	mu      sync.Mutex // guards the fields below
 	closed  bool
 	tree    *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
 	refused error         // why tree is not followed now
+	log     *slog.Logger  // of tree's session
 	pool    instancePool[T]
-	picks   uint64 // counts the picks without a strategy
+	bad     []error // of znodes that pool could not decode, until unlockAndWarn
+	picks   uint64  // counts the picks without a strategy
 	spare   []*pickList[T]
 }
 
@@ -116,7 +123,7 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 
 func (p *Provider[T]) pickRoundRobin() (Instance[T], error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
+	defer p.unlockAndWarn()
 	fit, err := p.fit()
 	if err != nil {
 		return Instance[T]{}, err
@@ -147,22 +154,26 @@ func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instanc
 	return instances[i], nil
 }
 
-// Do picks an instance, calls fn with it, and notes fn's error, so you need not
-// call [Provider.NoteError]. It does not blame the instance for an error that only says
-// that ctx is done. It does not try another instance, because fn may have done
-// its work. Errors: those of [Provider.Pick], and fn's.
+// Do picks an instance, calls fn with it, and gives fn's result to [Provider.NoteResult].
+// It does not blame the instance for an error that only says that ctx is done. It does
+// not try another instance, because fn may have done its work.
+//
+// If all instances keep failing, Do still calls one of them. To fail fast instead, use
+// [Provider.Pick] with NoteResult. Errors: those of [Provider.Picks], and fn's.
 func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in Instance[T]) error) error {
 	if fn == nil {
 		return badArgument("pick", p.registry.Base, "nil function")
 	}
-	in, err := p.Pick(ctx)
-	if err != nil {
+	for in, err := range p.Picks(ctx) {
+		if err != nil {
+			return err
+		}
+		if err = fn(ctx, in); !Ended(ctx, err) {
+			p.NoteResult(in, err)
+		}
 		return err
 	}
-	if err = fn(ctx, in); err != nil && !Ended(ctx, err) {
-		p.NoteError(in)
-	}
-	return err
+	return ErrNoInstance
 }
 
 // catchUp reads what has changed, on the next session if this one ends meanwhile.
@@ -182,7 +193,7 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 			return nil
 		}
 		publish := func(tree *subtree.Tree, refused error) {
-			if lockedOut := p.setTree(tree, refused); lockedOut {
+			if lockedOut := p.setTree(tree, refused, s.Logger()); lockedOut {
 				s.Logger().Warn(refusedToFollow, "path", dir, "err", refused)
 			}
 		}
@@ -199,23 +210,24 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 
 // setTree moves to another version of the service's directory. It reports whether a
 // refusal has begun.
-func (p *Provider[T]) setTree(tree *subtree.Tree, refused error) (lockedOut bool) {
+func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logger) (lockedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.closed {
 		lockedOut = refused != nil && p.refused == nil
-		p.tree, p.refused = tree, refused
+		p.tree, p.refused, p.log = tree, refused, log
 	}
 	return lockedOut
 }
 
-// fit returns the instances that Pick may return, at least one. The caller holds mu.
+// fit returns the instances that Pick may return, at least one. The caller holds mu,
+// and releases it with unlockAndWarn.
 func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.closed {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
 	}
 	if p.pool.tree != p.tree {
-		p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)
+		p.bad = p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)
 	}
 	p.pool.expireErrors(p.window())
 	if len(p.pool.fit) == 0 {
@@ -227,10 +239,21 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	return p.pool.fit, nil
 }
 
+// unlockAndWarn logs what fit could not decode. It unlocks first, so that a slow log
+// holds up no other pick.
+func (p *Provider[T]) unlockAndWarn() {
+	bad, log := p.bad, p.log
+	p.bad = nil
+	p.mu.Unlock()
+	for _, err := range bad {
+		log.Warn(skipsUndecodable, "err", err)
+	}
+}
+
 // borrow returns a copy of fit.
 func (p *Provider[T]) borrow() (*pickList[T], error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
+	defer p.unlockAndWarn()
 	fit, err := p.fit()
 	if err != nil {
 		return nil, err
@@ -262,12 +285,43 @@ func (p *Provider[T]) giveBack(c *pickList[T]) {
 // NoteError reports that an instance has failed. It costs nothing, and counts
 // only for this Provider. It also counts only for this registration of the
 // instance (ID and Registered), so an instance that was restarted begins anew.
+//
+// No success outweighs such an error, so with many calls even rare errors make Pick
+// skip every instance. If you know the successes too, use [Provider.NoteResult].
 func (p *Provider[T]) NoteError(in Instance[T]) {
+	p.noteError(in, true)
+}
+
+// NoteResult reports how a call of an instance has ended; nil is a success. An error
+// counts as for [Provider.NoteError]. But once the instance has had a success, an error
+// makes Pick skip it only if
+//
+//   - its last 5 calls have failed,
+//   - 14 of its last 64 calls have failed,
+//   - its last 2 calls have failed, and none has succeeded for 2 s, or
+//   - Threshold is 1.
+func (p *Provider[T]) NoteResult(in Instance[T], err error) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.closed {
-		p.pool.expireErrors(p.window())
-		p.pool.noteError(incarnationOf(in), p.threshold())
+	failing := p.pool.noteResult(incarnationOf(in), err)
+	p.mu.Unlock()
+	if err != nil {
+		p.noteError(in, failing || p.Threshold == 1, "err", err)
+	}
+}
+
+// noteError counts an error. If that ejects the instance, it warns with the attributes why.
+func (p *Provider[T]) noteError(in Instance[T], failing bool, why ...any) {
+	p.mu.Lock()
+	p.pool.expireErrors(p.window())
+	ejected := !p.closed && p.pool.noteError(incarnationOf(in), p.threshold(), failing)
+	log := p.log
+	p.mu.Unlock()
+	if !ejected || log == nil {
+		return
+	}
+	if quiet, ok := p.ejection.Allow(); ok {
+		log.With("service", p.service, "instance", in.ID, "addr", in.HostPort(), "more", quiet).
+			Warn("instance keeps failing: skipping it for a while", why...)
 	}
 }
 

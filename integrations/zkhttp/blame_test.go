@@ -12,6 +12,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -234,6 +235,87 @@ func TestSlowUploadsCountAgainstNoHealthyInstance(t *testing.T) {
 		stopLoad := f.load()
 		upload("/busy", strings.NewReader(strings.Repeat(".", 1536<<10)))
 		stopLoad()
+		f.Spread("a", "b")
+	})
+}
+
+// keepConnections leaves n idle connections, spread over the instances. The path /bug
+// panics, and runs counts that.
+func (f *fleet) keepConnections(n int, names ...string) (runs *atomic.Int32) {
+	runs = new(atomic.Int32)
+	f.transport.Base.(*http.Transport).MaxIdleConnsPerHost = n
+	for _, name := range names {
+		f.listen(name, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/bug" {
+				runs.Add(1)
+				panic(http.ErrAbortHandler)
+			}
+			time.Sleep(time.Second)
+		}))
+		f.offer(name)
+	}
+	time.Sleep(time.Second)
+	var callers sync.WaitGroup
+	for range n {
+		callers.Go(func() { text(f.client.Get("http://search/")) })
+	}
+	callers.Wait()
+	return runs
+}
+
+func TestRequestThatPanicsRunsOnFewKeptConnections(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		runs := f.keepConnections(30, "a", "b", "c")
+		if _, err := text(f.client.Get("http://search/bug")); err == nil || runs.Load() != 9 {
+			t.Errorf("it ran %d times, %v; want 9 and an error", runs.Load(), err)
+		}
+	})
+}
+
+// forgotten is a connection that a firewall resets at its first write after since.
+type forgotten struct {
+	net.Conn
+	dialed time.Time
+	since  *atomic.Pointer[time.Time]
+}
+
+func (c forgotten) Write(p []byte) (int, error) {
+	if since := c.since.Load(); since != nil && c.dialed.Before(*since) {
+		return len(p), c.Close()
+	}
+	return c.Conn.Write(p)
+}
+
+func TestStaleConnectionsFailNoRepeatableRequest(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		var since atomic.Pointer[time.Time]
+		base := f.transport.Base.(*http.Transport)
+		dial := base.DialContext
+		base.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return forgotten{conn, time.Now(), &since}, err
+		}
+		f.keepConnections(10, "a")
+		since.Store(new(time.Now()))
+		_, err := text(f.client.Get("http://search/"))
+		must(t, err)
+	})
+}
+
+func TestFewBrokenConnectionsEjectNoInstance(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		var calls atomic.Int32
+		f.listen("a", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if calls.Add(1)%20 == 0 {
+				panic(http.ErrAbortHandler)
+			}
+			echo("a")(w, r)
+		}))
+		f.offer("a")
+		f.start("b")
+		for range 120 {
+			f.Call()
+		}
 		f.Spread("a", "b")
 	})
 }

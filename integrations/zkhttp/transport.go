@@ -14,9 +14,16 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// maxSends bounds the instances that get one request, since it may be what has
-// made them fail.
-const maxSends = 3
+const (
+	// maxSends bounds the instances that get one request, since it may be what has
+	// made them fail.
+	maxSends = 3
+
+	// maxKeptSends bounds the kept connections to one instance that get one request.
+	maxKeptSends = 2
+)
+
+var errHung = errors.New("no response")
 
 // Transport is an http.RoundTripper that balances requests over the instances
 // of one service. Make it with NewTransport, and set its fields before the first
@@ -26,10 +33,12 @@ const maxSends = 3
 // later, without a response, it is sent again only if that is safe by the rules
 // of net/http: its method is GET, HEAD, OPTIONS or TRACE, or it has an
 // Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
-// three instances. A response is returned whatever its status. A key helps only if
+// three instances. net/http repeats it if a kept connection breaks, so each may get
+// it three times. A response is returned whatever its status. A key helps only if
 // your instances share the keys that they have seen.
 //
-// An instance that keeps failing is tried last for a while. A request that times
+// An instance that keeps failing is tried last for a while, by the rule of
+// recipes.Provider.NoteResult. Every response is a success. A request that times
 // out or is canceled is a failure only if the instance has kept its callers
 // waiting for 250 ms without any response. So is a streamed body of which it takes
 // no more for 1 s without any response, but that request goes on. A malformed request
@@ -98,6 +107,7 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 		blamed := stopWatch()
 		if err == nil {
 			t.silences.answered(out.URL.Host)
+			t.Provider.NoteResult(in, nil)
 			return resp, nil
 		}
 		failure = fmt.Errorf("instance %s: %w", out.URL.Host, err)
@@ -111,7 +121,7 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 			break
 		}
 		if !blamed {
-			t.Provider.NoteError(in)
+			t.Provider.NoteResult(in, err)
 		}
 		if sent {
 			sends++
@@ -130,7 +140,7 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 func (t *Transport[T]) blameIfHung(in recipes.Instance[T], addr string, since time.Time) bool {
 	hung := t.silences.hangs(addr, since)
 	if hung {
-		t.Provider.NoteError(in)
+		t.Provider.NoteResult(in, errHung)
 	}
 	return hung
 }
@@ -151,6 +161,7 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 	var written atomic.Bool
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
+		limitRepeats(trace)
 	}
 	resp, err := t.baseOr(t.direct).RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	if cause := refusal.Load(); cause != nil && err != nil && !malformed(err) {
@@ -158,6 +169,23 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 	}
 	op, ok := errors.AsType[*net.OpError](err)
 	return resp, !ok || op.Op != "dial" || written.Load(), err
+}
+
+// limitRepeats keeps net/http from repeating a request on one kept connection after the
+// other. After maxKeptSends it closes them unused, until net/http dials a new one, which
+// is its last try. To give up instead would fail a request whose connections are only stale.
+func limitRepeats(trace *httptrace.ClientTrace) {
+	var sends atomic.Int32
+	trace.WroteHeaderField = func(key string, _ []string) {
+		if key == "Host" { // HTTP/2 has none, and other requests share its connection
+			sends.Add(1)
+		}
+	}
+	trace.GotConn = func(got httptrace.GotConnInfo) {
+		if got.Reused && sends.Load() >= maxKeptSends {
+			got.Conn.Close()
+		}
+	}
 }
 
 func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {

@@ -9,6 +9,7 @@ import (
 	"iter"
 	"math"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/zk/zk"
@@ -51,10 +52,13 @@ type Encoding uint8
 
 const (
 	// Int64BE is eight bytes, big-endian: Curator's DistributedAtomicLong. It is the default.
+	// Eight bytes that spell a decimal number, such as "10000000", were typed by somebody, and
+	// are a [*DecodeError]. So it has no room for those few values, which all lie beyond ±6e17.
 	Int64BE Encoding = iota
 	// Int32BE is four bytes, big-endian: Curator's SharedCount and DistributedAtomicInteger.
+	// Ordinary counts spell four digits too, so a typed "1000" is read as 825241648.
 	Int32BE
-	// ASCII is decimal text: kazoo's Counter.
+	// ASCII is decimal text: kazoo's Counter. Use it for a counter that people set by hand.
 	ASCII
 )
 
@@ -67,7 +71,24 @@ func (e Encoding) String() string {
 }
 
 // fits reports whether the encoding has room for v.
-func (e Encoding) fits(v int64) bool { return e != Int32BE || int64(int32(v)) == v }
+func (e Encoding) fits(v int64) bool {
+	switch e {
+	case Int64BE:
+		return !isDecimal(string(e.encode(v)))
+	case Int32BE:
+		return int64(int32(v)) == v
+	}
+	return true
+}
+
+// isDecimal reports whether data is a number as a shell or an editor stores it.
+func isDecimal(data string) bool {
+	if data[0] == 0 { // nearly every count
+		return false
+	}
+	_, err := strconv.ParseInt(strings.TrimSpace(strings.TrimPrefix(data, "\ufeff")), 10, 64)
+	return err == nil
+}
 
 func (e Encoding) encode(v int64) []byte {
 	switch e {
@@ -86,7 +107,11 @@ func (e Encoding) decode(data string) (int64, error) {
 	case e == Int32BE && len(data) == 4:
 		return int64(int32(binary.BigEndian.Uint32([]byte(data)))), nil
 	case e == Int64BE && len(data) == 8:
-		return int64(binary.BigEndian.Uint64([]byte(data))), nil
+		v := int64(binary.BigEndian.Uint64([]byte(data)))
+		if isDecimal(data) {
+			return 0, fmt.Errorf("%q is text, and would be %d as %v: store a number with Counter.Set", data, v, e)
+		}
+		return v, nil
 	}
 	return 0, fmt.Errorf("%d bytes are not encoded as %v", len(data), e)
 }

@@ -175,7 +175,7 @@ func TestCounterBadBytes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		for e, bad := range map[recipes.Encoding][]string{
-			recipes.Int64BE: {"1234567", "123456789", "\x00"}, recipes.Int32BE: {"12345678", "123"}, recipes.ASCII: {"x", "1.5", " 1", "9223372036854775808", "0x1"},
+			recipes.Int64BE: {"1234567", "123456789", "\x00", "10000000", "1000000\n", "-10000\r\n", "\ufeff10000"}, recipes.Int32BE: {"12345678", "123"}, recipes.ASCII: {"x", "1.5", " 1", "9223372036854775808", "0x1"},
 		} {
 			n := recipes.NewCounter(s, "/"+e.String())
 			n.Encoding = e
@@ -200,6 +200,30 @@ func TestCounterBadBytes(t *testing.T) {
 			if v := count(t, ctx, n); v != 5 {
 				t.Errorf("got %d, want 5", v)
 			}
+		}
+	})
+}
+
+// A counter never writes what it would refuse as typed text. Curator's four bytes
+// pass through digits as they count.
+func TestCounterReadsAllThatItWrites(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		const digits = 0x3130303030303030 // "10000000"
+		n := recipes.NewCounter(s, "/long")
+		wants(t, n.Set(ctx, digits), recipes.ErrOverflow)
+		must(t, n.Set(ctx, digits-1))
+		_, _, err := n.Add(ctx, 1)
+		wants(t, err, recipes.ErrOverflow)
+		if _, after, err := n.Add(ctx, 11); err != nil || after != digits+10 {
+			t.Errorf("got %d, %v, want %d", after, err, int64(digits+10))
+		}
+
+		_, err = s.Create(ctx, "/int", []byte("1000"), zk.Persistent)
+		must(t, err)
+		n = &recipes.Counter{Session: s, Path: "/int", Encoding: recipes.Int32BE}
+		if _, after, err := n.Add(ctx, 1); err != nil || after != 0x31303031 {
+			t.Errorf("got %d, %v, want %d", after, err, 0x31303031)
 		}
 	})
 }

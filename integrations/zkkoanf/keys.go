@@ -5,6 +5,7 @@ package zkkoanf
 import (
 	"errors"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -41,11 +42,28 @@ func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errNotLeaf}
 		}
 		key := strings.TrimPrefix(z.Path[len(m.root):], "/")
-		if !put(config, strings.ReplaceAll(key, m.delim, "/"), z.Data) {
+		if !put(config, strings.ReplaceAll(key, m.delim, "/"), typed(z.Data)) {
 			return nil, &recipes.DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: errSameKey}
 		}
 	}
 	return config, nil
+}
+
+// byteOrderMark is what some editors put before a text.
+const byteOrderMark = "\ufeff"
+
+// typed returns one line of text without what echo or an editor has added, because koanf
+// reads "8080\n" as 0. It returns any other data whole, also a lone line end.
+func typed(data string) string {
+	line := strings.TrimPrefix(data, byteOrderMark)
+	if rest, ended := strings.CutSuffix(line, "\n"); ended {
+		line = strings.TrimSuffix(rest, "\r")
+	}
+	control := func(r rune) bool { return r < ' ' && r != '\t' }
+	if line == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, control) {
+		return data
+	}
+	return line
 }
 
 // put stores a value in nested maps, and reports whether its place was free.

@@ -15,6 +15,7 @@ import (
 	"log/slog"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/zk/zk"
@@ -63,6 +64,9 @@ func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, e
 // until it is set. A missing path is an empty configuration. Beside a readable key, a
 // znode that the session may not read is left out with all below it, and a warning is
 // logged.
+//
+// One line of text loses its line end and its byte order mark, so "8080\n" is the number
+// 8080. Several lines, and binary data, stay whole.
 func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
 	return SubtreeDelim(ctx, src, path, ".")
 }
@@ -123,8 +127,9 @@ func (p *Provider) load() ([]zk.Znode, error) {
 	return p.now.values, p.now.denied
 }
 
-// ReadBytes returns the document of a Znode provider. Errors: zk.ErrNoNode, which
-// matches fs.ErrNotExist, zk.ErrNoAuth, and zk.ErrBadArguments for a subtree.
+// ReadBytes returns the document of a Znode provider, without a UTF-8 byte order mark.
+// Errors: zk.ErrNoNode, which matches fs.ErrNotExist, zk.ErrNoAuth, and
+// zk.ErrBadArguments for a subtree.
 func (p *Provider) ReadBytes() ([]byte, error) {
 	if !p.mapping.document {
 		return nil, p.reject(zk.ErrBadArguments, "load a subtree without a parser")
@@ -136,7 +141,7 @@ func (p *Provider) ReadBytes() ([]byte, error) {
 	if len(list) == 0 {
 		return nil, &zk.Error{Op: "koanf", Path: p.mapping.root, Code: zk.ErrNoNode}
 	}
-	return []byte(list[0].Data), nil
+	return []byte(strings.TrimPrefix(list[0].Data, byteOrderMark)), nil
 }
 
 // Read returns the nested keys of a subtree. It never shows a part of a

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
@@ -101,16 +102,20 @@ func isLocal(r *http.Request) bool {
 }
 
 // Password lets in callers who give this name and password with HTTP's basic
-// authentication, as c. Use it over TLS.
+// authentication, as c. Use it over TLS. If password is a file's text, callers may
+// leave out its byte order mark and its final line ends. An empty one lets nobody in.
 func Password(name, password string, c Caller) func(*http.Request) (Caller, error) {
 	if c.Name == "" {
 		c.Name = name
 	}
+	typed := cmp.Or(strings.TrimRight(strings.TrimPrefix(password, "\ufeff"), "\r\n"), password)
 	want := sha256.Sum256([]byte(name + ":" + password)) // a name has no colon, see RFC 7617
+	wantTyped := sha256.Sum256([]byte(name + ":" + typed))
 	return func(r *http.Request) (Caller, error) {
 		n, p, ok := r.BasicAuth()
 		got := sha256.Sum256([]byte(n + ":" + p))
-		if subtle.ConstantTimeCompare(got[:], want[:]) != 1 || !ok || password == "" {
+		match := subtle.ConstantTimeCompare(got[:], want[:]) | subtle.ConstantTimeCompare(got[:], wantTyped[:])
+		if match != 1 || !ok || password == "" {
 			return Caller{}, errNoPassword
 		}
 		return c, nil

@@ -94,3 +94,24 @@ func TestPasswordIsRequired(t *testing.T) {
 		t.Error("an empty password is accepted")
 	}
 }
+
+func TestPasswordFromAFileIsAcceptedAsTyped(t *testing.T) {
+	for _, row := range []struct {
+		set, given string
+		ok         bool
+	}{
+		{"secret\n", "secret", true},
+		{"\ufeffsecret\r\n", "secret", true},
+		{"secret\n", "secret\n", true},
+		{"secret \n", "secret", false},
+		{"\n", "", false},
+		{"\ufeff", "", false},
+	} {
+		r, err := http.NewRequest("GET", "http://localhost/", nil)
+		must(t, err)
+		r.SetBasicAuth("alice", row.given)
+		if _, err := Password("alice", row.set, Caller{})(r); (err == nil) != row.ok {
+			t.Errorf("%q for %q: %v, want accepted: %t", row.given, row.set, err, row.ok)
+		}
+	}
+}

@@ -31,7 +31,8 @@ var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59,
 // Several secrets may be valid at once, separated by white space. Two members
 // can connect if they have one in common. To rotate a secret, first give every
 // member both. When all run with them, give them only the new one. Open
-// connections stay until a member restarts.
+// connections stay until a member restarts. A secret that begins with a byte order
+// mark, as a file's text may, is valid with and without it.
 //
 // A secret that can be guessed is refused, with an error that matches
 // ErrConfig, because an attacker who reaches a member's port can then test
@@ -90,7 +91,7 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 	}
 	var all []*signer
 	pool := x509.NewCertPool()
-	for s := range strings.FieldsSeq(string(secret)) {
+	for _, s := range secret.split() {
 		a, err := newSigner(s)
 		if err != nil {
 			return nil, err
@@ -119,6 +120,18 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 		chain = append(chain, cross)
 	}
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: chain, PrivateKey: private}}, RootCAs: pool}, nil
+}
+
+// split returns the valid secrets. One with a byte order mark stays among them, because
+// a member of an earlier release that has the same text knows no other.
+func (secret Secret) split() (list []string) {
+	for s := range strings.FieldsSeq(string(secret)) {
+		if bare, marked := strings.CutPrefix(s, "\ufeff"); marked {
+			list = append(list, bare)
+		}
+		list = append(list, s)
+	}
+	return list
 }
 
 // signer is the CA of one secret.

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -66,8 +65,8 @@ func (p *Port) Check() error {
 			return fmt.Errorf("httpport: ClientSecret: %w", err)
 		}
 	}
-	for secret := range strings.FieldsSeq(string(p.ClientSecret)) {
-		if slices.Contains(strings.Fields(string(p.Secret)), secret) {
+	for _, secret := range split(p.ClientSecret) {
+		if slices.Contains(split(p.Secret), secret) {
 			return fmt.Errorf("%w: ClientSecret must differ from Secret, or clients could vote", transport.ErrConfig)
 		}
 	}

@@ -17,10 +17,21 @@ const (
 	clientProtocol = "zk-client/1"
 )
 
+// split returns the valid secrets, as transport.Secret describes them.
+func split(secrets transport.Secret) (list []string) {
+	for s := range strings.FieldsSeq(string(secrets)) {
+		if bare, marked := strings.CutPrefix(s, "\ufeff"); marked {
+			list = append(list, bare)
+		}
+		list = append(list, s)
+	}
+	return list
+}
+
 // tokens returns a token for each of the secrets. A token does not reveal its
 // secret, and is good for one protocol only.
 func tokens(secrets transport.Secret, protocol string) (list []string) {
-	for secret := range strings.FieldsSeq(string(secrets)) {
+	for _, secret := range split(secrets) {
 		mac := hmac.New(sha256.New, []byte(secret))
 		mac.Write([]byte(protocol))
 		list = append(list, hex.EncodeToString(mac.Sum(nil)))

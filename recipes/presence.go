@@ -22,7 +22,8 @@ import (
 // It announces a process, but excludes no other. It stays published while its
 // session is suspended, and after a crash until the session times out. To keep
 // others out, use a Lock. If PATH belongs to another session, Start waits,
-// because that znode will go. With Replace it does not wait.
+// because that znode will go. It also waits for another Presence of this process
+// that was not stopped, so defer Close. With Replace it does not wait.
 type Presence struct {
 	_ noCopy
 
@@ -116,10 +117,11 @@ func (p *Presence) Stop(ctx context.Context) error {
 // 10 s, and the rest continues in the background.
 func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(), closeTimeout, p.Stop) }
 
-// TTLPresence keeps a znode in the tree that does not belong to a session.
-// After this process has gone, the znode stays for its time to live, and a
-// process that starts again within that time finds it there. Several processes
-// may keep one znode together.
+// TTLPresence keeps a znode in the tree that does not belong to a session. Its
+// time to live counts from the last renewal. So after a Stop or a crash, the znode
+// stays for at least two thirds of TTL, and a process that starts again within
+// that time finds it there. Several processes may keep one znode together. It
+// then stays for at least half of TTL after the last of them.
 //
 // Layout: the znode PATH itself, persistent, with a time to live. Curator's
 // PersistentTtlNode on the same path takes part. The znode stays as long as it
@@ -133,6 +135,10 @@ func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(),
 // after TTL. If there is a znode already, it is kept as it is, with its own
 // time to live, or without one. Curator 5.4, for example, makes a container
 // with a child that has the time to live.
+//
+// So a release that changes TTL needs a new path. Or delete the znode after the
+// rollout, and it is created again with the new TTL. Until then the old time to
+// live counts, and the znode can expire between two renewals.
 type TTLPresence struct {
 	_ noCopy
 
@@ -144,8 +150,8 @@ type TTLPresence struct {
 	publisher publisher
 }
 
-// NewTTLPresence returns a presence at path that stays for ttl after the last
-// process that keeps it has gone. Call Start to publish it.
+// NewTTLPresence returns a presence at path that stays for ttl after its last
+// renewal. Call Start to publish it.
 func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPresence {
 	return &TTLPresence{Session: s, Path: path, TTL: ttl}
 }
@@ -177,7 +183,7 @@ func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 // [Presence.Err] does.
 func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
-// Stop no longer keeps the znode, which stays until its time to live is over.
+// Stop ends the renewals. The znode stays for the rest of its time to live.
 // If a write is in progress, Stop waits for it, as [Presence.Stop] does.
 func (p *TTLPresence) Stop(ctx context.Context) error {
 	if ctx == nil {

@@ -326,6 +326,74 @@ func TestPresenceRefused(t *testing.T) {
 	})
 }
 
+// lifeAfterStop stops p, and returns how long its znode stays.
+func lifeAfterStop(t *testing.T, ctx context.Context, s *zk.Session, p *recipes.TTLPresence) time.Duration {
+	t.Helper()
+	must(t, p.Stop(ctx))
+	stopped := time.Now()
+	for {
+		_, there, changed, err := s.ExistsW(ctx, p.Path)
+		must(t, err)
+		if !there {
+			return time.Since(stopped)
+		}
+		<-changed
+	}
+}
+
+func TestTTLPresenceStaysForTwoThirdsOfItsTTL(t *testing.T) {
+	const ttl = 30 * time.Second
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, kept := range []time.Duration{0, ttl/3 - time.Second, ttl/2 - time.Second, ttl - time.Second} {
+			p := recipes.NewTTLPresence(s, "/p", ttl)
+			must(t, p.Start(ctx))
+			time.Sleep(kept)
+			if got := lifeAfterStop(t, ctx, s, p); got < ttl*2/3 || got > ttl+2*time.Second {
+				t.Errorf("kept for %v, it stays for %v, want %v to %v", kept, got, ttl*2/3, ttl)
+			}
+		}
+	})
+}
+
+// The keeper that stops last has not written last, so it renews late.
+func TestSharedTTLPresenceStaysForHalfOfItsTTL(t *testing.T) {
+	const ttl = 30 * time.Second
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, alone := range []time.Duration{ttl/3 + time.Second, ttl/2 - time.Second, ttl/2 + time.Second} {
+			last, writer := recipes.NewTTLPresence(s, "/p", ttl), recipes.NewTTLPresence(s, "/p", ttl)
+			must(t, last.Start(ctx))
+			must(t, writer.Start(ctx))
+			must(t, writer.Stop(ctx))
+			time.Sleep(alone)
+			if got := lifeAfterStop(t, ctx, s, last); got < ttl/2 {
+				t.Errorf("kept alone for %v, it stays for %v, want at least %v", alone, got, ttl/2)
+			}
+		}
+	})
+}
+
+func TestNewTTLCountsOnceTheZnodeWasDeleted(t *testing.T) {
+	const old, raised = 15 * time.Second, 30 * time.Second
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for _, want := range []time.Duration{old, raised} {
+			before, after := recipes.NewTTLPresence(s, "/p", old), recipes.NewTTLPresence(s, "/p", raised)
+			must(t, before.Start(ctx))
+			must(t, after.Start(ctx))
+			must(t, before.Stop(ctx))
+			if want == raised {
+				must(t, s.Delete(ctx, "/p", zk.AnyVersion))
+			}
+			must(t, after.Set(ctx, []byte("new")))
+			if got := lifeAfterStop(t, ctx, s, after); (got - want).Abs() > 2*time.Second {
+				t.Errorf("it stays for %v, want %v", got, want)
+			}
+		}
+	})
+}
+
 // A TTL znode stays while any process renews it, and expires when none does.
 func TestTTLPresence(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

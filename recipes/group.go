@@ -26,9 +26,10 @@ const Shallow Layout = 65
 //
 // Layout: PATH/ID, ephemeral, with the member's data, as in Curator's
 // GroupMember. With Kazoo it is PATH/HEX__party__, with the id as its data, as
-// in kazoo's Party. With Shallow it is PATH/HEX-ID, as in its ShallowParty. We
-// always understand the names of all three. Children that are not ephemeral are
-// not members. PATH is a container.
+// in kazoo's Party. With Shallow it is PATH/HEX-ID, as in its ShallowParty. Layout
+// Curator lists the members of all three, and the other two only those with
+// kazoo's names. Children that are not ephemeral are not members. PATH is a
+// container.
 //
 // Cost: one write to join, to change the data and to leave, as for a Presence.
 // Members takes local reads. Watch, Changes and Settled take one local watch, one
@@ -223,6 +224,7 @@ func (g *Group) memberChange(c Change) (MemberChange, bool) {
 // is 0 or less. Changed data does not count. If members keep coming and going,
 // it keeps waiting until ctx is done. It is kazoo's PatientChildrenWatch. It
 // costs no message, but one local watch, and a goroutine while it waits.
+// A pause in a deployment counts as quiet, and so does a link that is down.
 // If ctx ends first, the next call on this Group counts the quiet time so far.
 // Errors: ctx's, and those of every read.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
@@ -248,6 +250,8 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 				return nil, err
 			}
 			if slices.ContainsFunc(list, g.joinsOrLeaves) {
+				dir, _ := d.now.tree.Get(g.Path)
+				g.settling.Store(&quietTime{dir.Stat.Pzxid, time.Now()})
 				still.Reset(quiet)
 			}
 		case <-still.C:
@@ -259,8 +263,8 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 	}
 }
 
-// quietSince returns when an unsuccessful Settled began, if nobody has joined or
-// left since then. Otherwise it returns the present.
+// quietSince returns when the quiet time of an unsuccessful Settled began, if nobody
+// has joined or left since then. Otherwise it returns the present.
 func (g *Group) quietSince(ctx context.Context) (since time.Time, err error) {
 	err = eachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
 		st, _, err := s.Exists(ctx, g.Path)

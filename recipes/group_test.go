@@ -311,6 +311,31 @@ func TestSettledNoticesAJoinBetweenTwoCalls(t *testing.T) {
 	})
 }
 
+// GRP-L3.
+func TestSettledCountsFromAChangeThatAnEarlierCallSaw(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		g := recipes.NewGroup(source(ctx, c.Member(0)), "/g")
+		join := func(id string) zk.Op { return zk.OpCreate("/g/"+id, nil, zk.Ephemeral|zk.Parents) }
+		for i, change := range []zk.Op{join("a"), join("b"), zk.OpDelete("/g/a", zk.AnyVersion)} {
+			began := time.Now()
+			time.AfterFunc(10*time.Second, func() {
+				if _, err := s.Do(ctx, change); err != nil {
+					t.Error(err)
+				}
+			})
+			some, cancel := context.WithTimeout(ctx, 40*time.Second)
+			defer cancel()
+			_, err := g.Settled(some, 50*time.Second)
+			wants(t, err, context.DeadlineExceeded)
+			_, err = g.Settled(ctx, 50*time.Second)
+			if took := time.Since(began); err != nil || took < time.Minute || took > 70*time.Second {
+				t.Errorf("change %d: got %v after %v, want the members after a minute", i, err, took)
+			}
+		}
+	})
+}
+
 // GRP-L2.
 func TestGroupCostsDoNotGrowWithMembers(t *testing.T) {
 	measure := func(n int) (bytes uint64) {

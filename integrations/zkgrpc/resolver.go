@@ -6,8 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"time"
@@ -28,9 +27,9 @@ const resumePatience = time.Second
 // that service in r. With TLS it uses an instance's TLS port if it has one.
 //
 // Prefer NewClient or DialOptions, which include it. With it alone, gRPC's default
-// balancer uses only one instance. And after the loss of the last one, the dialer
-// gets a "unix:" address that names the service and the cause, because no other
-// error reaches the callers of round_robin.
+// balancer uses one random instance for each connection. And after the loss of the
+// last one, the dialer gets a "unix:" address that names the service and the cause,
+// because no other error reaches the callers of round_robin.
 //
 // Each connection has a watch and two goroutines until it is closed or idle. It
 // follows the service across sessions, unless r was made with a *zk.Session. If
@@ -160,10 +159,14 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 		}
 	}
 	var state resolver.State
-	for _, addr := range slices.Sorted(maps.Keys(newest)) {
+	for addr, registered := range newest {
 		state.Addresses = append(state.Addresses,
-			resolver.Address{Addr: addr, Attributes: attributes.New(registeredKey{}, newest[addr])})
+			resolver.Address{Addr: addr, Attributes: attributes.New(registeredKey{}, registered)})
 	}
+	// gRPC's default balancer takes the first address. In one order, all callers would load the same server.
+	rand.Shuffle(len(state.Addresses), func(i, j int) {
+		state.Addresses[i], state.Addresses[j] = state.Addresses[j], state.Addresses[i]
+	})
 	if len(newest) == 0 && !w.explained {
 		// round_robin reports only the errors of its endpoints. No socket has this name,
 		// so the dial fails at once, and its error quotes it. A TCP address would go to

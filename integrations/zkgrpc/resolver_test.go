@@ -50,6 +50,32 @@ func TestCallsAreBalanced(t *testing.T) {
 	})
 }
 
+// A service config that only has a retry policy brings back gRPC's default balancer.
+func TestCallersWithoutRoundRobinSpreadAndKeepTheirServer(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		f.start("a")
+		f.start("b")
+		servers, used := map[*grpc.ClientConn]string{}, map[string]int{}
+		for range 30 {
+			conn, err := zkgrpc.NewClient(f.Callers, "search", plaintext, grpc.WithContextDialer(f.dial), grpc.WithDefaultServiceConfig("{}"))
+			must(t, err)
+			defer conn.Close()
+			servers[conn], err = call(f.Ctx, conn)
+			must(t, err)
+			used[servers[conn]]++
+		}
+		if len(used) != 2 {
+			t.Errorf("the connections went to %v, want both servers", used)
+		}
+		f.start("c")
+		for conn, want := range servers {
+			if got, err := call(f.Ctx, conn); got != want {
+				t.Errorf("after a change the call went to %q, %v; want %s", got, err, want)
+			}
+		}
+	})
+}
+
 func TestRollingRestartFailsNoCall(t *testing.T) {
 	onMemberAndClient(t, 3, func(t *testing.T, f *fleet) {
 		f.ClientNetwork().Latency(10*time.Millisecond, 20*time.Millisecond)

@@ -196,10 +196,13 @@ func (p *Port) accept(_ any, s grpc.ServerStream) error {
 
 // tokens returns one for each of the secrets. A token does not reveal its secret.
 func (p *Port) tokens() (list []string) {
-	for secret := range strings.FieldsSeq(string(p.secret)) {
-		mac := hmac.New(sha256.New, []byte(secret))
-		mac.Write([]byte(methodName))
-		list = append(list, hex.EncodeToString(mac.Sum(nil)))
+	for field := range strings.FieldsSeq(string(p.secret)) {
+		// A secret with a byte order mark is valid without it too.
+		for _, secret := range slices.Compact([]string{strings.TrimPrefix(field, "\ufeff"), field}) {
+			mac := hmac.New(sha256.New, []byte(secret))
+			mac.Write([]byte(methodName))
+			list = append(list, hex.EncodeToString(mac.Sum(nil)))
+		}
 	}
 	return list
 }

@@ -48,16 +48,24 @@ func (o *outage) limit(ctx context.Context, fn func(context.Context) error) erro
 	brief, cancel := context.WithTimeoutCause(ctx, handshakePatience, errNoAnswer)
 	defer cancel()
 	err := fn(brief)
-	o.mu.Lock()
-	defer o.mu.Unlock()
 	switch {
 	case err == nil || brief.Err() == nil:
-		o.nextProbe = time.Time{}
+		o.end()
 	case errors.Is(context.Cause(brief), errNoAnswer):
+		o.mu.Lock()
+		defer o.mu.Unlock()
 		o.nextProbe = time.Now().Add(probeInterval)
 		return errNoAnswer
 	}
 	return err
+}
+
+// end notes that a quorum has answered. Otherwise Exists would go on claiming
+// certificates that Load does not find, and CertMagic would not obtain them.
+func (o *outage) end() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.nextProbe = time.Time{}
 }
 
 // admit reports whether a handshake should ask the ensemble.

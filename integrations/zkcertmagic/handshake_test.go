@@ -14,6 +14,9 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/integrations/zkcertmagic"
+	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/zktest"
 )
 
 func TestHandshakesDoNotWaitForAQuorum(t *testing.T) {
@@ -49,6 +52,25 @@ func TestHandshakesDoNotWaitForAQuorum(t *testing.T) {
 		if p.a.Exists(handshake, "missing") {
 			t.Error("with a quorum a missing key exists, want that it does not")
 		}
+	})
+}
+
+func TestNewSiteGetsItsCertificateRightAfterAStall(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{Base: zk.Config{Auth: adaptertest.Auth()}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		client, err := c.Client(ctx, "a")
+		must(t, err)
+		storage := zkcertmagic.New(client, root)
+		cfg := localConfig(t, storage, func() {})
+		cfg.DisableARI = true
+		cfg.OnDemand = &certmagic.OnDemandConfig{DecisionFunc: func(context.Context, string) error { return nil }}
+		must(t, cfg.ObtainCertSync(ctx, "old.test"))
+		c.ClientNetwork().Hold("a")
+		_, err = storage.Load(context.WithValue(ctx, certmagic.ClientHelloInfoCtxKey, &tls.ClientHelloInfo{}), "ocsp/a")
+		wantErr(t, "load a staple", err, zk.ErrUnavailable)
+		c.ClientNetwork().Release("a")
+		conn, _ := net.Pipe()
+		_, err = cfg.GetCertificateWithContext(ctx, &tls.ClientHelloInfo{ServerName: "new.test", Conn: conn})
+		must(t, err)
 	})
 }
 

@@ -134,6 +134,9 @@ func (s *Storage) get(ctx context.Context, key string) (value []byte, st zk.Stat
 		value, st, err = session.Get(ctx, keyPath(key), zk.Linearizable)
 		return err
 	})
+	if err == nil || errors.Is(err, zk.ErrNoNode) {
+		s.outage.end()
+	}
 	return value, st, err
 }
 

@@ -6,6 +6,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,6 +46,8 @@ type configs struct {
 	clients  *tls.Config // nil without TLS
 	ensemble *tls.Config // between members; nil on plain TCP
 	expiring []certFrom  // the certificates to warn of
+
+	onlyComments bool // the secret is from lines that begin with #
 }
 
 type certFrom struct {
@@ -66,6 +70,7 @@ func (c *Reloader) Open(id string, files Files, peerCA, secret string) error {
 // it before the first connection.
 func (c *Reloader) Start(log *slog.Logger) {
 	c.log = log
+	c.warnOfComments()
 	c.Refresh()
 }
 
@@ -105,11 +110,34 @@ func (f certFiles) parse(id string) (*configs, error) {
 	}
 	if f.secret.Name != "" {
 		var err error
-		if l.ensemble, err = transport.Secret(f.secret.Text).Config(id); err != nil {
+		var secret transport.Secret
+		secret, l.onlyComments = parseSecret(f.secret.Text)
+		if l.ensemble, err = secret.Config(id); err != nil {
 			return nil, exit.Usagef("--secret-file %s: %w", f.secret.Name, err)
 		}
 	}
 	return l, nil
+}
+
+var commentLines = regexp.MustCompile("(?m)^#.*")
+
+// parseSecret returns the text of a secret file without its comments. A secret may begin
+// with # too, so a file that has nothing else is taken whole.
+func parseSecret(text string) (_ transport.Secret, onlyComments bool) {
+	rest := commentLines.ReplaceAllString(text, "")
+	if strings.TrimSpace(rest) == "" {
+		return transport.Secret(text), true
+	}
+	return transport.Secret(rest), false
+}
+
+// warnOfComments says so if what looks like a comment admits members. The caller holds
+// c.mu, or is Start.
+func (c *Reloader) warnOfComments() {
+	if c.active.Load().onlyComments {
+		c.log.Warn("--secret-file has only lines that begin with #, so they are its secrets and no comments: "+
+			"indent them before you add another line", "file", c.files.secret.Name)
+	}
 }
 
 func (l *configs) addCertificates(f certFiles) error {
@@ -177,6 +205,7 @@ func (c *Reloader) reload() {
 		c.files, c.warned = files, nil
 		c.active.Store(l)
 		c.log.Info("certificate files reloaded: new connections use them")
+		c.warnOfComments()
 	}
 	if c.failure != "" {
 		c.failure = ""

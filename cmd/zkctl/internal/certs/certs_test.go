@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/zk/zk/cmd/zkctl/internal/certs/certstest"
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
+	"github.com/zk/zk/transport"
 )
 
 // serving loads certificates as zkctl serve does, and returns them with its
@@ -126,4 +128,32 @@ func TestBrokenFilesKeepOldCertificates(t *testing.T) {
 			t.Errorf("the log does not say that they are valid again:\n%s", text)
 		}
 	})
+}
+
+func TestSecretFileMayHaveComments(t *testing.T) {
+	old, next := transport.NewSecret(), transport.NewSecret()
+	for _, row := range []struct {
+		file, want transport.Secret
+		warns      bool
+	}{
+		{"#" + old + "\n" + next + "\n", next, false},
+		{"\ufeff# renewed in May\r\n" + next + "\r\n# " + old, next, false},
+		{" #" + old + "\n" + next + "#\n", "#" + old + " " + next + "#", false},
+		{"#" + old + "\n", "#" + old, true},
+		{"#" + old + " " + next, "#" + old + " " + next, true},
+	} {
+		name := filepath.Join(t.TempDir(), "secret")
+		must(t, os.WriteFile(name, []byte(row.file), 0o600))
+		c, log := serving(t, certFiles{secret: textfile.File{Name: name}})
+		c.Start(c.log)
+		want, err := row.want.Config("a")
+		must(t, err)
+		//nolint:staticcheck // neither pool is the system's
+		if !slices.EqualFunc(c.current().ensemble.RootCAs.Subjects(), want.RootCAs.Subjects(), bytes.Equal) {
+			t.Errorf("%q: want the secrets %q", row.file, row.want)
+		}
+		if warns := strings.Contains(log.String(), "no comments"); warns != row.warns {
+			t.Errorf("%q: the log says %q, want a warning: %t", row.file, log, row.warns)
+		}
+	}
 }

@@ -100,7 +100,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	flags.StringVar(&f.PeerCA, "peer-ca", "",
 		"PEM `file` with CAs for members only, so that a client's certificate cannot be used to join")
 	flags.StringVar(&f.SecretFile, "secret-file", "", "`file` with a secret that all members share. "+
-		"They then use TLS among themselves, without certificates; see zkctl secret")
+		"They then use TLS among themselves, without certificates; see zkctl secret. "+
+		"Lines that begin with # are comments")
 	flags.BoolVar(&f.PlainToo, "plain-too", false,
 		"with --tls-cert: also accept connections without TLS on the client port")
 	flags.StringVar(&f.JAASFile, "jaas-file", "",

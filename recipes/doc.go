@@ -69,8 +69,9 @@
 //	config := live.Get() // takes no I/O
 //
 // [Cache] copies a whole subtree, and [Follow] delivers every change. [Counter]
-// counts, and [Rate] admits at most N events a second. [Atomically] runs a
-// transaction that reads before it writes. [Tree] confines recipes to a subtree.
+// counts. [Rate] admits N events a second, and after a quiet time a burst of N more.
+// [Atomically] runs a transaction that reads before it writes. [Tree] confines
+// recipes to a subtree.
 //
 // # Services and membership
 //
@@ -165,7 +166,8 @@
 //
 // A context bounds the call that it is given to, never the Held that the call
 // returns: for that see [Held.Context]. A call whose context is canceled leaves
-// nothing behind.
+// nothing behind. The exception is [Rate.Wait]: if it is canceled, its events stay
+// reserved, and delay later callers.
 //
 // # Exceptions to the common rules
 //
@@ -183,8 +185,9 @@
 //   - [Queue.Peek] takes nothing, and shows what its member knows.
 //   - Instances that disagree on a limit or a count each check the shared count
 //     against their own number. A [TimedLease] of one slot shares none with a
-//     lease of several. [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner]
-//     say whose setting counts.
+//     lease of several. A [Rate] waits out what a lower one has reserved.
+//     [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner] say whose setting
+//     counts.
 //
 // # Sharing paths with Curator and kazoo
 //

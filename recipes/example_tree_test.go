@@ -51,6 +51,26 @@ func ExampleRate() {
 	// false <nil>
 }
 
+// Allow tells a caller what is left, and when to come back.
+func ExampleRate_Allow() {
+	ctx := context.Background()
+	m, err := zk.Open(ctx, zk.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer m.Close()
+
+	calls := recipes.NewRate(m, "/plans/free/ann", 2, 24*time.Hour)
+	for range 3 {
+		got, err := calls.Allow(ctx, 1)
+		fmt.Println(got.OK, got.Remaining, got.RetryAfter.Round(time.Hour), err)
+	}
+	// Output:
+	// true 1 0s <nil>
+	// true 0 0s <nil>
+	// false 0 12h0m0s <nil>
+}
+
 // The current configuration is always available, without waiting and without an
 // error.
 func ExampleValue_Live() {

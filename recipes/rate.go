@@ -5,6 +5,8 @@ package recipes
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"sort"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -25,17 +27,21 @@ import (
 // before stays, even as the mere parent of another Rate. All stay with
 // [zk.Config.RefuseTTL].
 //
-// Cost: one write for each call of Wait or Take that is let through, however
-// many events it asks for. Calls on one Rate at the same time are one write, so
-// share a Rate among the goroutines of a process. Callers that have to wait
-// sleep. The instances take turns to write, and each waits for a commit. If that
-// is too slow, let each caller ask for several events at once. A Wait of over
-// 30 s may make a second write, a child that keeps the znode until then. So may
-// an instance whose Burst takes longer than the creator's.
+// Cost: one write for each call that is let through, however many events it
+// asks for. Calls on one Rate at the same time are one write, so share a Rate
+// among the goroutines of a process. Callers that have to wait sleep. The instances
+// take turns to write, and each waits for a commit. If that is too slow, let each
+// caller ask for several events at once. A Wait of over 30 s may make a second
+// write, a child that keeps the znode until then. So may an instance whose Burst
+// takes longer than the creator's.
 //
 // In any period, it lets through at most Events for each Per, and Burst more.
 // That goes by the ensemble's time, which a member may learn a few milliseconds
 // late. Events that were let through and not used are lost.
+//
+// The znode holds a time and no count. So a higher rate on the same path first
+// waits out the time that a lower one has reserved: after 100 of 100 events a
+// day, that is nearly a day. Give each plan a path of its own.
 type Rate struct {
 	_ noCopy
 
@@ -59,15 +65,18 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 
 // Wait returns nil when n events may happen. Callers are served in arrival
 // order. Errors: context.DeadlineExceeded, at once and without using anything
-// up, if ctx would end before they may happen; ctx's if it ends meanwhile, and
-// then the events count as happened; [zk.ErrBadArguments]; [*DecodeError] for the
-// stored data; and those of every write.
+// up, if ctx would end before they may happen; ctx's if it is canceled meanwhile;
+// [zk.ErrBadArguments]; [*DecodeError] for the stored data; and those of every write.
+//
+// Wait reserves its events before it sleeps, and does not give them back if it is
+// canceled. Later callers on all instances still wait behind them. So limit the
+// number of goroutines that wait, or give ctx a deadline.
 func (r *Rate) Wait(ctx context.Context, n int) error {
-	at, s, err := r.reserve(ctx, "wait for rate", n, true)
+	got, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {
 		return err
 	}
-	if left := at.Sub(s.Now()); left > 0 {
+	if left := got.at.Sub(s.Now()); left > 0 {
 		due, stop := alarmAfter(s, left)
 		defer stop()
 		select {
@@ -82,26 +91,56 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 // Take is [Rate.Wait] without waiting. It is false, and uses nothing up, if n events
 // may not happen now.
 func (r *Rate) Take(ctx context.Context, n int) (ok bool, err error) {
-	at, _, err := r.reserve(ctx, "take from rate", n, false)
-	return err == nil && !at.IsZero(), err
+	got, _, err := r.reserve(ctx, "take from rate", n, false)
+	return err == nil && got.granted, err
 }
 
-// reserve reserves n events and returns when they may happen. It returns zero,
-// and reserves nothing, if that is after ctx's deadline, or in the future while
-// later is false.
-func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at time.Time, s *zk.Session, err error) {
+// RateResult is the answer of [Rate.Allow]. Other callers may use up what it offers.
+type RateResult struct {
+	OK         bool          // the events may happen now, and are counted
+	Remaining  int           // how many more events may happen now
+	RetryAfter time.Duration // how long until the refused events may happen; 0 if OK
+}
+
+// Allow is [Rate.Take] that also tells how much is left and how long to wait, at
+// the same cost. No wait helps if n is over the burst, so the error is then
+// [zk.ErrBadArguments].
+func (r *Rate) Allow(ctx context.Context, n int) (RateResult, error) {
+	const op = "take from rate"
+	if n > r.burst() {
+		return RateResult{}, badArgument(op, r.Path, fmt.Sprintf("%d events exceed the burst of %d", n, r.burst()))
+	}
+	got, _, err := r.reserve(ctx, op, n, false)
+	if err != nil {
+		return RateResult{}, err
+	}
+	// A division could round differently from the next call.
+	remaining := sort.Search(r.burst(), func(i int) bool { return r.due(got.until, i+1).After(got.now) })
+	return RateResult{OK: got.granted, Remaining: remaining, RetryAfter: got.at.Sub(got.now)}, nil
+}
+
+// reservation is the outcome of a request for events, in the ensemble's time.
+type reservation struct {
+	granted bool
+	now     time.Time // when it was decided
+	at      time.Time // when the events may happen; not before now
+	until   time.Time // up to when events are reserved, with these if they are granted
+}
+
+// reserve reserves n events. It reserves nothing if they may happen only after
+// ctx's deadline, or only in the future while later is false.
+func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got reservation, s *zk.Session, err error) {
 	s, err = session(ctx, r.Session, op, r.Path)
 	if err != nil {
-		return at, nil, err
+		return got, nil, err
 	}
 	if n < 1 || r.Events < 1 || r.Per <= 0 || r.Burst < 0 {
-		return at, nil, badArgument(op, r.Path, "a rate needs a positive number of events, period and request size")
+		return got, nil, badArgument(op, r.Path, "a rate needs a positive number of events, period and request size")
 	}
-	var given time.Time // up to when events are reserved
 	var zeros int
 	err = r.calls.with(r.store).change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
 		now := s.Now()
-		given, zeros = now, r.zerosFor(z)
+		got, zeros = reservation{now: now, until: now}, r.zerosFor(z)
 		if !unwritten(z.Stat) && z.Data != "" {
 			micros, err := strconv.ParseInt(z.Data, 10, 64)
 			if err != nil {
@@ -112,28 +151,34 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (at ti
 				until = exact
 			}
 			if until.After(now) {
-				given = until
+				got.until = until
 			}
 		}
-		at = given.Add(r.timeFor(n - cmp.Or(r.Burst, r.Events))) // two clamped times would cancel out
-		given = given.Add(r.timeFor(n))
-		if !at.After(now) {
-			at = now
-		} else if end, ok := ctx.Deadline(); !later || ok && time.Until(end) < at.Sub(now) {
-			at = time.Time{}
+		got.at = r.due(got.until, n)
+		if !got.at.After(now) {
+			got.at = now
+		} else if end, ok := ctx.Deadline(); !later || ok && time.Until(end) < got.at.Sub(now) {
 			return nil, false, nil
 		}
-		r.exact.Store(given.UnixNano())
-		return strconv.AppendInt([]byte(strings.Repeat("0", zeros)), given.UnixMicro(), 10), true, nil
+		got.granted, got.until = true, got.until.Add(r.timeFor(n))
+		r.exact.Store(got.until.UnixNano())
+		return strconv.AppendInt([]byte(strings.Repeat("0", zeros)), got.until.UnixMicro(), 10), true, nil
 	})
 	switch {
 	case err != nil:
-	case !at.IsZero():
-		err = r.keepUntil(ctx, s, op, given, zeros)
+	case got.granted:
+		err = r.keepUntil(ctx, s, op, got.until, zeros)
 	case later:
 		err = context.DeadlineExceeded
 	}
-	return at, s, err
+	return got, s, err
+}
+
+func (r *Rate) burst() int { return cmp.Or(r.Burst, r.Events) }
+
+// due returns when n events may happen, if others are reserved up to until.
+func (r *Rate) due(until time.Time, n int) time.Time {
+	return until.Add(r.timeFor(n - r.burst())) // two clamped times would cancel out
 }
 
 // timeFor returns the time that n events use up, clamped to the 292 years of a Duration.
@@ -143,7 +188,7 @@ func (r *Rate) timeFor(n int) time.Duration {
 }
 
 // window returns how far ahead a caller can reserve without waiting.
-func (r *Rate) window() time.Duration { return r.timeFor(cmp.Or(r.Burst, r.Events)) }
+func (r *Rate) window() time.Duration { return r.timeFor(r.burst()) }
 
 // maxRateZeros stands for more than longestTTL.
 const maxRateZeros = 30

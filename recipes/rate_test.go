@@ -179,3 +179,79 @@ func TestRateDoesNotOverflow(t *testing.T) {
 		take(r, 11_000_000, false)
 	})
 }
+
+// What Allow says is left can be taken, and a refused request passes after the time that it names.
+func TestRateSaysWhenToComeBack(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		r := &recipes.Rate{Session: s, Path: "/rate", Events: 7, Per: time.Minute, Burst: 5}
+		allow := func(n int, ok bool, remaining int) time.Duration {
+			t.Helper()
+			got, err := r.Allow(ctx, n)
+			if got.OK != ok || got.Remaining != remaining || (got.RetryAfter == 0) != ok || err != nil {
+				t.Fatalf("%d events: got %+v, %v, want %t and %d remaining", n, got, err, ok, remaining)
+			}
+			return got.RetryAfter
+		}
+		allow(1, true, 4)
+		allow(2, true, 2)
+		const margin = 100 * time.Millisecond
+		time.Sleep(allow(4, false, 2) - margin)
+		allow(4, false, 3)
+		time.Sleep(2 * margin)
+		allow(4, true, 0)
+		if st, _, err := s.Exists(ctx, "/rate"); st.Version != 2 || err != nil {
+			t.Errorf("got version %d, %v, want 2: one write for each call that is let through", st.Version, err)
+		}
+		for _, n := range []int{0, 6} {
+			_, err := r.Allow(ctx, n)
+			wants(t, err, zk.ErrBadArguments)
+		}
+	})
+}
+
+// After a quiet time, a period has the burst and its own events.
+func TestRateAdmitsABurstMore(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		r := recipes.NewRate(session(t, ctx, c.Member(0)), "/rate", 4, time.Minute)
+		period, cancel := context.WithTimeout(ctx, time.Minute+5*time.Second)
+		defer cancel()
+		events := 0
+		for r.Wait(period, 1) == nil {
+			events++
+		}
+		same(t, "events", []int{events}, 8)
+	})
+}
+
+// Canceled waits keep their reservations, and a deadline bounds those.
+func TestRateKeepsCanceledReservations(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		for deadline, want := range map[time.Duration]time.Duration{time.Hour: 10 * time.Minute, 150 * time.Second: 3 * time.Minute} {
+			r := recipes.NewRate(s, "/"+deadline.String(), 1, time.Minute)
+			waiting, cancel := context.WithTimeout(ctx, deadline)
+			time.AfterFunc(5*time.Second, cancel)
+			done := started(10, func(int) error { return r.Wait(waiting, 1) })
+			for range 10 {
+				<-done
+			}
+			if got, err := r.Allow(ctx, 1); got.RetryAfter.Round(time.Minute) != want || err != nil {
+				t.Errorf("with a deadline of %v: got %+v, %v, want a wait of %v", deadline, got, err, want)
+			}
+		}
+	})
+}
+
+// A higher rate inherits the reserved time of a lower one, unless it has its own path.
+func TestRateOfANewPlanNeedsItsOwnPath(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		must(t, recipes.NewRate(s, "/free/ann", 100, 24*time.Hour).Wait(ctx, 100))
+		for path, want := range map[string]time.Duration{"/free/ann": 24 * time.Hour, "/paid/ann": 0} {
+			if got, err := recipes.NewRate(s, path, 100, time.Minute).Allow(ctx, 1); got.RetryAfter.Round(time.Hour) != want || err != nil {
+				t.Errorf("%s: got %+v, %v, want a wait of %v", path, got, err, want)
+			}
+		}
+	})
+}

@@ -107,7 +107,8 @@ func ExampleMigrate() {
 		}},
 	}
 	for range 2 {
-		if err := recipes.Migrate(ctx, m, "/migrations/app", steps...); err != nil {
+		err := recipes.Migrate(ctx, m, "/migrations/app", steps...)
+		if err != nil && !errors.Is(err, recipes.ErrUnknownStep) { // a later release may have run
 			log.Fatal(err) // a *recipes.StepError says which one
 		}
 	}

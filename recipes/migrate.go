@@ -3,11 +3,13 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -40,6 +42,11 @@ type Step struct {
 	Reads bool
 }
 
+// ErrUnknownStep means that all steps of the program are applied, and further
+// ones that it does not have. A release gets it when a later one has run, as
+// after a rollback. It matches [ErrMismatch] too.
+var ErrUnknownStep = fmt.Errorf("%w: a later release has applied this step", ErrMismatch)
+
 // StepError says which step of a migration has failed, or does not match its
 // record.
 type StepError struct {
@@ -60,6 +67,10 @@ func (e *StepError) Unwrap() error { return e.Err }
 type stepRecord struct {
 	Step string `json:"step"`
 	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
+
+	// Quoted is the name as it went into Sum, unless it is ASCII. Go escapes the
+	// letters that its version of Unicode lacks, so another build may quote it differently.
+	Quoted string `json:"quoted,omitempty"`
 }
 
 // Migrate applies the pending steps, in order. Each is applied once in the life
@@ -73,6 +84,9 @@ type stepRecord struct {
 // a later step fails. The steps that have happened must be the first ones of
 // the list, with the same checksums. Otherwise nothing is done. Add new steps
 // at the end.
+//
+// A rollback undoes no step. The old release then gets [ErrUnknownStep], and can
+// go on if the later steps have left what it needs.
 //
 // Layout: ID is a container of persistent records meta-0000000000,
 // meta-0000000001, ..., and ID-lock is a Lock. The names are those of the
@@ -88,10 +102,10 @@ type stepRecord struct {
 // last one, its step happens again.
 //
 // Errors: a [*StepError], which wraps [ErrMismatch] if a record and a step differ,
-// [ErrBroken] if a record is missing, a [*DecodeError] for a record that cannot be
-// read, what Ops returns, and what the transaction returns; and the errors of
-// [Lock.Acquire]. If [zk.MaybeApplied] is true, the step may have happened. Call
-// Migrate again: it finds out.
+// ErrUnknownStep, [ErrBroken] if a record is missing, a [*DecodeError] for a record
+// that cannot be read, what Ops returns, and what the transaction returns; and the
+// errors of [Lock.Acquire]. If [zk.MaybeApplied] is true, the step may have
+// happened. Call Migrate again: it finds out.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
 		return badArgument("migrate", id, "the path leaves no room for a sibling lock znode")
@@ -158,21 +172,23 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			return 0, m.failed(i, "", &DecodeError{z.Path, z.Stat.Mzxid, err})
 		}
 		if i >= len(m.steps) {
-			return 0, m.failed(i, was.Step, fmt.Errorf("%w: this program has only %d steps", ErrMismatch, len(m.steps)))
+			err := fmt.Errorf("%w: this program has only %d steps", ErrUnknownStep, len(m.steps))
+			return 0, m.failed(i, was.Step, err)
 		}
 		step := m.steps[i]
 		if was.Step != step.Name {
 			return 0, m.failed(i, step.Name, fmt.Errorf("%w: step %q was applied instead", ErrMismatch, was.Step))
 		}
+		quoted := cmp.Or(was.Quoted, strconv.Quote(step.Name))
 		var ops []zk.Op
 		// A step without operations has worked outside the tree, and must not
 		// run again.
-		if !step.Reads && step.sum(nil) != was.Sum {
+		if !step.Reads && step.sum(quoted, nil) != was.Sum {
 			if ops, err = step.Ops(ctx, s); err != nil {
 				return 0, m.failed(i, step.Name, err)
 			}
 		}
-		if step.sum(ops) != was.Sum {
+		if step.sum(quoted, ops) != was.Sum {
 			return 0, m.failed(i, step.Name, fmt.Errorf("%w: it differs from the step that was applied", ErrMismatch))
 		}
 	}
@@ -181,10 +197,10 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 
 var errRecord = errors.New("no record of a step")
 
-// sum is the checksum of a step.
-func (x Step) sum(ops []zk.Op) string {
+// sum is the checksum of a step, whose name in quotes is quoted.
+func (x Step) sum(quoted string, ops []zk.Op) string {
 	h := sha256.New()
-	fmt.Fprintf(h, "%q reads: %v\n", x.Name, x.Reads)
+	fmt.Fprintf(h, "%s reads: %v\n", quoted, x.Reads)
 	if !x.Reads {
 		for _, op := range ops {
 			line, _ := op.AppendText(nil)
@@ -201,7 +217,12 @@ func (m *migration) applyStep(ctx context.Context, h *Held, i int) error {
 	if err != nil {
 		return m.failed(i, step.Name, err)
 	}
-	data, err := JSON[stepRecord]{}.Encode(stepRecord{step.Name, step.sum(ops)})
+	quoted := strconv.Quote(step.Name)
+	record := stepRecord{Step: step.Name, Sum: step.sum(quoted, ops)}
+	if utf8.RuneCountInString(step.Name) < len(step.Name) {
+		record.Quoted = quoted
+	}
+	data, err := JSON[stepRecord]{}.Encode(record)
 	if err != nil {
 		return m.failed(i, step.Name, err)
 	}

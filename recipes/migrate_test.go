@@ -4,6 +4,7 @@ package recipes_test
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -420,6 +421,50 @@ func TestMigrateCost(t *testing.T) {
 			if n := int64(m.Applied() - z); n != w.entries || after.LinearReads != before.LinearReads || after.Watches != before.Watches {
 				t.Errorf("up to %d steps: %d log entries, want %d; or rounds or watches", w.steps, n, w.entries)
 			}
+		}
+	})
+}
+
+// Only a program whose own steps all match gets ErrUnknownStep (MIG-S3).
+func TestMigrateTellsARollbackFromAChangedStep(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		steps := plan(2)
+		must(t, recipes.Migrate(ctx, s, migrations, steps...))
+		disagrees(t, recipes.Migrate(ctx, s, migrations, steps[:2]...), 2, recipes.ErrUnknownStep, recipes.ErrMismatch)
+		for _, changed := range []recipes.Step{makes("other"), makes("add 0")} {
+			err := recipes.Migrate(ctx, s, migrations, steps[0], changed)
+			disagrees(t, err, 1, recipes.ErrMismatch)
+			if errors.Is(err, recipes.ErrUnknownStep) {
+				t.Errorf("got %v for a changed step, want no ErrUnknownStep", err)
+			}
+		}
+	})
+}
+
+// A record matches however the Go that wrote it has quoted the name, and keeps the
+// checksum that earlier releases compute.
+func TestMigrateDoesNotDependOnUnicodeTables(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		record := func(name, quoted string, kept bool) string {
+			text := fmt.Sprintf(`{"step":"%s","sum":"%x"`, name, sha256.Sum256([]byte(quoted+" reads: false\n")))
+			if kept {
+				text += `,"quoted":` + strconv.Quote(quoted)
+			}
+			return text + "}"
+		}
+		must(t, recipes.Migrate(ctx, s, migrations, makes("prices"), makes("in €")))
+		holds(t, ctx, s, migrations+"/meta-0000000000", record("prices", `"prices"`, false))
+		holds(t, ctx, s, migrations+"/meta-0000000001", record("in €", `"in €"`, true))
+
+		done := recipes.Step{Name: "in €", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) {
+			return nil, errors.New("it runs again")
+		}}
+		for _, stored := range []string{record("in €", `"in €"`, false), record("in €", `"in \u20ac"`, true)} {
+			_, err := s.Set(ctx, migrations+"/meta-0000000001", []byte(stored), zk.AnyVersion)
+			must(t, err)
+			must(t, recipes.Migrate(ctx, s, migrations, makes("prices"), done))
 		}
 	})
 }

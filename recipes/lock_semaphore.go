@@ -31,7 +31,8 @@ import (
 // leases elsewhere, so the two must not share a path. Every child of
 // PATH/leases counts as a lease, as in Curator. All three are containers, and
 // reaped after use. With SharedLimit PATH is persistent, because the limit has
-// to remain for an hour without users.
+// to remain for an hour without users. Creating it costs the first user one more
+// write. [Semaphore.SetLimit] may add the child PATH/keep.
 //
 // Cost: one write to acquire if there is room and no waiter, two if you have to
 // wait, and one to release. Reads cost what they do for a Lock. A waiter has
@@ -220,7 +221,7 @@ func (m *Semaphore) readRoom(ctx context.Context, s *zk.Session) (t semaphoreSta
 	return t, err
 }
 
-// readLimit is readRoom without the leases.
+// readLimit is readRoom without the leases. It creates the znode of a shared limit.
 func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
 	absent := noNode(err)
@@ -234,9 +235,15 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 			return t, fmt.Errorf("%w: no limit is stored at %s, and none is given", ErrMismatch, m.Path)
 		}
 		text := strconv.AppendInt(nil, int64(min(t.limit, math.MaxInt32)), 10)
-		if absent {
-			t.steps = []zk.Op{zk.OpCreate(m.Path, text, m.mode())}
-		} else {
+		switch {
+		case absent && m.SharedLimit:
+			if err := m.createShared(ctx, s, text); err != nil && !errors.Is(err, zk.ErrNodeExists) {
+				return t, err
+			}
+			return m.readLimit(ctx, s)
+		case absent:
+			t.steps = []zk.Op{zk.OpCreate(m.Path, text, zk.Container|zk.Parents)}
+		default:
 			t.steps = []zk.Op{zk.OpCheckCreated(m.Path, zk.Token(st.Czxid)), zk.OpSet(m.Path, text, st.Version)}
 		}
 	default:
@@ -253,11 +260,15 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 	return t, nil
 }
 
-func (m *Semaphore) mode() zk.CreateMode {
-	if m.SharedLimit {
-		return zk.Persistent | zk.Parents
+// createShared creates PATH with a shared limit. It also sets it once if the ACL
+// allows that, so that SetLimit does not take it for a container.
+func (m *Semaphore) createShared(ctx context.Context, s *zk.Session, limit []byte) error {
+	create := zk.OpCreate(m.Path, limit, zk.Persistent|zk.Parents)
+	_, err := s.Txn(ctx, create, zk.OpSet(m.Path, limit, 0))
+	if noAuth(err) {
+		_, err = s.Do(ctx, create)
 	}
-	return zk.Container | zk.Parents
+	return err
 }
 
 // parse decodes a stored limit.
@@ -323,6 +334,10 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 // wait. A lower one revokes no lease, but keeps others out until there is room
 // again. It needs SharedLimit, otherwise the error is [zk.ErrBadArguments]. It
 // costs one write. Other errors are those of every write.
+//
+// The limit stays until you delete PATH. If a user without SharedLimit may have
+// created PATH, as a container, the first SetLimit adds the child PATH/keep in one
+// more write. If that is refused, it logs a warning.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
@@ -335,16 +350,40 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	text := strconv.AppendInt(nil, int64(n), 10)
 	return onSession(ctx, m.Session, "set limit", m.Path, func(s *zk.Session) error {
 		for {
-			_, err := s.Set(ctx, m.Path, text, zk.AnyVersion)
+			st, err := s.Set(ctx, m.Path, text, zk.AnyVersion)
+			if err == nil {
+				err = m.keep(ctx, s, st)
+			}
 			if !noNode(err) {
 				return err
 			}
-			_, err = s.Create(ctx, m.Path, text, m.mode())
+			err = m.createShared(ctx, s, text)
 			if !errors.Is(err, zk.ErrNodeExists) {
 				return err
 			}
 		}
 	})
+}
+
+// keep gives PATH a persistent child if it may be a container, which no Stat shows.
+// A user without SharedLimit creates that with a child, and never sets it. st is from
+// after SetLimit's write. The error is ErrNoNode if PATH has been reaped since.
+func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
+	if st.Version != 1 || st.Cversion == 0 {
+		return nil
+	}
+	_, err := s.Txn(ctx, zk.OpCheckCreated(m.Path, zk.Token(st.Czxid)),
+		zk.OpCreate(zkpath.Join(m.Path, "keep"), nil, zk.Persistent))
+	switch {
+	case err == nil || errors.Is(err, zk.ErrNodeExists):
+		return nil
+	case errors.Is(err, zk.ErrGuard):
+		return opError("set limit", m.Path, zk.ErrNoNode)
+	case ctx.Err() != nil:
+		return unknownOutcome(ctx, "set limit", m.Path)
+	}
+	s.Logger().Warn("the limit is set, but an idle semaphore may lose it", "path", m.Path, "err", err)
+	return nil
 }
 
 // Holders lists the leases that are held, one for each unit, the oldest first.

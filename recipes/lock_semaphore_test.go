@@ -702,3 +702,53 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 		healCluster(c)
 	})
 }
+
+// A limit stays although a user without SharedLimit has made the path a container (SEM-S4).
+func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
+	log := &logged{}
+	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		setLimit := func(path string) {
+			t.Helper()
+			for _, n := range []int{3, 2} {
+				must(t, (&recipes.Semaphore{Session: s, Path: path, SharedLimit: true}).SetLimit(ctx, n))
+			}
+		}
+		must(t, recipes.Do(ctx, recipes.NewSemaphore(s, "/used", 8).Acquire, func(context.Context, *recipes.Held) error {
+			setLimit("/used")
+			return nil
+		}))
+		time.Sleep(10 * time.Second)
+		holds(t, ctx, s, "/used", "2")
+
+		use := func(s *zk.Session, path string) {
+			t.Helper()
+			shared := &recipes.Semaphore{Session: s, Path: path, Limit: 8, SharedLimit: true}
+			must(t, recipes.Do(ctx, shared.Acquire, func(context.Context, *recipes.Held) error { return nil }))
+		}
+		use(s, "/shared")
+		setLimit("/shared")
+		time.Sleep(10 * time.Second)
+		must(t, s.Delete(ctx, "/shared", zk.AnyVersion)) // it needs no child
+
+		noWrite := zk.OpenACL()
+		noWrite[0].Perm &^= zk.PermWrite
+		use(s.WithACL(noWrite...), "/fixed")
+
+		const warning = "may lose it"
+		if log.has(warning) {
+			t.Errorf("got the log %q, want no warning", &log.text)
+		}
+		must(t, recipes.Do(ctx, recipes.NewSemaphore(s, "/guarded", 8).Acquire, func(context.Context, *recipes.Held) error {
+			noCreate := zk.OpenACL()
+			noCreate[0].Perm &^= zk.PermCreate
+			_, err := s.Do(ctx, zk.OpSetACL("/guarded", noCreate, zk.AnyVersion))
+			setLimit("/guarded")
+			holds(t, ctx, s, "/guarded", "2")
+			return err
+		}))
+		if !log.has(warning) {
+			t.Errorf("got the log %q, want a warning that the limit may go", &log.text)
+		}
+	})
+}

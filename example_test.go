@@ -98,7 +98,8 @@ func ExampleSession_WatchValue() {
 
 	for z, err := range s.WatchValue(ctx, "/limit") {
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		if z.Stat.Czxid == 0 {
 			fmt.Println("absent")
@@ -153,7 +154,8 @@ func ExampleSession_WatchChildren() {
 
 	for names, err := range s.WatchChildren(ctx, "/hosts") {
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		fmt.Println(names)
 		if len(names) > 0 {

@@ -11,6 +11,8 @@ import (
 	"go/parser"
 	"go/token"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"regexp"
 	"slices"
@@ -164,9 +166,10 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			}
 			return nil
 		}))
-		if got := whatWentWrong(ctx, m, none); got != "<nil> <nil>" {
+		if got := whatWentWrong(ctx, m, none); got != "<nil>" {
 			t.Errorf("got %v, want no errors", got)
 		}
+		cleansUpAfterPanic(t, m, func() { whatWentWrong(ctx, m, panics) })
 	},
 	"unlessItRuns": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		wants(t, unlessItRuns(ctx, m, func(context.Context) error { return errEnough }), errEnough)
@@ -209,9 +212,10 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, onceAnHour(ctx, m, func(context.Context) error { return errors.New("twice on one instance") }))
 	},
 	"effectsInTheTree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		s := given(t, ctx, m, "/app/state", "")
 		h, err := recipes.NewLock(m, "/app/lock").Acquire(ctx)
 		must(t, err)
+		wants(t, effectsInTheTree(ctx, h, []byte("1")), zk.ErrNoNode)
+		s := given(t, ctx, m, "/app/state", "")
 		must(t, effectsInTheTree(ctx, h, []byte("1")))
 		must(t, h.Release(ctx))
 		wants(t, effectsInTheTree(ctx, h, []byte("2")), recipes.ErrReleased)
@@ -248,6 +252,9 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			must(t, err)
 			return h.Release(ctx)
 		}))
+		cleansUpAfterPanic(t, m, func() {
+			readersAndWriters(ctx, m, func() error { return nil }, func() error { return panics(ctx) })
+		})
 	},
 	"severalLocks": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/balance", "")
@@ -271,21 +278,29 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, three.Release(ctx))
 		wants(t, atMostThree(ctx, m, func(context.Context) error { return errEnough }), errEnough)
 	},
-	"changeTheLimit": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		must(t, changeTheLimit(ctx, m))
-		s, err := m.Session(ctx)
-		must(t, err)
-		holds(t, ctx, s, "/app/workers", "8")
+	"sharedLimit": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		must(t, (&recipes.Semaphore{Session: m, Path: "/app/workers", SharedLimit: true}).SetLimit(ctx, 8))
+		must(t, sharedLimit(ctx, m, func(ctx context.Context, h *recipes.Held) error {
+			holds(t, ctx, h.Session(), "/app/workers", "8")
+			return nil
+		}))
 	},
 	"oneLeads, whoLeads": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		s := given(t, ctx, m, "/app/scheduler", "")
+		watching, stop := context.WithCancel(ctx)
+		defer stop()
+		addrs := make(chan string, 10)
+		ended := started(1, func(int) error { return whoLeads(watching, other, func(addr string) { addrs <- addr }) })
+		if addr := soon(t, "it sees nothing", addrs); addr != "" {
+			t.Errorf("%q leads, want nobody", addr)
+		}
+		refuseReadsBriefly(t, ctx, s, "/app/scheduler", ended)
 		wants(t, oneLeads(ctx, m, func(context.Context, *recipes.Leadership) error {
-			return whoLeads(ctx, other, func(addr string) error {
-				if addr != "10.0.0.1:8080" {
-					t.Errorf("%q leads, want 10.0.0.1:8080", addr)
-				}
-				return errEnough
-			})
+			eventually(t, "it does not see the leader", func() bool { return len(addrs) > 0 && <-addrs == "10.0.0.1:8080" })
+			return errEnough
 		}), errEnough)
+		stop()
+		wants(t, soon(t, "it does not stop", ended), context.Canceled)
 	},
 	"leadsAlone": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		s := given(t, ctx, other, "/app/rounds", "")
@@ -362,24 +377,24 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}), errEnough)
 	},
 	"beThere, whoIsThere": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		working, stop := context.WithCancel(ctx)
+		s := given(t, ctx, m, "/app/workers", "")
+		watching, stop := context.WithCancel(ctx)
 		defer stop()
-		left := make(chan error, 1)
-		go func() { left <- beThere(working, m) }()
-		there := false
-		wants(t, whoIsThere(ctx, other, func(members []recipes.Member) error {
-			switch {
-			case len(members) > 0:
-				there = true
-				stop()
-			case there:
-				return errEnough
-			}
-			return nil
-		}), errEnough)
-		if err := soon(t, "it does not leave", left); !errors.Is(err, context.Canceled) { // others may see it before it knows
-			must(t, err)
+		var size atomic.Int64
+		size.Store(-1)
+		ended := started(1, func(int) error {
+			return whoIsThere(watching, other, func(members []recipes.Member) { size.Store(int64(len(members))) })
+		})
+		sees := func(n int64) {
+			eventually(t, fmt.Sprint("it does not see ", n, " members"), func() bool { return size.Load() == n })
 		}
+		sees(0)
+		refuseReadsBriefly(t, ctx, s, "/app/workers", ended)
+		must(t, beThere(ctx, m, func(context.Context) error { sees(1); return nil }))
+		sees(0)
+		cleansUpAfterPanic(t, m, func() { beThere(ctx, m, panics) })
+		stop()
+		wants(t, soon(t, "it does not stop", ended), context.Canceled)
 	},
 	"onceAllHaveStarted": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		crew := recipes.NewGroup(m, "/app/workers")
@@ -412,6 +427,12 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, keepItThere(ctx, m, states))
 		if _, ok, err := s.Exists(ctx, "/app/status/host-1"); ok || err != nil {
 			t.Errorf("it is still there: %v, %v", ok, err)
+		}
+		huge := make(chan []byte, 1)
+		huge <- make([]byte, 2<<20)
+		wants(t, keepItThere(ctx, m, huge), zk.ErrTooLarge)
+		if _, ok, err := s.Exists(ctx, "/app/status/host-1"); ok || err != nil {
+			t.Errorf("it is still there after an error: %v, %v", ok, err)
 		}
 	},
 	"outliveRestarts": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
@@ -584,17 +605,34 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"liveConfig, changeConfiguration": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		workers, err := liveConfig(ctx, m)
 		must(t, err)
-		must(t, changeConfiguration(ctx, other))
-		eventually(t, "the change does not show", func() bool { return workers() == 5 })
-		s, err := m.Session(ctx)
-		must(t, err)
+		s := given(t, ctx, m, "/app/config", `{"Workers":6}`)
+		next := recipes.NewValue[config](other, "/app/config")
+		next.Default, next.MergeDefault = config{Workers: 4, Retries: 3}, true
+		must(t, changeConfiguration(ctx, next))
+		eventually(t, "the change does not show", func() bool { return workers() == 7 })
+		holds(t, ctx, s, "/app/config", `{"Workers":7,"Retries":3}`)
 		_, err = s.Set(ctx, "/app/config", []byte(`{"Workers":0}`), zk.AnyVersion)
 		must(t, err)
 		synctest.Wait()
-		same(t, "workers after an invalid value", []int{workers()}, 5)
+		same(t, "workers after an invalid value", []int{workers()}, 7)
 	},
 	"soOften": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		wants(t, soOften(ctx, m, func(context.Context) error { return errEnough }), errEnough)
+	},
+	"tooManyRequests": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		get := func(plan string, per time.Duration) string {
+			w, ok := httptest.NewRecorder(), http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
+			tooManyRequests(w, httptest.NewRequestWithContext(ctx, "GET", "/", nil), m, plan, "ann", 1, per, ok)
+			return fmt.Sprint(w.Code, " ", w.Header().Get("Retry-After"))
+		}
+		got := []string{get("free", 24*time.Hour), get("paid", 5*time.Second)}
+		time.Sleep(500 * time.Millisecond)
+		got = append(got, get("free", 24*time.Hour), get("paid", 5*time.Second))
+		time.Sleep(5 * time.Second)
+		got = append(got, get("paid", 5*time.Second))
+		if want := []string{"200 ", "200 ", "429 86400", "429 5", "200 "}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	},
 	"treeOfOurOwn": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		must(t, treeOfOurOwn(ctx, m))
@@ -749,6 +787,17 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("committed: %v, %v, want true and no error", committed, err)
 		}
 		wants(t, soon(t, "nobody takes part", taken), errEnough)
+
+		// Both restart, and this time the site cannot prepare.
+		if committed, err := askAllSites(ctx, m); !committed || err != nil {
+			t.Errorf("committed after a restart: %v, %v, want true and no error", committed, err)
+		}
+		wants(t, takePart(ctx, other, func([]byte) bool { return false }, func(_ string, commit bool) error {
+			if !commit {
+				t.Error("got an abort after a restart, want the commit")
+			}
+			return errEnough
+		}), errEnough)
 	},
 	"migrateOnce": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		must(t, migrateOnce(ctx, m))
@@ -756,20 +805,11 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		s, err := other.Session(ctx)
 		must(t, err)
 		holds(t, ctx, s, "/app/users/limit", "10")
-	},
-	"migrateTables": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
-		times := 0
-		create := func(context.Context) error {
-			times++
-			if times == 1 {
-				return errEnough
-			}
-			return nil
-		}
-		wants(t, migrateTables(ctx, m, create), errEnough)
-		must(t, migrateTables(ctx, other, create))
-		must(t, migrateTables(ctx, m, create))
-		same(t, "calls", []int{times}, 2)
+		must(t, recipes.Migrate(ctx, m, "/app/migrations",
+			makes("users", zk.OpCreate("/app/users", nil, zk.Persistent|zk.Parents)),
+			makes("limit of users", zk.OpCreate("/app/users/limit", []byte("10"), zk.Persistent)),
+			makes("of the next release")))
+		must(t, migrateOnce(ctx, m))
 	},
 	"routeRequest, serveRequest": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		shards := []string{"only"}
@@ -797,10 +837,10 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 	"typedZnodes": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		given(t, ctx, m, "/tenants/zoo/plan", "paid")
 		var plans []string
-		must(t, typedZnodes(ctx, m, func(path, plan string) error {
+		wants(t, typedZnodes(ctx, m, func(path, plan string) error {
 			plans = append(plans, path+" "+plan)
-			return nil
-		}))
+			return errEnough
+		}), errEnough)
 		if want := []string{"/tenants/acme/plan free", "/tenants/zoo/plan paid"}; !slices.Equal(plans, want) {
 			t.Errorf("%q, want %q", plans, want)
 		}
@@ -837,6 +877,33 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 }
 
 var errEnough = errors.New("enough")
+
+func panics(context.Context) error { panic(errEnough) }
+
+// cleansUpAfterPanic calls a snippet that panics, and fails if it leaves an ephemeral znode.
+func cleansUpAfterPanic(t *testing.T, m *zk.Member, snippet func()) {
+	t.Helper()
+	defer func() {
+		t.Helper()
+		if got := recover(); got != errEnough {
+			t.Errorf("got the panic %v, want %v", got, errEnough)
+		}
+		eventually(t, "the snippet still holds a znode", func() bool { return m.Stats().Ephemerals == 0 })
+	}()
+	snippet()
+}
+
+// refuseReadsBriefly gives path a wrong ACL for a while, and fails if a loop has ended then.
+func refuseReadsBriefly(t *testing.T, ctx context.Context, s *zk.Session, path string, ended <-chan error) {
+	t.Helper()
+	unreadable := zk.OpenACL()
+	unreadable[0].Perm &^= zk.PermRead
+	for _, acl := range [][]zk.ACL{unreadable, zk.OpenACL()} {
+		_, err := s.Txn(ctx, zk.OpSetACL(path, acl, zk.AnyVersion))
+		must(t, err)
+		still(t, "the loop has ended", ended)
+	}
+}
 
 // wantOnlyStagedFailures fails if a snippet has logged an error about a job
 // other than errEnough.

@@ -7,7 +7,10 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
+	"math"
+	"net/http"
 	"time"
 
 	"github.com/zk/zk"
@@ -45,7 +48,10 @@ func whatWentWrong(ctx context.Context, m *zk.Member, report func(context.Contex
 	case err != nil:
 		return err.Error()
 	}
-	return fmt.Sprint(report(ctx), h.Release(ctx))
+	defer h.Release(ctx)
+	held, cancel := h.Context(ctx)
+	defer cancel()
+	return fmt.Sprint(report(held))
 }
 
 func unlessItRuns(ctx context.Context, m *zk.Member, report func(context.Context) error) error {
@@ -107,8 +113,8 @@ func runNightlyNow(ctx context.Context, m *zk.Member) error {
 
 func effectsInTheTree(ctx context.Context, h *recipes.Held, state []byte) error {
 	_, err := h.Fenced().Set(ctx, "/app/state", state, zk.AnyVersion)
-	if errors.Is(err, recipes.ErrLost) {
-		return err // nothing was written
+	if err != nil {
+		return err // recipes.ErrLost: nothing was written
 	}
 	_, _, err = recipes.NewCounter(h.Fenced(), "/app/changes").Add(ctx, 1) // recipes are fenced too
 	return err
@@ -143,7 +149,8 @@ func readersAndWriters(ctx context.Context, m *zk.Member, rebuild, serve func() 
 	if err != nil {
 		return err
 	}
-	return errors.Join(serve(), read.Release(ctx))
+	defer read.Release(ctx)
+	return serve()
 }
 
 func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
@@ -151,8 +158,9 @@ func severalLocks(ctx context.Context, m *zk.Member, transfer zk.Op) error {
 	if err != nil {
 		return err
 	}
+	defer h.Release(ctx)
 	_, err = h.Fenced().Txn(ctx, transfer)
-	return errors.Join(err, h.Release(ctx))
+	return err
 }
 
 func lockByName(ctx context.Context, m *zk.Member, name string, rebuild func() error) error {
@@ -171,13 +179,9 @@ func atMostThree(ctx context.Context, m *zk.Member, download func(context.Contex
 	})
 }
 
-func changeTheLimit(ctx context.Context, m *zk.Member) error {
+func sharedLimit(ctx context.Context, m *zk.Member, work func(context.Context, *recipes.Held) error) error {
 	workers := &recipes.Semaphore{Session: m, Path: "/app/workers", Limit: 4, SharedLimit: true}
-	h, err := workers.Acquire(ctx)
-	if err != nil {
-		return err
-	}
-	return errors.Join(workers.SetLimit(ctx, 8), h.Release(ctx)) // from anywhere, at any time
+	return recipes.Do(ctx, workers.Acquire, work) // anywhere, at any time: workers.SetLimit(ctx, 8)
 }
 
 func oneLeads(ctx context.Context, m *zk.Member, schedule func(context.Context, *recipes.Leadership) error) error {
@@ -201,19 +205,16 @@ func leadsAlone(ctx context.Context, m *zk.Member, schedule func(ctx context.Con
 	})
 }
 
-func whoLeads(ctx context.Context, m *zk.Member, connect func(addr string) error) error {
+func whoLeads(ctx context.Context, m *zk.Member, sendTo func(addr string)) error {
+	var last error
 	for leader, err := range recipes.NewElection(m, "/app/scheduler").Observe(ctx) {
-		if err != nil {
-			return err
+		if last = err; err != nil {
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
-		if leader.Token == 0 {
-			continue // no leader at the moment
-		}
-		if err := connect(string(leader.Value)); err != nil {
-			return err
-		}
+		sendTo(string(leader.Value)) // empty while there is no leader
 	}
-	return nil
+	return last
 }
 
 func liveConfig(ctx context.Context, m *zk.Member) (workers func() int, err error) {
@@ -232,10 +233,10 @@ func liveConfig(ctx context.Context, m *zk.Member) (workers func() int, err erro
 	return func() int { return live.Get().Workers }, nil
 }
 
-func changeConfiguration(ctx context.Context, m *zk.Member) error {
-	type config struct{ Workers int }
-	conf := recipes.NewValue[config](m, "/app/config")
-	conf.Default = config{Workers: 4}
+// config is the type that liveConfig declares, with a field of the next release.
+type config struct{ Workers, Retries int }
+
+func changeConfiguration(ctx context.Context, conf *recipes.Value[config]) error {
 	_, err := conf.Update(ctx, func(c config) (config, error) {
 		c.Workers++ // runs again after a conflict, so it must have no side effects
 		return c, nil
@@ -266,32 +267,32 @@ func followChanges(ctx context.Context, m *zk.Member, cursor zk.Zxid, apply func
 		if err != nil {
 			return err
 		}
-		if err := apply(update); err != nil { // store update.Zxid as the next cursor
+		if err := apply(update); err != nil { // store update.Zxid with the result, as the next cursor
 			return err
 		}
 	}
 	return nil
 }
 
-func beThere(ctx context.Context, m *zk.Member) error {
+func beThere(ctx context.Context, m *zk.Member, work func(context.Context) error) error {
 	me, err := recipes.NewGroup(m, "/app/workers").Join(ctx, "worker-7", []byte("10.0.0.7:8080"))
 	if err != nil {
 		return err
 	}
-	<-ctx.Done() // work
-	return me.Stop(context.WithoutCancel(ctx))
+	defer me.Close()
+	return work(ctx)
 }
 
-func whoIsThere(ctx context.Context, m *zk.Member, use func([]recipes.Member) error) error {
+func whoIsThere(ctx context.Context, m *zk.Member, use func([]recipes.Member)) error {
+	var last error
 	for members, err := range recipes.NewGroup(m, "/app/workers").Watch(ctx) {
-		if err != nil {
-			return err
+		if last = err; err != nil {
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
-		if err := use(members); err != nil {
-			return err
-		}
+		use(members)
 	}
-	return nil
+	return last
 }
 
 func onceAllHaveStarted(ctx context.Context, m *zk.Member, plan func([]recipes.Member) error) error {
@@ -307,12 +308,13 @@ func keepItThere(ctx context.Context, m *zk.Member, newState <-chan []byte) erro
 	if err := p.Start(ctx); err != nil {
 		return err
 	}
+	defer p.Close()
 	for state := range newState {
 		if err := p.Set(ctx, state); err != nil {
 			return err
 		}
 	}
-	return p.Stop(ctx)
+	return nil
 }
 
 func outliveRestarts(ctx context.Context, m *zk.Member) error {
@@ -320,7 +322,7 @@ func outliveRestarts(ctx context.Context, m *zk.Member) error {
 	if err := p.Start(ctx); err != nil {
 		return err
 	}
-	return p.Stop(ctx) // the znode stays for ten minutes more
+	return p.Stop(ctx) // the znode stays for six to ten minutes
 }
 
 func shareItems(ctx context.Context, m *zk.Member, work func(context.Context, string, *recipes.Held) error) error {
@@ -585,11 +587,27 @@ func giveOutNumbers(ctx context.Context, m *zk.Member, use func(id int64) error)
 }
 
 func soOften(ctx context.Context, m *zk.Member, call func(context.Context) error) error {
-	limit := recipes.NewRate(m, "/app/calls", 100, time.Second) // of all instances together
+	limit := recipes.NewRate(m, "/app/calls", 100, time.Second) // of all instances together, plus a burst of 100
 	if err := limit.Wait(ctx, 1); err != nil {
 		return err
 	}
 	return call(ctx)
+}
+
+func tooManyRequests(w http.ResponseWriter, r *http.Request, m *zk.Member, plan, user string, events int, per time.Duration, next http.Handler) {
+	limit := recipes.NewRate(m, "/app/plans/"+plan+"/"+user, events, per)
+	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
+	defer cancel()
+	got, err := limit.Allow(ctx, 1)
+	switch {
+	case err != nil:
+		http.Error(w, "try again later", http.StatusServiceUnavailable)
+	case !got.OK:
+		w.Header().Set("Retry-After", fmt.Sprintf("%.0f", math.Ceil(got.RetryAfter.Seconds())))
+		w.WriteHeader(http.StatusTooManyRequests)
+	default:
+		next.ServeHTTP(w, r) // got.Remaining calls are left
+	}
 }
 
 func offerService(ctx context.Context, m *zk.Member) error {
@@ -625,7 +643,11 @@ func severalZnodes(ctx context.Context, m *zk.Member) error {
 }
 
 func askAllSites(ctx context.Context, m *zk.Member) (committed bool, err error) {
-	p, err := recipes.NewTwoPhase(m, "/app/transfers").Propose(ctx, "transfer-17", []byte("5 from a to b"), "site-a", "site-b")
+	transfers := recipes.NewTwoPhase(m, "/app/transfers")
+	p, err := transfers.Propose(ctx, "transfer-17", []byte("5 from a to b"), "site-a", "site-b")
+	if errors.Is(err, zk.ErrNodeExists) { // proposed before a restart
+		p, err = transfers.Find(ctx, "transfer-17")
+	}
 	if err != nil {
 		return false, err
 	}
@@ -637,7 +659,8 @@ func takePart(ctx context.Context, m *zk.Member, prepare func([]byte) bool, fini
 		if err != nil {
 			return err
 		}
-		if err := p.Vote(ctx, prepare(p.Request())); err != nil && !errors.Is(err, recipes.ErrDecided) {
+		err := p.Vote(ctx, prepare(p.Request())) // a vote from before a restart stands
+		if err != nil && !errors.Is(err, recipes.ErrDecided) && !errors.Is(err, recipes.ErrVoted) {
 			return err
 		}
 		committed, err := p.Decision(ctx)
@@ -652,7 +675,7 @@ func takePart(ctx context.Context, m *zk.Member, prepare func([]byte) bool, fini
 }
 
 func migrateOnce(ctx context.Context, m *zk.Member) error {
-	return recipes.Migrate(ctx, m, "/app/migrations",
+	err := recipes.Migrate(ctx, m, "/app/migrations",
 		recipes.Step{Name: "users", Ops: func(context.Context, *zk.Session) ([]zk.Op, error) {
 			return []zk.Op{zk.OpCreate("/app/users", nil, zk.Persistent|zk.Parents)}, nil
 		}},
@@ -660,14 +683,10 @@ func migrateOnce(ctx context.Context, m *zk.Member) error {
 			return []zk.Op{zk.OpCreate("/app/users/limit", []byte("10"), zk.Persistent)}, nil
 		}},
 	)
-}
-
-func migrateTables(ctx context.Context, m *zk.Member, createOrders func(context.Context) error) error {
-	return recipes.Migrate(ctx, m, "/app/tables",
-		recipes.Step{Name: "orders", Ops: func(ctx context.Context, _ *zk.Session) ([]zk.Op, error) {
-			return nil, createOrders(ctx) // CREATE TABLE IF NOT EXISTS orders ...
-		}},
-	)
+	if errors.Is(err, recipes.ErrUnknownStep) {
+		return nil // a later release has run, and was perhaps rolled back
+	}
+	return err
 }
 
 func typedZnodes(ctx context.Context, m *zk.Member, use func(path, plan string) error) error {
@@ -675,15 +694,14 @@ func typedZnodes(ctx context.Context, m *zk.Member, use func(path, plan string) 
 	if err := plans.Put(ctx, "/tenants/acme/plan", "free"); err != nil {
 		return err
 	}
+	var failed error
 	for item, err := range plans.All(ctx) { // of all tenants, as of one zxid
 		if err == nil {
 			err = use(item.Path, item.Value)
 		}
-		if err != nil {
-			return err
-		}
+		failed = errors.Join(failed, err) // one bad tenant does not stop the others
 	}
-	return nil
+	return failed
 }
 
 func rulesForPaths(ctx context.Context, s *zk.Session) error {

@@ -32,9 +32,8 @@ func ExampleElection_Run() {
 			return err
 		}
 		fmt.Printf("%s leads\n", who.Value)
-		// A guarded write succeeds only while this process leads.
-		s := l.Session()
-		if _, err := s.Txn(ctx, l.Guard(), zk.OpCreate("/app/schedule", nil, zk.Persistent)); err != nil {
+		// A fenced write succeeds only while this process leads.
+		if err := recipes.NewValue[string](l.Fenced(), "/app/schedule").Set(ctx, "daily"); err != nil {
 			return err
 		}
 		return enough // nil, or the loss of the leadership, would mean to campaign again
@@ -94,7 +93,7 @@ func ExampleElection_Observe() {
 	for leader, err := range election.Observe(ctx) {
 		switch {
 		case err != nil:
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
 		case leader.Token == 0 && l == nil:
 			fmt.Println("nobody leads")
 			if l, err = election.Campaign(ctx, []byte("host-1:8080")); err != nil {

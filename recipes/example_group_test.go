@@ -102,7 +102,8 @@ func ExampleGroup_Changes() {
 	}
 	for change, err := range crew.Changes(ctx) {
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		if change.Kind == recipes.Removed {
 			fmt.Println(change.Old.ID, "has left")

@@ -105,7 +105,8 @@ func ExampleGroup() {
 	}
 	for members, err := range g.Watch(ctx) {
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		for _, member := range members {
 			fmt.Printf("%s is %s\n", member.ID, member.Data)

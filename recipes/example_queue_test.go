@@ -37,7 +37,8 @@ func ExampleQueue() {
 	// A received job is delivered again unless it is acknowledged.
 	for msg, err := range outbox.Messages(ctx) {
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		fmt.Println(msg.Value.To, msg.Value.Text)
 		if err := msg.Ack(ctx); err != nil {

@@ -30,7 +30,7 @@ func ExampleTwoPhase() {
 				log.Fatal(err)
 			}
 			if err := p.Vote(ctx, able(p)); err != nil { // after this a shop is bound by what is decided
-				log.Print(err) // recipes.ErrDecided: it came too late
+				log.Print(err) // recipes.ErrDecided or recipes.ErrVoted: the decision counts
 			}
 			if commit, err := p.Decision(ctx); err == nil && commit {
 				fmt.Printf("%s does it\n", p.Request())

@@ -28,10 +28,11 @@ func ExampleValue() {
 		Debug   bool
 	}
 	conf := recipes.NewValue[config](m, "/app/config")
-	conf.Default = config{Workers: 4}
+	conf.Default, conf.MergeDefault = config{Workers: 4}, true
 	for c, err := range conf.Watch(ctx) {
 		if err != nil {
-			log.Fatal(err) // a *recipes.DecodeError could be logged and survived
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		fmt.Printf("%+v\n", c)
 		if c.Workers == 8 {
@@ -249,7 +250,8 @@ func ExampleCounter_CompareAndSwap() {
 	phase := recipes.NewCounter(m, "/app/phase")
 	for now, err := range phase.Watch(ctx) { // the newest value, now and after each change
 		if err != nil {
-			log.Fatal(err)
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		fmt.Println("phase", now)
 		if now == 2 {

@@ -447,6 +447,9 @@ func (p *Proposal) undecided() []zk.Op {
 // it; [*DecodeError] for a vote that cannot be read; and those of every write.
 // The vote of a call that failed can only count if [zk.MaybeApplied] is true:
 // vote again to find out.
+//
+// After ErrVoted or ErrDecided, go on to [Proposal.Decision]. Both are usual after
+// a restart, when Proposals yields old proposals again.
 func (p *Proposal) Vote(ctx context.Context, commit bool) error {
 	_, err := p.of.find(ctx, "vote")
 	if err == nil && p.site == "" {

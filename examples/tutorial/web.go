@@ -23,7 +23,11 @@ func handler(m *zk.Member) http.Handler {
 		return err
 	}))
 	mux.Handle("PUT /greeting/{value...}", action(func(ctx context.Context, greeting string) error {
-		return storedSettings(m).Set(ctx, settings{Greeting: greeting})
+		_, err := storedSettings(m).Update(ctx, func(s settings) (settings, error) {
+			s.Greeting = greeting
+			return s, nil
+		})
+		return err
 	}))
 	return mux
 }

@@ -15,6 +15,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -34,13 +35,15 @@ func changeConfig(ctx context.Context, s *zk.Session, change func([]byte) []byte
 }
 
 func followConfig(ctx context.Context, s *zk.Session, use func(string)) error {
+	var last error
 	for z, err := range s.WatchValue(ctx, "/app/config") { // the current value, then each change
-		if err != nil {
-			return err
+		if last = err; err != nil {
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		use(z.Data)
 	}
-	return nil
+	return last
 }
 
 func transfer(ctx context.Context, s *zk.Session, version int32) error {
@@ -112,6 +115,36 @@ func TestConceptsGuideRuns(t *testing.T) {
 	})
 }
 
+func TestWatchLoopOutlastsAWrongACL(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		_, err = s.Create(ctx, "/app/config", []byte("old"), zk.Persistent|zk.Parents)
+		must(t, err)
+		watching, stop := context.WithCancel(ctx)
+		defer stop()
+		var seen []string
+		ended := make(chan error, 1)
+		go func() { ended <- followConfig(watching, s, func(data string) { seen = append(seen, data) }) }()
+		writeOnly := zk.OpenACL()
+		writeOnly[0].Perm &^= zk.PermRead
+		for _, op := range []zk.Op{
+			zk.OpSetACL("/app/config", writeOnly, zk.AnyVersion),
+			zk.OpSet("/app/config", []byte("new"), zk.AnyVersion),
+			zk.OpSetACL("/app/config", zk.OpenACL(), zk.AnyVersion),
+		} {
+			synctest.Wait()
+			_, err := s.Do(ctx, op)
+			must(t, err)
+		}
+		synctest.Wait()
+		stop()
+		if err := <-ended; !recipes.Ended(watching, err) || strings.Join(seen, " ") != "old new" {
+			t.Errorf("%v, saw %q; want an end with the context, after old and new", err, seen)
+		}
+	})
+}
+
 func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
 	for update, err := range recipes.Follow(ctx, m, "/app", zk.FeedOptions{After: cursor, Snapshot: true}) {
 		if err != nil {
@@ -127,7 +160,7 @@ func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[st
 				mirror[c.Path] = c.Data
 			}
 		}
-		save(update.Zxid) // the next cursor
+		save(update.Zxid) // the next cursor for this mirror; an empty one starts at 0
 	}
 	return nil
 }

@@ -38,7 +38,9 @@ type Server struct {
 	Limits Limits
 
 	// TLS is the configuration for ServeTLS, and for Serve with OnePort. If it
-	// verifies a client's certificate, the client gets an x509 identity.
+	// verifies a client's certificate, the client gets an x509 identity: the
+	// subject as ZooKeeper writes it. If ACLs of earlier releases or of another
+	// Java spell that subject differently, the client gets those identities too.
 	TLS *tls.Config
 
 	// OnePort makes Serve accept both TLS and plain connections. It needs TLS.

@@ -140,8 +140,8 @@ func (c *conn) identities() (list []zk.Auth) {
 	if c.addr.IsValid() {
 		list = append(list, zk.Auth{Scheme: "ip", Cred: []byte(c.addr.String())})
 	}
-	if dn := subjectOf(c.nc); dn != "" {
-		list = append(list, zk.Auth{Scheme: "x509", Cred: []byte(dn)})
+	for _, id := range subjectIDs(subjectOf(c.nc)) {
+		list = append(list, zk.Auth{Scheme: "x509", Cred: []byte(id)})
 	}
 	return list
 }

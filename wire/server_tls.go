@@ -4,8 +4,6 @@ package wire
 
 import (
 	"crypto/tls"
-	"crypto/x509/pkix"
-	"encoding/asn1"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -75,22 +73,18 @@ func (c *conn) handshakeTLS(t socket.Secured) error {
 	return err
 }
 
-// subjectOf returns the subject of a client's verified certificate as RFC 2253
-// prints it, "" where there is none (DM-109).
-func subjectOf(nc net.Conn) string {
+// subjectOf returns the subject of a client's verified certificate in DER, or nil
+// if there is none.
+func subjectOf(nc net.Conn) []byte {
 	t, ok := socket.AsTLS(nc)
 	if !ok {
-		return ""
+		return nil
 	}
 	st := t.ConnectionState()
 	if len(st.VerifiedChains) == 0 || len(st.PeerCertificates) == 0 {
-		return ""
+		return nil
 	}
-	var name pkix.RDNSequence
-	if rest, err := asn1.Unmarshal(st.PeerCertificates[0].RawSubject, &name); err != nil || len(rest) > 0 {
-		return ""
-	}
-	return name.String()
+	return st.PeerCertificates[0].RawSubject
 }
 
 // send writes frames. Over TLS it begins a new record for each, as ZooKeeper

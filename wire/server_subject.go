@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wire
+
+import (
+	"cmp"
+	"encoding/asn1"
+	"encoding/binary"
+	"encoding/hex"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// spellings are the ways in which a stored ACL may name a certificate's subject
+// (DM-109). ZooKeeper uses Java's X500Principal.getName. Releases up to 171ec3c4
+// used pkix.RDNSequence.String of the Go that they were built with. ACLs keep that
+// text for ever, so none of these functions may change.
+//
+// Invariant: one reader of RFC 2253 gets the subject back from every spelling, so
+// two subjects never share an identity. Where Java or Go would print the text of
+// another value, these functions print the value's encoding or its true text.
+var spellings = [...]func(attribute) string{
+	attribute.java17, attribute.java25, attribute.go126, attribute.go127,
+}
+
+// subjectIDs returns the distinct spellings of a subject in DER. It returns none
+// if the subject is empty or malformed.
+func subjectIDs(der []byte) (ids []string) {
+	rdns := parseSubject(der)
+	for _, spell := range spellings {
+		var parts []string
+		for _, rdn := range slices.Backward(rdns) {
+			values := make([]string, len(rdn))
+			for i, a := range rdn {
+				values[i] = spell(a)
+			}
+			parts = append(parts, strings.Join(values, "+"))
+		}
+		if id := strings.Join(parts, ","); id != "" && !slices.Contains(ids, id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// attribute is one type and value of a subject.
+type attribute struct {
+	oid    string
+	value  asn1.RawValue
+	text   string
+	isText bool
+}
+
+// parseSubject returns the relative distinguished names, or nil if der is malformed.
+func parseSubject(der []byte) [][]attribute {
+	type rdnSET [][]asn1.RawValue // the suffix tells package asn1 that it is a SET
+	var sets []rdnSET
+	if rest, err := asn1.Unmarshal(der, &sets); err != nil || len(rest) > 0 {
+		return nil
+	}
+	rdns := make([][]attribute, len(sets))
+	for i, set := range sets {
+		for _, pair := range set {
+			if len(pair) != 2 {
+				return nil
+			}
+			var oid asn1.ObjectIdentifier
+			if _, err := asn1.Unmarshal(pair[0].FullBytes, &oid); err != nil {
+				return nil
+			}
+			a := attribute{oid: oid.String(), value: pair[1]}
+			a.text, a.isText = decodeText(a.value)
+			rdns[i] = append(rdns[i], a)
+		}
+	}
+	return rdns
+}
+
+// decodeText reports false unless v is a valid string of a type that Java or Go prints.
+func decodeText(v asn1.RawValue) (string, bool) {
+	if v.Class != asn1.ClassUniversal || v.IsCompound {
+		return "", false
+	}
+	switch s := string(v.Bytes); v.Tag {
+	case asn1.TagUTF8String:
+		return s, utf8.ValidString(s)
+	case asn1.TagPrintableString, asn1.TagIA5String, asn1.TagNumericString, asn1.TagGeneralString:
+		return s, isASCII(s)
+	case asn1.TagT61String:
+		return fromLatin1(s), true
+	case asn1.TagBMPString:
+		var runes []rune
+		for pair := range slices.Chunk(v.Bytes, 2) {
+			if len(pair) < 2 {
+				return "", false
+			}
+			runes = append(runes, rune(binary.BigEndian.Uint16(pair)))
+		}
+		return string(runes), !slices.ContainsFunc(runes, utf16.IsSurrogate)
+	}
+	return "", false
+}
+
+func isASCII(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf })
+}
+
+// The attribute types that have a name. The others appear as their OID.
+var (
+	javaKeywords = map[string]string{
+		"2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O",
+		"2.5.4.11": "OU", "0.9.2342.19200300.100.1.1": "UID", "0.9.2342.19200300.100.1.25": "DC",
+	}
+	goKeywords = map[string]string{
+		"2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O",
+		"2.5.4.11": "OU", "2.5.4.5": "SERIALNUMBER", "2.5.4.17": "POSTALCODE",
+	}
+)
+
+// java17 differs from java25 because it takes the bytes of every string for UTF-8.
+// So a BMPString of ASCII has a NUL before each character. Other text in a BMPString
+// or a T61String would come out as that of another value.
+func (a attribute) java17() string {
+	keyword := javaKeywords[a.oid]
+	if keyword != "" && a.isText && a.value.Tag == asn1.TagBMPString && isASCII(a.text) {
+		return keyword + "=" + escapeJava(string(a.value.Bytes))
+	}
+	return a.java25()
+}
+
+func (a attribute) java25() string {
+	keyword := javaKeywords[a.oid]
+	switch {
+	case keyword == "":
+		return inHex(a.oid, a.value.FullBytes)
+	case !a.isText, a.value.Tag == asn1.TagNumericString,
+		strings.HasPrefix(a.text, "\x00"): // it would pass for a BMPString in java17
+		return inHex(keyword, a.value.FullBytes)
+	}
+	return keyword + "=" + escapeJava(a.text)
+}
+
+// go126 encodes the text of a type without a name again, whatever string it was in.
+func (a attribute) go126() string {
+	if goKeywords[a.oid] != "" || !a.isText {
+		return a.go127()
+	}
+	const printable = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789 '()+,-./:=?"
+	tag := asn1.TagUTF8String
+	if strings.Trim(a.text, printable) == "" {
+		tag = asn1.TagPrintableString
+	}
+	return inHex(a.oid, encodeValue(tag, a.text))
+}
+
+func (a attribute) go127() string {
+	name := cmp.Or(goKeywords[a.oid], a.oid)
+	if a.isText {
+		return name + "=" + escapeGo(a.text)
+	}
+	if timeOfUTCRange.Match(a.value.FullBytes) { // Go encodes it again, without the century
+		return inHex(name, encodeValue(asn1.TagUTCTime, string(a.value.Bytes[2:])))
+	}
+	return inHex(name, a.value.FullBytes)
+}
+
+// timeOfUTCRange matches a GeneralizedTime from 1950 to 2049 in DER, such as a date of birth.
+var timeOfUTCRange = regexp.MustCompile(`^\x18\x0f(19[5-9]|20[0-4])\d{11}Z$`)
+
+func encodeValue(tag int, content string) []byte {
+	der, _ := asn1.Marshal(asn1.RawValue{Tag: tag, Bytes: []byte(content)}) // a RawValue cannot fail
+	return der
+}
+
+func inHex(name string, der []byte) string { return name + "=#" + hex.EncodeToString(der) }
+
+func escapeJava(s string) string {
+	const blank = " \r"
+	first, end := len(s)-len(strings.TrimLeft(s, blank)), len(strings.TrimRight(s, blank))
+	escaped := escape(s, func(i int) bool { return i < first || i >= end || s[i] == '=' || s[i] == '#' })
+	return strings.ReplaceAll(escaped, "\x00", `\00`)
+}
+
+func escapeGo(s string) string {
+	return escape(s, func(i int) bool { return s[i] == ' ' && (i == 0 || i == len(s)-1) || s[i] == '#' && i == 0 })
+}
+
+// escape puts a backslash before the special characters of RFC 2253, and before
+// the bytes at whose index also is true.
+func escape(s string, also func(i int) bool) string {
+	var b strings.Builder
+	for i := range len(s) {
+		if strings.IndexByte(`,+"\<>;`, s[i]) >= 0 || also(i) {
+			b.WriteByte('\\')
+		}
+		b.WriteByte(s[i])
+	}
+	return b.String()
+}

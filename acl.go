@@ -4,6 +4,7 @@ package zk
 
 import (
 	"context"
+	"crypto/fips140"
 
 	"github.com/zk/zk/internal/state"
 )
@@ -50,7 +51,13 @@ func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
 func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
 
 // DigestID returns the identity for "user:password" as ZooKeeper computes it.
-func DigestID(userPassword string) string { return state.DigestID(userPassword) }
+// With GODEBUG=fips140=only, which forbids SHA-1, it returns "". No ACL accepts that.
+func DigestID(userPassword string) string {
+	if fips140.Enforced() {
+		return ""
+	}
+	return state.DigestID(userPassword)
+}
 
 // WithACL returns a Session with the same id, paths and checks, which gives acl
 // instead of [OpenACL] to the znodes that it creates, and to their missing parents.

@@ -104,7 +104,8 @@ func (c *SessionConfig) internal() session.Config {
 }
 
 // Auth is one identity. For digest, Cred is "user:password". For x509, sasl, ip
-// and super it is the identity itself.
+// and super it is the identity itself. With GODEBUG=fips140=only, a member refuses
+// a digest with [ErrAuthFailed].
 type Auth struct {
 	Scheme string
 	Cred   []byte

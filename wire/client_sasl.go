@@ -4,6 +4,7 @@ package wire
 
 import (
 	"context"
+	"crypto/fips140"
 	"crypto/rand"
 	"crypto/subtle"
 	"errors"
@@ -29,6 +30,9 @@ func newSASLLogin(cred string) (*saslLogin, error) {
 	user, password, _ := strings.Cut(cred, ":")
 	if user == "" || password == "" {
 		return nil, errors.New(`an identity of the scheme sasl is "user:password"`)
+	}
+	if fips140.Enforced() {
+		return nil, errNoMD5
 	}
 	return &saslLogin{user, password}, nil
 }

@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"crypto/fips140"
 	"crypto/md5"
 	"crypto/rand"
 	"crypto/subtle"
@@ -22,6 +23,7 @@ import (
 //
 // DIGEST-MD5 does not encrypt, and an eavesdropper can try passwords against
 // what it has recorded. Use TLS on a network that you do not trust.
+// With GODEBUG=fips140=only every attempt fails, and the log says why.
 type SASL struct {
 	// Users has the passwords by user name, as [ParseJAAS] returns them. A
 	// user with an empty password cannot authenticate.
@@ -37,7 +39,10 @@ type SASL struct {
 	Required bool
 }
 
-var errNoUsers = errors.New("wire: Server.SASL.Required is set, but there are no Users")
+var (
+	errNoUsers = errors.New("wire: Server.SASL.Required is set, but there are no Users")
+	errNoMD5   = errors.New("the scheme sasl needs MD5, which GODEBUG=fips140=only forbids")
+)
 
 // ZooKeeper's clients use these names, whatever the host is called.
 const (
@@ -122,6 +127,8 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 		step.response = fmt.Appendf(nil, `realm=%q,nonce=%q,qop="auth",charset=utf-8,algorithm=md5-sess`, saslRealm,
 			x.nonce)
 		return nil
+	case fips140.Enforced(): // not before the challenge: confirmUpgrade admits everyone if there is none
+		return errNoMD5
 	}
 	fields, err := parseDigestResponse(step.token)
 	if err != nil {

@@ -6,10 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -214,7 +214,7 @@ func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 // lockOf returns the lock of a key. Its name has a suffix, so that "", "." and
 // ".." are keys, and no key's lock is the grace record of another.
 func (k *KeyedLock) lockOf(key string) *Lock {
-	return NewLock(k.Session, zkpath.Join(k.Path, url.PathEscape(key)+".lock"))
+	return NewLock(k.Session, zkpath.Join(k.Path, layout.Escape(key)+".lock"))
 }
 
 func (k *KeyedLock) holdOf(key string) (*keyHold, *Held) {

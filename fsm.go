@@ -57,6 +57,7 @@ func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 		}
 		l.Stamped(time.Now())
 		if e.Recovery != nil {
+			f.watches.AnnounceExpiry(st)
 			f.watches.EndGrants(st)
 		}
 		f.applyEffects(l, st.Zxid)

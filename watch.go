@@ -91,7 +91,8 @@ const (
 // watch gets no events of a znode that its session may not read. With this flag it gets
 // an [EventACL] when reads of its path begin or cease to fail with [ErrNoAuth]. A subtree
 // watch also gets one when a new ACL opens a znode below. A member of an earlier release
-// sends none to its clients.
+// sends none to its clients. The watch gets an [EventOverflow] if the session's identities
+// change, as when a client reconnects with a new password.
 const WatchAccess WatchKind = 1 << 4
 
 // String names the kind.

@@ -253,8 +253,7 @@ func (z *barrierZnode) compareACL(ctx context.Context, s *zk.Session, path strin
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // [*zk.Session] if it ends, as in a restore that deletes the barrier.
 //
-// To tell a lift from a restore, a client needs one more answer from a member. At
-// a persistent barrier it waits for that no longer than its session's timeout.
+// If the ensemble stops right after the lift, a client passes after its session's timeout.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var seen zk.Stat
 	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
@@ -270,20 +269,16 @@ func (b *Barrier) Wait(ctx context.Context) error {
 }
 
 // confirmFall fails if a restore or a recovery has deleted the barrier, whose owner may still have
-// a lease. That has ended s too, and the next session begins after that lease. The ensemble may
-// also stop right after a lift, so only an ephemeral barrier insists on an answer.
+// a lease. That has ended s too, and the next session begins after that lease. A client has heard
+// of that end before the deletion (RS-17), so silence means that the ensemble has stopped after a lift.
 func (b *Barrier) confirmFall(ctx context.Context, s *zk.Session, seen zk.Stat) error {
-	if seen.EphemeralOwner != 0 {
-		_, _, err := s.Exists(ctx, b.Path)
-		return unlessRefused(err) // a later barrier may have another ACL
-	}
 	reading, cancel := context.WithTimeout(ctx, s.Timeout())
 	defer cancel()
 	_, _, err := s.Exists(reading, b.Path)
-	if reading.Err() != nil && ctx.Err() == nil || errors.Is(err, zk.ErrClosed) {
+	if reading.Err() != nil && ctx.Err() == nil || seen.EphemeralOwner == 0 && errors.Is(err, zk.ErrClosed) {
 		return nil
 	}
-	return unlessRefused(err)
+	return unlessRefused(err) // a later barrier may have another ACL
 }
 
 // awaitFall returns nil once the barrier that has the Czxid of seen is gone. If

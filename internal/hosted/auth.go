@@ -5,6 +5,7 @@ package hosted
 import (
 	"cmp"
 	"context"
+	"crypto/fips140"
 	cryptorand "crypto/rand"
 	"fmt"
 	"strings"
@@ -40,6 +41,10 @@ func (m *Manager) identities(auth []session.Auth) ([]state.Identity, error) {
 	for _, a := range auth {
 		switch a.Scheme {
 		case state.SchemeDigest:
+			if fips140.Enforced() {
+				return nil, zkerr.Reject("auth", "", state.ErrAuthFailed,
+					"the scheme digest needs SHA-1, which the member's GODEBUG=fips140=only forbids")
+			}
 			id := state.DigestID(string(a.Cred))
 			if m.cfg.SuperDigest != "" && id == m.cfg.SuperDigest {
 				ids = append(ids, state.Identity{Scheme: state.SchemeSuper, ID: ""})
@@ -78,7 +83,11 @@ func (s *Session) AddAuth(ctx context.Context, auth []session.Auth) error {
 	var out state.Outcome
 	ids, err := s.m.identities(auth)
 	if err = cmp.Or(s.Check(ctx, "auth", ""), err); err == nil {
+		had := len(s.Identities())
 		out, err = s.addIdentities(ctx, ids)
+		if len(s.Identities()) > had {
+			s.m.Replica.Read(func(t *state.State) { s.m.Watches.IdentitiesChanged(&s.watcher, t.Zxid) })
+		}
 	}
 	s.Audit.Auth(s.Caller(), joinSchemes(auth), ids, out, err)
 	return err

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkerr"
 )
 
@@ -52,10 +53,11 @@ type Link struct {
 	// These belong to the goroutine that connects.
 	members  rotation
 	hello    Hello
-	digests  []string // that Dialer.Auth gave last
-	ensemble Ensemble // of the session
-	failures int      // attempts since a member last renewed the lease or answered a call
-	timeouts int      // attempts and connections that ran out of patience since the last renewal
+	ids      []state.Identity // of the last Welcome
+	digests  []string         // that Dialer.Auth gave last
+	ensemble Ensemble         // of the session
+	failures int              // attempts since a member last renewed the lease or answered a call
+	timeouts int              // attempts and connections that ran out of patience since the last renewal
 
 	mu      sync.Mutex  // guards the fields below
 	conn    *connection // nil while there is none
@@ -91,6 +93,7 @@ type connection struct {
 	renewing time.Time   // when it was sent
 	arrived  bool        // the member has it, and waits for the leader
 	silent   bool        // it was not answered in time
+	expired  bool        // the member has said so of the session; only the reader writes it
 }
 
 // NewLink returns a Link that has no session yet.
@@ -113,6 +116,7 @@ func (l *Link) Open(ctx context.Context, hello Hello, opened func(w *Welcome, le
 		return err
 	}
 	l.hello.Session, l.hello.Password, l.hello.Timeout = w.Session, w.Password, w.Timeout
+	l.ids = w.Identities
 	opened(&w, sent.Add(w.Lease))
 	go l.run(l.adopt(c, &w))
 	return nil
@@ -139,6 +143,11 @@ func (l *Link) run(cn *connection) {
 			l.end(nil, func(c *call) bool { return c.ID <= cn.lastWrite })
 			return
 		}
+		if cn.expired { // End was lost, and perhaps replies before it
+			l.owner.Ended(nil)
+			l.end(nil, func(c *call) bool { return c.sent })
+			return
+		}
 		l.failures++
 		c, w, sent, err := l.connect(l.life)
 		if err != nil {
@@ -152,6 +161,10 @@ func (l *Link) run(cn *connection) {
 		}
 		l.owner.Attached(w.Identities)
 		cn = l.adopt(c, &w)
+		if !slices.Equal(l.ids, w.Identities) {
+			l.ids = w.Identities
+			l.accessChanged(w.Zxid)
+		}
 		l.owner.Renewed(sent.Add(w.Lease))
 	}
 }
@@ -220,7 +233,7 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 	cn.timer.Reset(interval)
 	if cn.renewal != 0 {
 		waited := time.Since(cn.renewing)
-		if !cn.arrived {
+		if !cn.arrived && !cn.expired {
 			waited = min(waited, cn.Silence())
 		}
 		overdue := waited >= cn.patience
@@ -277,7 +290,13 @@ func (l *Link) read(cn *connection) error {
 		}
 		switch m := m.(type) {
 		case *Event:
-			l.handleEvent(m)
+			if m.Type != watch.EventSession {
+				l.handleEvent(m)
+				continue
+			}
+			l.mu.Lock()
+			cn.expired = true
+			l.mu.Unlock()
 		case *Reply:
 			if !l.handleReply(cn, m) {
 				return zkerr.Reject("set a watch again", "", m.Code, m.Reason)

@@ -223,6 +223,9 @@ const (
 // Once reports whether the first event ends the watch.
 func (k WatchKind) Once() bool { return k >= WatchOnceData }
 
+// hasAccess reports whether a watch of this kind gets EventACL, if n is its request's N.
+func (k WatchKind) hasAccess(n int64) bool { return k < WatchCreated && n&WatchAccess != 0 }
+
 // Request is what a client sends after its Hello.
 type Request struct {
 	Kind Kind
@@ -348,7 +351,8 @@ func readReply(r *codec.Reader) *Reply {
 	return p
 }
 
-// Event is an event of a watch.
+// Event is an event of a watch. An EventSession belongs to no watch, so clients up to
+// release 171ec3c4 ignore it. It says that the session has expired, and that End follows.
 type Event struct {
 	Watch uint64
 	Type  watch.EventType

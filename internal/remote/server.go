@@ -65,6 +65,7 @@ type server struct {
 	config     string      // of the ensemble, when the client was last told of the members
 	old        bool        // the client speaks oldVersion
 	confirming atomic.Bool // a renewal waits for the leader
+	announced  atomic.Bool // the client was told that its session has expired
 
 	mu                         sync.Mutex // guards the fields below; never held while taking another lock
 	open                       map[uint64]openRequest

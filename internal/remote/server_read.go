@@ -132,12 +132,14 @@ func (c *server) relay(q *Request) *watch.Receiver {
 		return nil
 	}
 	id, kind, marked := q.ID, q.Watch, uint64(0)
-	r := &watch.Receiver{Relay: true, Once: kind.Once(), Grant: kind == WatchCreated}
-	r.Access = !r.Once && !r.Grant && q.N&WatchAccess != 0
+	r := &watch.Receiver{Relay: true, Once: kind.Once(), Grant: kind == WatchCreated, Access: kind.hasAccess(q.N)}
 	r.Sink = watch.Func(func(ev watch.Event) {
 		m := &Event{Watch: id, Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}
 		switch {
-		case ev.Type == watch.EventSession: // not forwarded: if the session is over, End tells the client
+		case ev.Type == watch.EventSession: // End follows, and ends all of the client's watches
+			if ev.Expired && !c.announced.Swap(true) {
+				c.conn.Send(&Event{Type: watch.EventSession})
+			}
 		case kind.Once():
 			c.forget(id)
 			c.conn.Send(m)

@@ -4,8 +4,11 @@ package remote
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/watch"
 )
 
 // Watch is a watch that a Link keeps across connections. After a reconnect the
@@ -52,6 +55,23 @@ func (w *Watch) establish(p *Reply) (early []*Event) {
 	early, w.early = w.early, nil
 	w.live, w.since = true, p.Zxid
 	return early
+}
+
+// accessChanged sends EventOverflow to the watches with WatchAccess, because the
+// session has other identities now (WT-54). The member cannot do that: it does not
+// know which attach the client heard of last.
+func (l *Link) accessChanged(zxid state.Zxid) {
+	var events []*Event
+	l.mu.Lock()
+	for _, id := range slices.Sorted(maps.Keys(l.watches)) {
+		if w := l.watches[id]; w.since != 0 && w.kind.hasAccess(w.token) {
+			events = append(events, &Event{Watch: id, Type: watch.EventOverflow, Path: w.path, Zxid: zxid})
+		}
+	}
+	l.mu.Unlock()
+	for _, ev := range events {
+		l.handleEvent(ev)
+	}
 }
 
 // handleEvent holds an event back until its watch is set. If the reply were lost,

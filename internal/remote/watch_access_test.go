@@ -5,6 +5,8 @@ package remote_test
 import (
 	"context"
 	"fmt"
+	"net"
+	"sync/atomic"
 	"testing"
 
 	"github.com/zk/zk"
@@ -59,6 +61,60 @@ func TestWatchLearnsOfItsAccess(t *testing.T) {
 			}
 			if fmt.Sprint(got) != step.want {
 				t.Errorf("%v: got %v, want %s", step.op, got, step.want)
+			}
+		}
+	})
+}
+
+// WT-54: no ACL changes here, but the password does.
+func TestWatchLearnsOfOtherIdentities(t *testing.T) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var password atomic.Value
+		password.Store("old")
+		auth := func() []zk.Auth { return []zk.Auth{{Scheme: "digest", Cred: fmt.Append(nil, "u:", password.Load())}} }
+		rig.RemoteSession(t, ctx, c, "first") // the member listens from then on
+		r, err := zk.OpenRemote(ctx, zk.RemoteConfig{
+			Servers: func(context.Context) ([]string, error) { return []string{zktest.Name(0)}, nil },
+			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+				return c.ClientNetwork().Host("client").Dial(ctx, addr)
+			},
+			GetAuth: func(context.Context) ([]zk.Auth, error) { return auth(), nil },
+		})
+		must(t, err)
+		defer r.Close()
+		client, err := r.Session(ctx)
+		must(t, err)
+		hosted, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: auth()})
+		must(t, err)
+		_, err = hosted.Create(ctx, "/a", nil, zk.Persistent)
+		must(t, err)
+		must(t, client.Sync(ctx))
+		var watches []*zk.Watch
+		for _, s := range []*zk.Session{client, hosted} {
+			for _, kind := range []zk.WatchKind{zk.WatchNode, zk.WatchNode | zk.WatchAccess, zk.WatchSubtree | zk.WatchAccess} {
+				w, err := s.Watch(ctx, "/a", kind)
+				must(t, err)
+				watches = append(watches, w)
+			}
+		}
+		const none, told = "[] [] []", "[] [overflow /a] [overflow /a]"
+		for _, step := range []struct{ password, client, hosted string }{
+			{"old", none, none},
+			{"new", told, told},
+			{"new", none, none},
+			{"old", told, none}, // AddAuth takes no identity away
+		} {
+			offline(t, ctx, c, "client", client, func() { password.Store(step.password) })
+			must(t, hosted.Listener().AddAuth(ctx, auth()...))
+			got := make([][]string, len(watches))
+			for i, w := range watches {
+				for len(w.Events()) > 0 {
+					ev := <-w.Events()
+					got[i] = append(got[i], ev.Type.String(), ev.Path)
+				}
+			}
+			if want := "[" + step.client + " " + step.hosted + "]"; fmt.Sprint(got) != want {
+				t.Errorf("with the password %s: got %v, want %s", step.password, got, want)
 			}
 		}
 	})

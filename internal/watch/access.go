@@ -48,6 +48,18 @@ func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 	}
 }
 
+// IdentitiesChanged sends EventOverflow to the session's receivers that ask for
+// EventACL, because it may read other znodes now (WT-54).
+func (t *Table) IdentitiesChanged(w *Watcher, zxid state.Zxid) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for r := range w.receivers {
+		if r.Access && w.endedBy == 0 {
+			t.deliver(r, Event{Type: EventOverflow, Path: r.path(), Zxid: zxid})
+		}
+	}
+}
+
 func changesACL(changes []state.Change) bool {
 	return slices.ContainsFunc(changes, func(c state.Change) bool { return c.Kind == state.ACLChanged })
 }

@@ -30,6 +30,7 @@ func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
 // when a snapshot replaces the tree. Changes in between collapse (WT-34), but
 // none is lost.
 func (t *Table) FireDifferences(old, now *state.State) {
+	t.AnnounceExpiry(now)
 	t.EndGrants(now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -55,6 +56,21 @@ func (t *Table) FireDifferences(old, now *state.State) {
 				t.fireLocked(c, now.Zxid)
 			}
 		})
+	}
+}
+
+// AnnounceExpiry sends EventSession early to the clients' watches on data whose session is missing from now.
+// The watches go on. It must precede the other events of a restore or a recovery, so that a client which gets
+// one of those knows its cause, even if it never hears from a member again (RS-17).
+func (t *Table) AnnounceExpiry(now *state.State) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.data.at {
+		for e := c.first; e != nil; e = e.next {
+			if r := e.to; r.Relay && r.watcher.endedBy == 0 && now.Session(r.watcher.id) == nil {
+				r.Sink.Send(Event{Type: EventSession, Expired: true})
+			}
+		}
 	}
 }
 

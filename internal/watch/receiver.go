@@ -96,6 +96,14 @@ func (r *Receiver) find(k key) *entry {
 	return r.many[k]
 }
 
+// path returns the path of a receiver that has one watch.
+func (r *Receiver) path() string {
+	for k := range r.many {
+		return k.path
+	}
+	return r.one.path
+}
+
 func (r *Receiver) add(e *entry) {
 	if r.one == nil && r.many == nil {
 		r.one = e

@@ -35,6 +35,18 @@ jobs:
             go-
       - run: make "$FORM"
 
+  newest: # the other jobs use the Go of go.mod
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27.3"
+      - run: go test -timeout 30m ./...
+
   macos:
     runs-on: macos-latest
     timeout-minutes: 45

@@ -104,7 +104,8 @@ func TestWatchLearnsOfOtherIdentities(t *testing.T) {
 			{"new", none, none},
 			{"old", told, none}, // AddAuth takes no identity away
 		} {
-			offline(t, ctx, c, "client", client, func() { password.Store(step.password) })
+			password.Store(step.password) // first, because the client asks for it as soon as its connection breaks
+			offline(t, ctx, c, "client", client, func() {})
 			must(t, hosted.Listener().AddAuth(ctx, auth()...))
 			got := make([][]string, len(watches))
 			for i, w := range watches {

@@ -663,6 +663,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		}
 	},
 	"atMostOnce": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
+		must(t, recipes.NewQueue[int](other, "/app/notices").Put(ctx, 7)) // of another release
 		must(t, recipes.NewQueue[string](other, "/app/notices").PutAll(ctx, "a", "b"))
 		working, stop := context.WithCancel(ctx)
 		defer stop()
@@ -686,6 +687,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			}
 			return nil
 		}))
+		cleansUpAfterPanic(t, m, func() { shardedQueue(ctx, m, func(string) error { return panics(ctx) }) })
 	},
 	"together": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		var there atomic.Int32

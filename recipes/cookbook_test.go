@@ -532,7 +532,10 @@ func atMostOnce(ctx context.Context, m *zk.Member, notify func(text string)) err
 	notices := recipes.NewQueue[string](m, "/app/notices")
 	for {
 		text, err := notices.Take(ctx) // deleted before it is returned
-		if err != nil {
+		if _, undecodable := errors.AsType[*recipes.DecodeError](err); undecodable {
+			log.Print(err) // the item stays in the queue
+			continue
+		} else if err != nil {
 			return err
 		}
 		notify(text)
@@ -548,6 +551,7 @@ func shardedQueue(ctx context.Context, m *zk.Member, work func(job string) error
 	if err != nil {
 		return err
 	}
+	defer msg.Close() // gives the job back after a panic
 	if err := work(msg.Value); err != nil {
 		return errors.Join(err, msg.Nack(ctx, 0)) // at once: shards have no delays
 	}

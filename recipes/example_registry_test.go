@@ -27,7 +27,8 @@ func ExampleRegistry_Watch() {
 	}
 	for instances, err := range r.Watch(ctx, "search") {
 		if err != nil {
-			log.Fatal(err) // a *recipes.DecodeError could be logged: the stream continues
+			log.Print(err) // the loop ends by itself if the error is final
+			continue
 		}
 		if len(instances) == 0 {
 			fmt.Println("nobody")

@@ -273,7 +273,7 @@ func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if load := t.scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
-		t.ceiling, t.strictSince = t.share, time.Now()
+		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{}, time.Now()
 		t.holdBack(t.strictSince, load)
 	}
 	return began.Before(t.strictSince)

@@ -68,6 +68,14 @@ func TestThrottleRulesLetWaitingJobsRun(t *testing.T) {
 	}
 }
 
+// The guesses before the first timeout have not made the patience grow. It must begin anew, or more follow at once.
+func TestThrottleIsStrictAfterATimeout(t *testing.T) {
+	jobs := []modelJobs{{n: 9999, cpu: 2 * time.Second, timeout: 13 * time.Second}}
+	if n := runModel(t, steadyLoad(2), jobs).lostAttempts; n > 0 {
+		t.Errorf("%d attempts are lost, want none", n)
+	}
+}
+
 // The model drives throttles without an ensemble and on one goroutine, so that every run is the same.
 const modelTick = 20 * time.Millisecond
 
@@ -78,6 +86,7 @@ type modelHost struct {
 
 	mostComputing int // jobs at one time
 	waiters       int // jobs that only wait, and have started
+	lostAttempts  int // by a timeout that was not forgiven
 }
 
 func (*modelHost) Procs() int            { return 2 }
@@ -86,14 +95,15 @@ func (h *modelHost) Load() int           { return h.own + h.computing }
 func (h *modelHost) Jobs() *atomic.Int64 { return &h.jobs }
 func (h *modelHost) lap() time.Duration  { return time.Duration(h.Load()) * 10 * time.Millisecond }
 
-// modelJobs are n jobs that each wait or compute. They are ready from a time on.
+// modelJobs are n jobs that each wait or compute. A timeout of 0 means none.
 type modelJobs struct {
-	n               int
-	from, wait, cpu time.Duration
+	n                  int
+	wait, cpu, timeout time.Duration
 }
 
 type modelJob struct {
-	computes  bool
+	modelJobs
+	began     time.Time
 	left      time.Duration
 	holdBacks int
 }
@@ -131,7 +141,7 @@ func runModel(t *testing.T, own modelLoad, queues ...[]modelJobs) *modelHost {
 			for _, w := range works {
 				w.advance()
 				w.sample()
-				w.startOne(passed)
+				w.startOne()
 			}
 			time.Sleep(modelTick)
 		}
@@ -143,15 +153,19 @@ func runModel(t *testing.T, own modelLoad, queues ...[]modelJobs) *modelHost {
 func (w *modelWork) advance() {
 	share := 2 * modelTick / time.Duration(max(w.host.Load(), 2))
 	w.running = slices.DeleteFunc(w.running, func(j *modelJob) bool {
-		if j.computes {
+		if j.cpu > 0 {
 			j.left -= share
 		} else {
 			j.left -= modelTick
 		}
-		if j.left > 0 {
+		switch {
+		case j.left <= 0:
+		case j.timeout == 0 || time.Since(j.began) < j.timeout:
 			return false
+		case !w.timedOut(j.began):
+			w.host.lostAttempts++
 		}
-		if j.computes {
+		if j.cpu > 0 {
 			w.host.computing--
 		}
 		w.host.jobs.Add(-1)
@@ -180,8 +194,8 @@ func (w *modelWork) sample() {
 	}
 }
 
-func (w *modelWork) startOne(passed time.Duration) {
-	i := slices.IndexFunc(w.backlog, func(j modelJobs) bool { return j.n > 0 && j.from <= passed })
+func (w *modelWork) startOne() {
+	i := slices.IndexFunc(w.backlog, func(j modelJobs) bool { return j.n > 0 })
 	if i < 0 || len(w.running) >= w.workers() {
 		return
 	}
@@ -191,7 +205,7 @@ func (w *modelWork) startOne(passed time.Duration) {
 	}
 	next := &w.backlog[i]
 	next.n--
-	w.running = append(w.running, &modelJob{computes: next.cpu > 0, left: next.wait + next.cpu, holdBacks: holdBacks})
+	w.running = append(w.running, &modelJob{modelJobs: *next, began: time.Now(), left: next.wait + next.cpu, holdBacks: holdBacks})
 	w.host.jobs.Add(1)
 	if next.cpu > 0 {
 		w.host.computing++

@@ -182,7 +182,11 @@ func (g *localCommands) digestCommand() *cobra.Command {
 			if user, _, ok := strings.Cut(text, ":"); !ok || user == "" {
 				return exit.Usagef("expected user:password")
 			}
-			_, err := fmt.Fprintln(g.out.out, zk.DigestID(text))
+			id := zk.DigestID(text)
+			if id == "" {
+				return exit.Usagef("the scheme digest needs SHA-1, which GODEBUG=fips140=only forbids")
+			}
+			_, err := fmt.Fprintln(g.out.out, id)
 			return err
 		},
 	}

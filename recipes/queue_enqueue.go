@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/url"
 	"time"
 
 	"github.com/zk/zk"
@@ -215,7 +214,7 @@ func (q queueStore) reserveKeyOps(
 }
 
 func (q queueStore) keyPath(key string) string {
-	return zkpath.Join(q.sideDir(layout.QueueKeys), layout.KeyPrefix+url.PathEscape(key))
+	return zkpath.Join(q.sideDir(layout.QueueKeys), layout.KeyPrefix+layout.Escape(key))
 }
 
 func (q queueStore) createKeyOp(opt EnqueueOptions) zk.Op {

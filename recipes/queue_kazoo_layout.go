@@ -5,7 +5,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"net/url"
 	"strings"
 	"time"
 
@@ -49,7 +48,7 @@ func (kazooNames) prefix(p placement, _ time.Time) (string, error) {
 }
 
 // id escapes =, which marks an id's end.
-func (kazooNames) id(id string) string { return strings.ReplaceAll(url.PathEscape(id), "=", "%3D") }
+func (kazooNames) id(id string) string { return strings.ReplaceAll(layout.Escape(id), "=", "%3D") }
 
 func dueMillis(due time.Time) int64 {
 	if due.Before(time.UnixMilli(maxDue)) {

@@ -977,7 +977,7 @@ func runNightly(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 
 // Every snippet does what its guide says.
 func TestCookbookSnippetsRun(t *testing.T) {
-	run := []string{"nightly"}
+	run := []string{"nightly", "atTheRate"} // TestJobsDrainAtTheRatesPace runs the latter
 	t.Run("nightly", func(t *testing.T) { bubble(t, 1, zktest.Config{}, runNightly) })
 	for names, fn := range cookbookRuns {
 		run = append(run, strings.Split(names, ", ")...)

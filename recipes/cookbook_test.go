@@ -499,6 +499,20 @@ func limitQueue(ctx context.Context, m *zk.Member) error {
 	return jobs.SetPaused(ctx, true) // running jobs finish, and no other starts
 }
 
+func atTheRate(ctx context.Context, m *zk.Member, work func(context.Context, string) error) error {
+	jobs, dead := recipes.NewQueue[string](m, "/app/jobs"), recipes.NewQueue[string](m, "/app/dead")
+	limit := recipes.NewRate(m, "/app/calls", 20, time.Minute)
+	retry := recipes.Retry[string]{Times: 5, Failed: dead} // no Timeout
+	return jobs.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
+		if err := limit.Wait(ctx, 1); err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, time.Minute)
+		defer cancel()
+		return work(ctx, job.Value)
+	})
+}
+
 func resultsOnce(ctx context.Context, m *zk.Member, work func(job string) (result []byte, err error)) error {
 	jobs := recipes.NewQueue[string](m, "/app/jobs")
 	return jobs.Work(ctx, 1, recipes.Retry[string]{After: time.Minute}, func(ctx context.Context, job *recipes.Message[string]) error {

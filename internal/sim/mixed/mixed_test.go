@@ -24,7 +24,7 @@ import (
 const module = "github.com/zk/zk"
 
 // releases are the last two, and the last with the format before.
-var releases = []string{"99c02c43", "fa7eeba9", "3c252d1d"}
+var releases = []string{"171ec3c4", "99c02c43", "3c252d1d"}
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")

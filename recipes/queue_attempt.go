@@ -156,11 +156,16 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	return a.retryLater(ctx, a.retry.after(m.attempts), false)
 }
 
-// forgives tells the throttle of a job that has failed after its timeout. It reports
-// whether the attempt does not count, because the throttle had let in too many jobs.
+// forgives tells the throttle of a job that has missed its timeout, or a deadline of its own.
+// It reports whether the attempt does not count, because the throttle had let in too many jobs.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
-	missed := timeout > 0 && time.Since(began) >= timeout
-	return missed && a.throttle.timedOut(began) && errors.Is(failure, context.DeadlineExceeded)
+	if errors.Is(failure, context.DeadlineExceeded) {
+		return a.throttle.timedOut(began)
+	}
+	if timeout > 0 && time.Since(began) >= timeout { // The error may have another cause.
+		a.throttle.timedOut(began)
+	}
+	return false
 }
 
 // decode sets the job's Value, and what retry leaves to each job.

@@ -19,6 +19,7 @@ const (
 	toleratedDelay = 50 * time.Millisecond
 	sharePerProc   = 4 // runnable goroutines that jobs may add to those of the host
 	minPatience    = 1500 * time.Millisecond
+	grownPatience  = 4 * minPatience // after one wrong guess
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
@@ -37,8 +38,8 @@ const (
 // Go does not tell whose goroutines compute. So the host's load shows only while few jobs
 // run. If many run and none ends, the throttle guesses that they wait, and raises the
 // ceiling by a step. Its patience is the time before such a guess. A wrong guess adds to
-// the load, so the patience grows once that does harm: the delay nears what the session
-// bears, or a job has timed out.
+// the load, so the patience grows once that may do harm: the delay nears what the session
+// bears, a job has timed out, or another Work has jobs, whose timeouts it would not see.
 //
 // In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
 // a test, and the reasons are in D74.
@@ -70,7 +71,7 @@ type throttle struct {
 	waitingJobs int           // by how many the running jobs have lately outnumbered the load
 	lapBegan    time.Time     // zero between samples
 
-	sampled, grown, progressed, warned time.Time
+	sampled, grown, progressed, ended, warned time.Time
 
 	taken int       // slots; above the capacity until enough loops have noticed
 	freed sync.Cond // for loops without a slot
@@ -252,10 +253,11 @@ func (t *throttle) learn(now time.Time) {
 }
 
 // patience returns how long to hold back before a guess, and the patience after that guess.
-// Once more jobs may do harm, it quadruples if the load has risen with the jobs.
+// While jobs end, or once more may do harm, it quadruples if the load has risen with the jobs.
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
-	if t.strictSince.IsZero() && t.delay < t.safe/2 {
+	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs
+	if harmless && time.Since(t.ended) >= grownPatience {
 		return minPatience, last.patience // The host may only be pausing.
 	}
 	d := max(last.patience, minPatience)
@@ -267,13 +269,13 @@ func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	return d, d
 }
 
-// timedOut notes that a job has missed its Timeout. The first time that too many jobs compute then,
+// timedOut notes that a job has missed a deadline. The first time that too many jobs compute then,
 // the throttle takes back its guesses. It reports whether the job began before that, and so is not to blame.
 func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if load := t.scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
-		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{}, time.Now()
+		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{patience: grownPatience}, time.Now()
 		t.holdBack(t.strictSince, load)
 	}
 	return began.Before(t.strictSince)
@@ -306,6 +308,7 @@ func (t *throttle) finish(holdBacks int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.jobs, t.progressed = t.jobs-1, time.Now()
+	t.ended = t.progressed
 	if holdBacks != t.holdBacks {
 		t.olderJobs--
 		if !t.heldSince.IsZero() && t.room(t.load) < 0 && t.jobs >= t.share {

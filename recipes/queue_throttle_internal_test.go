@@ -26,10 +26,12 @@ func TestThrottleRulesKeepComputingJobsFew(t *testing.T) {
 			steadyLoad(30), [][]modelJobs{{{n: 30, wait: 5 * s}, short[0]}}, 24,
 		},
 		"holding back never raises the capacity":          {steadyLoad(0), [][]modelJobs{short}, 19},
-		"the delay is the longer of two laps":             {modelLoad{[]int{20, 0}, 200 * ms}, [][]modelJobs{long}, 21},
+		"the delay is the longer of two laps":             {modelLoad{[]int{20, 0}, 200 * ms}, [][]modelJobs{long}, 16},
 		"the estimate follows the lowest load":            {varying, [][]modelJobs{{{n: 9999, cpu: time.Hour}}}, 35},
 		"a starting job raises the lowest load":           {varying, [][]modelJobs{long}, 22},
 		"the patience outlasts a pause of the host":       {modelLoad{[]int{16, 16, 16, 0}, 3 * s}, [][]modelJobs{long}, 26},
+		"the patience grows beside another Work":          {steadyLoad(0), [][]modelJobs{{{n: 4, wait: time.Hour}}, long}, 20},
+		"the patience grows while jobs end":               {steadyLoad(2), [][]modelJobs{{{n: 9, cpu: time.Hour}, short[0]}}, 17},
 		"another Work may be giving way":                  {varying, [][]modelJobs{short, long}, 32},
 		"other calls count as the host's up to one share": {steadyLoad(30), [][]modelJobs{short, short, short, short}, 40},
 	} {

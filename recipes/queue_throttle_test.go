@@ -34,7 +34,8 @@ type busyHost struct {
 	queue busyQueue
 	retry recipes.Retry[cpuJob]
 	noise func() float64 // by which a lap is multiplied; nil for none
-	late  error          // what a job returns after its Timeout
+	late  error          // what a job returns after its deadline
+	inner time.Duration  // a timeout that each job sets itself; 0 for none
 
 	own       atomic.Int64 // the host's goroutines that compute
 	computing atomic.Int64 // jobs
@@ -101,6 +102,11 @@ func (h *busyHost) run(ctx context.Context, m *recipes.Message[cpuJob]) error {
 	h.redelivered.Add(int64(m.Deliveries() - 1))
 	if m.Attempt() != 1 {
 		h.t.Errorf("attempt %d, want 1", m.Attempt())
+	}
+	if h.inner > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, h.inner)
+		defer cancel()
 	}
 	job := m.Value
 	if job.Party > 0 {
@@ -248,31 +254,35 @@ func TestShortJobsPassLongOnesThatCompute(t *testing.T) {
 	})
 }
 
-// timingOut puts 60 jobs, each with one attempt and a Timeout of 15 s. Jobs of 2 s miss that once more than 15 compute.
-func (h *busyHost) timingOut(cpu time.Duration, late error) (deadLetters func() int) {
+// timingOut puts n jobs, each with one attempt and a Timeout of 15 s. Jobs of 2 s miss that once more than 15 compute.
+func (h *busyHost) timingOut(n int, cpu time.Duration, late error) (deadLetters func() int) {
 	dead := recipes.NewQueue[cpuJob](h.s, "/dead")
 	h.late, h.retry.Timeout, h.retry.Times, h.retry.Failed = late, 15*time.Second, 1, dead
-	h.put(60, cpuJob{CPU: cpu})
+	h.put(n, cpuJob{CPU: cpu})
 	return func() int {
-		n, err := dead.Len(h.ctx)
+		letters, err := dead.Len(h.ctx)
 		must(h.t, err)
-		return n
+		return letters
 	}
 }
 
 // Q-L8, Q-S9
 func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 	for name, late := range map[string]error{
-		"wrapped":  fmt.Errorf("resize: %w", context.DeadlineExceeded),
-		"given up": errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded),
+		"wrapped":     fmt.Errorf("resize: %w", context.DeadlineExceeded),
+		"own timeout": context.DeadlineExceeded,
+		"given up":    errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded),
 	} {
 		t.Run(name, func(t *testing.T) {
 			onBusyHost(t, "plain", func(h *busyHost) {
-				deadLetters := h.timingOut(2*time.Second, late)
+				deadLetters := h.timingOut(22, 2*time.Second, late)
+				if name == "own timeout" {
+					h.inner, h.retry.Timeout = h.retry.Timeout, 0
+				}
 				defer h.slowWrites()()
 				defer h.work(40)()
-				h.wantWithin(3*time.Minute, "done", &h.done, 60)
-				h.want("timed out", &h.timedOut, 1, 25)
+				h.wantWithin(2*time.Minute, "done", &h.done, 22)
+				h.want("timed out", &h.timedOut, 1, 22)
 				if n := deadLetters(); n > 0 {
 					h.t.Errorf("%d dead letters, want none", n)
 				}
@@ -284,12 +294,12 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 // Q-S9
 func TestOnlyTheDeadlinesErrorIsForgiven(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		deadLetters := h.timingOut(2*time.Second, errors.New("the image is damaged"))
+		deadLetters := h.timingOut(22, 2*time.Second, errors.New("the image is damaged"))
 		defer h.slowWrites()()
 		defer h.work(40)()
-		time.Sleep(3 * time.Minute)
-		h.want("timed out", &h.timedOut, 1, 25)
-		h.want("done", &h.done, 60-h.timedOut.Load(), 60-h.timedOut.Load())
+		time.Sleep(time.Minute)
+		h.want("timed out", &h.timedOut, 1, 22)
+		h.want("done", &h.done, 22-h.timedOut.Load(), 22-h.timedOut.Load())
 		if n := deadLetters(); int64(n) != h.timedOut.Load() {
 			h.t.Errorf("%d dead letters, want one for each of %d timeouts", n, h.timedOut.Load())
 		}
@@ -299,7 +309,7 @@ func TestOnlyTheDeadlinesErrorIsForgiven(t *testing.T) {
 // Q-S9
 func TestJobThatAlwaysHangsBecomesADeadLetter(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		deadLetters := h.timingOut(forever, context.DeadlineExceeded)
+		deadLetters := h.timingOut(60, forever, context.DeadlineExceeded)
 		defer h.work(40)()
 		time.Sleep(3 * time.Minute)
 		h.want("timed out", &h.timedOut, 61, 60+40) // Only those of the first round run again.
@@ -329,7 +339,7 @@ func TestDisabledThrottleRunsAllWorkers(t *testing.T) {
 func TestDisabledThrottleForgivesNoTimeout(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		h.retry.DisableThrottle = true
-		deadLetters := h.timingOut(2*time.Second, context.DeadlineExceeded)
+		deadLetters := h.timingOut(60, 2*time.Second, context.DeadlineExceeded)
 		defer h.work(60)()
 		time.Sleep(time.Minute)
 		if n := deadLetters(); n != 60 || h.timedOut.Load() != 60 {

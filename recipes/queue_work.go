@@ -189,8 +189,9 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // GOMAXPROCS+1. It returns to n step by step while no job ends, or if more jobs add no load.
 // A claimed job that may not start goes back, which uses no attempt. The first time that a
 // job times out among too many computing ones, the throttle becomes stricter, and forgives the
-// jobs that run then: those that time out with an error that wraps context.DeadlineExceeded
-// go back too. None of this happens with retry.DisableThrottle, or in a synctest bubble.
+// jobs that run then: those whose error wraps context.DeadlineExceeded, also for a deadline of
+// their own, go back too. None of this happens with retry.DisableThrottle, or in a synctest
+// bubble.
 //
 // Cost: n+2 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout

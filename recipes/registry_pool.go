@@ -118,8 +118,22 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 	}
 	if p.byIncarnation[i] != nil {
 		p.results[i] = r
+		if err == nil && len(p.fit) == 0 {
+			p.endOutage()
+		}
 	}
 	return failing
+}
+
+// endOutage gives all instances a new chance. Otherwise a dead one would keep its share
+// of the calls, or the first to answer would get them all.
+func (p *instancePool[T]) endOutage() {
+	for i := range p.skipped {
+		p.skip(i, false)
+	}
+	for i, r := range p.results {
+		p.results[i] = results{succeeded: r.succeeded}
+	}
 }
 
 // noteError counts an error of i. If i is failing, it is skipped while it has threshold

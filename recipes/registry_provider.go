@@ -300,6 +300,8 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 //   - 14 of its last 64 calls have failed,
 //   - its last 2 calls have failed, and none has succeeded for 2 s, or
 //   - Threshold is 1.
+//
+// A success while Pick skips all instances gives them all a new chance.
 func (p *Provider[T]) NoteResult(in Instance[T], err error) {
 	p.mu.Lock()
 	failing := p.pool.noteResult(incarnationOf(in), err)

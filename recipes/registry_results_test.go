@@ -182,6 +182,17 @@ func TestDoGoesOnWhileAllInstancesFail(t *testing.T) {
 	})
 }
 
+func TestDoSkipsAnInstanceThatStaysDeadAfterAnOutage(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		x := newCaller(t, ctx, c, 3)
+		x.call(100, time.Millisecond, noCallFails)
+		x.call(100, time.Millisecond, everyCallFails)
+		if got := x.call(600, time.Millisecond, func(id string) bool { return id == "0" }); got["0"] > 6 || min(got["1"], got["2"]) < 290 {
+			t.Errorf("the calls went to %v, want a handful for 0, and the rest spread", got)
+		}
+	})
+}
+
 func TestNewPayloadTypeIsIgnoredOrLoggedOnce(t *testing.T) {
 	var log logged
 	bubble(t, 1, logTo(&log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -296,7 +296,34 @@ func TestStaleConnectionsFailNoRepeatableRequest(t *testing.T) {
 			return forgotten{conn, time.Now(), &since}, err
 		}
 		f.keepConnections(10, "a")
-		since.Store(new(time.Now()))
+		for _, body := range []string{"", strings.Repeat("x", 100_000)} {
+			f.keepConnections(10)
+			since.Store(new(time.Now()))
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://search/", strings.NewReader(body))
+			must(t, err)
+			req.Header.Set("Idempotency-Key", "1")
+			_, err = text(f.client.Do(req))
+			must(t, err)
+		}
+	})
+}
+
+// fourTimes is a Base that repeats a request by itself, as it might after a 503.
+type fourTimes struct{ http.RoundTripper }
+
+func (b fourTimes) RoundTrip(req *http.Request) (*http.Response, error) {
+	for range 3 {
+		text(b.RoundTripper.RoundTrip(req))
+	}
+	return b.RoundTripper.RoundTrip(req)
+}
+
+func TestBaseThatRetriesKeepsItsConnection(t *testing.T) {
+	onMemberAndClient(t, 1, func(t *testing.T, f *fleet) {
+		f.keepConnections(1, "a")
+		base := f.transport.Base.(*http.Transport)
+		base.DialContext = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
+		f.transport.Base = fourTimes{base}
 		_, err := text(f.client.Get("http://search/"))
 		must(t, err)
 	})

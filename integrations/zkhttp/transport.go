@@ -34,8 +34,9 @@ var errHung = errors.New("no response")
 // of net/http: its method is GET, HEAD, OPTIONS or TRACE, or it has an
 // Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
 // three instances. net/http repeats it if a kept connection breaks, so each may get
-// it three times. A response is returned whatever its status. A key helps only if
-// your instances share the keys that they have seen.
+// it three times, or with a body once on each idle connection. A response is returned
+// whatever its status. A key helps only if your instances share the keys that they
+// have seen.
 //
 // An instance that keeps failing is tried last for a while, by the rule of
 // recipes.Provider.NoteResult. Every response is a success. A request that times
@@ -161,7 +162,9 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 	var written atomic.Bool
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
-		limitRepeats(trace)
+		if req.Body == nil || req.Body == http.NoBody { // net/http gives up if it cannot write a body
+			limitRepeats(trace)
+		}
 	}
 	resp, err := t.baseOr(t.direct).RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	if cause := refusal.Load(); cause != nil && err != nil && !malformed(err) {
@@ -181,6 +184,7 @@ func limitRepeats(trace *httptrace.ClientTrace) {
 			sends.Add(1)
 		}
 	}
+	trace.GotFirstResponseByte = func() { sends.Store(0) } // a Base that retries has lost no connection
 	trace.GotConn = func(got httptrace.GotConnInfo) {
 		if got.Reused && sends.Load() >= maxKeptSends {
 			got.Conn.Close()

@@ -4,8 +4,9 @@ package zkkoanf
 
 import (
 	"errors"
+	"strconv"
 	"strings"
-	"unicode/utf8"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -52,15 +53,21 @@ func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 // byteOrderMark is what some editors put before a text.
 const byteOrderMark = "\ufeff"
 
-// typed returns one line of text without what echo or an editor has added, because koanf
-// reads "8080\n" as 0. It returns any other data whole, also a lone line end.
+// maxNumber is the length of the longest float64. More digits are a key or an id.
+const maxNumber = 24
+
+// typed returns a number, a bool or a duration without what echo or an editor has added,
+// because koanf reads "8080\n" as 0. Other text stays whole: it may be a key that is in use.
 func typed(data string) string {
 	line := strings.TrimPrefix(data, byteOrderMark)
 	if rest, ended := strings.CutSuffix(line, "\n"); ended {
 		line = strings.TrimSuffix(rest, "\r")
 	}
-	control := func(r rune) bool { return r < ' ' && r != '\t' }
-	if line == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, control) {
+	_, noInt := strconv.ParseInt(line, 0, 64)
+	_, noFloat := strconv.ParseFloat(line, 64)
+	_, noBool := strconv.ParseBool(line)
+	_, noDuration := time.ParseDuration(line)
+	if len(line) > maxNumber || noInt != nil && noFloat != nil && noBool != nil && noDuration != nil {
 		return data
 	}
 	return line

@@ -65,8 +65,8 @@ func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, e
 // znode that the session may not read is left out with all below it, and a warning is
 // logged.
 //
-// One line of text loses its line end and its byte order mark, so "8080\n" is the number
-// 8080. Several lines, and binary data, stay whole.
+// A number, a bool or a duration loses its line end and its byte order mark, so "8080\n" is
+// 8080. All other data stays whole.
 func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
 	return SubtreeDelim(ctx, src, path, ".")
 }

@@ -47,7 +47,7 @@ type configs struct {
 	ensemble *tls.Config // between members; nil on plain TCP
 	expiring []certFrom  // the certificates to warn of
 
-	onlyComments bool // the secret is from lines that begin with #
+	hashSecret bool // a secret begins with #, and so looks like a comment
 }
 
 type certFrom struct {
@@ -110,33 +110,35 @@ func (f certFiles) parse(id string) (*configs, error) {
 	}
 	if f.secret.Name != "" {
 		var err error
-		var secret transport.Secret
-		secret, l.onlyComments = parseSecret(f.secret.Text)
-		if l.ensemble, err = secret.Config(id); err != nil {
+		secret := withoutComments(f.secret.Text)
+		l.hashSecret = hashFirst.MatchString(secret)
+		if l.ensemble, err = transport.Secret(secret).Config(id); err != nil {
 			return nil, exit.Usagef("--secret-file %s: %w", f.secret.Name, err)
 		}
 	}
 	return l, nil
 }
 
-var commentLines = regexp.MustCompile("(?m)^#.*")
+var (
+	commentLines = regexp.MustCompile(`(?m)^#.*`)
+	hashFirst    = regexp.MustCompile(`(^|\s)#`)
+)
 
-// parseSecret returns the text of a secret file without its comments. A secret may begin
-// with # too, so a file that has nothing else is taken whole.
-func parseSecret(text string) (_ transport.Secret, onlyComments bool) {
-	rest := commentLines.ReplaceAllString(text, "")
-	if strings.TrimSpace(rest) == "" {
-		return transport.Secret(text), true
+// withoutComments returns the secrets of a file. A secret may begin with # too, so a
+// file that has nothing else is taken whole.
+func withoutComments(text string) string {
+	if rest := commentLines.ReplaceAllString(text, ""); strings.TrimSpace(rest) != "" {
+		return rest
 	}
-	return transport.Secret(rest), false
+	return text
 }
 
 // warnOfComments says so if what looks like a comment admits members. The caller holds
 // c.mu, or is Start.
 func (c *Reloader) warnOfComments() {
-	if c.active.Load().onlyComments {
-		c.log.Warn("--secret-file has only lines that begin with #, so they are its secrets and no comments: "+
-			"indent them before you add another line", "file", c.files.secret.Name)
+	if c.active.Load().hashSecret {
+		c.log.Warn("--secret-file has a valid secret that begins with #: a comment is a line that begins with #, "+
+			"in a file that has other lines too", "file", c.files.secret.Name)
 	}
 }
 

@@ -138,7 +138,8 @@ func TestSecretFileMayHaveComments(t *testing.T) {
 	}{
 		{"#" + old + "\n" + next + "\n", next, false},
 		{"\ufeff# renewed in May\r\n" + next + "\r\n# " + old, next, false},
-		{" #" + old + "\n" + next + "#\n", "#" + old + " " + next + "#", false},
+		{" #" + old + "\n" + next + "#\n", "#" + old + " " + next + "#", true},
+		{next + " #" + old, next + " #" + old, true},
 		{"#" + old + "\n", "#" + old, true},
 		{"#" + old + " " + next, "#" + old + " " + next, true},
 	} {
@@ -152,7 +153,7 @@ func TestSecretFileMayHaveComments(t *testing.T) {
 		if !slices.EqualFunc(c.current().ensemble.RootCAs.Subjects(), want.RootCAs.Subjects(), bytes.Equal) {
 			t.Errorf("%q: want the secrets %q", row.file, row.want)
 		}
-		if warns := strings.Contains(log.String(), "no comments"); warns != row.warns {
+		if warns := strings.Contains(log.String(), "a valid secret that begins with #"); warns != row.warns {
 			t.Errorf("%q: the log says %q, want a warning: %t", row.file, log, row.warns)
 		}
 	}

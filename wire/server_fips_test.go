@@ -5,6 +5,7 @@ package wire
 import (
 	"crypto/fips140"
 	"errors"
+	"log/slog"
 	"os"
 	"os/exec"
 	"strings"
@@ -35,13 +36,17 @@ func TestLoginsFailWithTheirCauseInFIPSMode(t *testing.T) {
 	config := func(s *Server, scheme string) ClientConfig {
 		return ClientConfig{Servers: []string{serve(t, s)}, Auth: []zk.Auth{{Scheme: scheme, Cred: []byte("user:password")}}}
 	}
-	digest := config(&Server{Member: m}, "digest")
+	var log auditBuffer
+	digest := config(&Server{Member: m, Logger: slog.New(slog.NewTextHandler(&log, nil))}, "digest")
 	_, err := m.NewSession(ctx, zk.SessionConfig{Auth: digest.Auth})
 	refused("a member's session", err)
 	_, err = Open(ctx, digest)
 	refused("Open with a digest", err)
 	if _, err = Dial(ctx, digest); !errors.Is(err, zk.ErrAuthFailed) { // ZooKeeper's protocol has only the code
 		t.Errorf("Dial with a digest: got %v, want ErrAuthFailed", err)
+	}
+	if text := log.take(); !strings.Contains(text, mode) {
+		t.Errorf("the server's log does not name %s:\n%s", mode, text)
 	}
 	if id := zk.DigestID("user:password"); id != "" {
 		t.Errorf("DigestID: got %q, want none", id)

@@ -105,7 +105,11 @@ func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	a := r.body.(*authPacket)
 	switch a.scheme {
 	case "digest":
-		return b, 0, c.listener.AddAuth(c.ctx, zk.Auth{Scheme: a.scheme, Cred: a.data})
+		err := c.listener.AddAuth(c.ctx, zk.Auth{Scheme: a.scheme, Cred: a.data})
+		if errors.Is(err, zk.ErrAuthFailed) { // the reply has only the code
+			c.srv.clientLog.warn("digest: "+err.Error(), c.addr)
+		}
+		return b, 0, err
 	case "ip":
 		return b, 0, nil
 	}

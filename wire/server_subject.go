@@ -17,13 +17,14 @@ import (
 // spellings are the ways in which a stored ACL may name a certificate's subject
 // (DM-109). ZooKeeper uses Java's X500Principal.getName. Releases up to 171ec3c4
 // used pkix.RDNSequence.String of the Go that they were built with. ACLs keep that
-// text for ever, so none of these functions may change.
+// text for ever, so none of these functions may change. The first is the one that
+// earlier releases know, because a program may put its first identity into an ACL.
 //
 // Invariant: one reader of RFC 2253 gets the subject back from every spelling, so
 // two subjects never share an identity. Where Java or Go would print the text of
 // another value, these functions print the value's encoding or its true text.
 var spellings = [...]func(attribute) string{
-	attribute.java17, attribute.java25, attribute.go126, attribute.go127,
+	attribute.go126, attribute.go127, attribute.java17, attribute.java25,
 }
 
 // subjectIDs returns the distinct spellings of a subject in DER. It returns none

@@ -55,7 +55,7 @@ func TestSubjectHasTheSpellingsOfJavaAndGo(t *testing.T) {
 	for _, s := range printedSubjects(t) {
 		got := subjectIDs(s.bytes(t))
 		var want []string
-		for _, printer := range []string{"java17", "java25", "go126", "go127"} {
+		for _, printer := range []string{"go126", "go127", "java17", "java25"} {
 			if id, ok := s.Identities[printer]; ok && !slices.Contains(want, id) {
 				want = append(want, id)
 			}

@@ -81,6 +81,9 @@ func (e Encoding) fits(v int64) bool {
 	return true
 }
 
+// afterAJump names a number above all whose bytes are digits.
+const afterAJump = "if the counter has given out numbers this large, Set it to 4200000000000000000"
+
 // isDecimal reports whether data is a number as a shell or an editor stores it.
 func isDecimal(data string) bool {
 	if data[0] == 0 { // nearly every count
@@ -109,7 +112,8 @@ func (e Encoding) decode(data string) (int64, error) {
 	case e == Int64BE && len(data) == 8:
 		v := int64(binary.BigEndian.Uint64([]byte(data)))
 		if isDecimal(data) {
-			return 0, fmt.Errorf("%q is text, and would be %d as %v: store a number with Counter.Set", data, v, e)
+			return 0, fmt.Errorf("%q is text, and would be %d as %v: store a number with Counter.Set; %s",
+				data, v, e, afterAJump)
 		}
 		return v, nil
 	}
@@ -153,6 +157,9 @@ func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Se
 }
 
 func (c *Counter) overflow(v, delta int64) error {
+	if sum := v + delta; c.Encoding == Int64BE && (sum > v) == (delta > 0) {
+		return fmt.Errorf("%w: %d at %s would read as text: %s", ErrOverflow, sum, c.Path, afterAJump)
+	}
 	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }
 

@@ -335,9 +335,10 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 // again. It needs SharedLimit, otherwise the error is [zk.ErrBadArguments]. It
 // costs one write. Other errors are those of every write.
 //
-// The limit stays until you delete PATH. If a user without SharedLimit may have
-// created PATH, as a container, the first SetLimit adds the child PATH/keep in one
-// more write. If that is refused, it logs a warning.
+// A user without SharedLimit creates PATH as a container, which is reaped with its
+// limit. If PATH may be one, and nobody has set it yet, SetLimit adds the child
+// PATH/keep in one more write. If that is refused, it logs a warning. The limit then
+// stays until you delete PATH with its children.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:

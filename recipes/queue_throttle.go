@@ -19,7 +19,7 @@ const (
 	toleratedDelay = 50 * time.Millisecond
 	sharePerProc   = 4 // runnable goroutines that jobs may add to those of the host
 	minPatience    = 1500 * time.Millisecond
-	grownPatience  = 4 * minPatience // after one wrong guess
+	stalledAfter   = 4 * minPatience // without the end of a job
 
 	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
 	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
@@ -257,7 +257,7 @@ func (t *throttle) learn(now time.Time) {
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
 	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs
-	if harmless && time.Since(t.ended) >= grownPatience {
+	if harmless && time.Since(t.ended) >= stalledAfter {
 		return minPatience, last.patience // The host may only be pausing.
 	}
 	d := max(last.patience, minPatience)
@@ -275,7 +275,7 @@ func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if load := t.scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
-		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{patience: grownPatience}, time.Now()
+		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{}, time.Now()
 		t.holdBack(t.strictSince, load)
 	}
 	return began.Before(t.strictSince)

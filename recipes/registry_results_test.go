@@ -187,7 +187,8 @@ func TestDoSkipsAnInstanceThatStaysDeadAfterAnOutage(t *testing.T) {
 		x := newCaller(t, ctx, c, 3)
 		x.call(100, time.Millisecond, noCallFails)
 		x.call(100, time.Millisecond, everyCallFails)
-		if got := x.call(600, time.Millisecond, func(id string) bool { return id == "0" }); got["0"] > 6 || min(got["1"], got["2"]) < 290 {
+		x.call(1, time.Millisecond, noCallFails) // Until a success, chance picks the instance.
+		if got := x.call(600, time.Millisecond, func(id string) bool { return id == "0" }); got["0"] > 5 || min(got["1"], got["2"]) < 290 {
 			t.Errorf("the calls went to %v, want a handful for 0, and the rest spread", got)
 		}
 	})

@@ -4,7 +4,6 @@ package layout
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/zk/zk/internal/zkpath"
@@ -57,8 +56,10 @@ func cutNumber(s string, digits int) (n int64, rest string, ok bool) {
 	if len(s) <= digits || s[digits] != '-' || !AllDigits(s[:digits]) {
 		return 0, s, false
 	}
-	n, err := strconv.ParseInt(s[:digits], 10, 64)
-	return n, s[digits+1:], err == nil
+	for i := range digits {
+		n = 10*n + int64(s[i]-'0')
+	}
+	return n, s[digits+1:], true
 }
 
 // AllDigits reports whether s is a number and nothing else.

@@ -5,6 +5,7 @@ package remote
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -80,6 +81,7 @@ func (p *pacer) take(out, queued []byte) (_, rest []byte) {
 		return append(out, queued...), nil
 	}
 	limit := p.limit()
+	out = slices.Grow(out, max(min(len(queued), limit-p.flight), 0)+16*headBytes)
 	part := limit / 4 // so that acknowledgements come in while more is on its way
 	for len(queued) > 0 && p.flight < limit {
 		n := int(binary.BigEndian.Uint32(queued))

@@ -59,7 +59,7 @@ func (s *State) performRun(run *step, sess *Session) string {
 			break
 		}
 		claim.op = &create
-		s.perform(&claim, sess)
+		s.perform(&claim, sess, new(Result))
 		s.advance(entry, entry.extra().creates+1) // This counts the delivery, without the events of a mark.
 		names = append(names, name)
 	}

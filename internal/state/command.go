@@ -343,7 +343,11 @@ func AppendRequest(b []byte, q *Request) []byte {
 
 // AppendOps encodes the steps of a transaction.
 func AppendOps(b []byte, ops []Op) []byte {
-	b = codec.AppendUvarint(b, uint64(len(ops)))
+	size := 0
+	for i := range ops {
+		size += len(ops[i].Path) + len(ops[i].Data) + 16
+	}
+	b = codec.AppendUvarint(slices.Grow(b, size), uint64(len(ops)))
 	for i := range ops {
 		b = appendOp(b, &ops[i])
 	}

@@ -26,6 +26,7 @@ type draft struct {
 const MaxMade = 20_000
 
 type draftNode struct {
+	node     *Znode // nil if the transaction creates it
 	czxid    Zxid
 	creates  int64
 	children int64
@@ -48,7 +49,7 @@ func (d *draft) get(path string) (draftNode, bool) {
 	}
 	x := n.extra()
 	return draftNode{
-		exists: true, czxid: n.Czxid, creates: x.creates, children: int64(n.NumChildren()),
+		node: n, exists: true, czxid: n.Czxid, creates: x.creates, children: int64(n.NumChildren()),
 		version: n.Version, aversion: x.aversion, kind: n.kind, acl: x.acl, data: int64(len(n.Data())), owner: x.owner,
 	}, true
 }
@@ -63,6 +64,7 @@ func (d *draft) put(path string, n draftNode) {
 type step struct {
 	op          *Op
 	path        string   // with the sequence suffix
+	node, dir   *Znode   // at path and above it, if the check has found them in the tree
 	parents     []string // to be created first, outermost first
 	acl         []ACL    // fixed up; nil is the open one
 	kind        nodeKind
@@ -98,7 +100,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		case o.Version != AnyVersion && o.Version != n.version:
 			return step{}, ErrBadVersion
 		}
-		return step{op: o, path: o.Path}, 0
+		return step{op: o, path: o.Path, node: n.node}, 0
 	case CheckCreated, CheckAbsent, CheckChildren:
 		return s.checkGuard(d, o, sess)
 	case DeleteTree:
@@ -180,7 +182,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if out.parents != nil {
 		creates = 0
 	}
-	out.path = o.Path
+	out.path, out.dir = o.Path, parent.node
 	if o.Mode&Sequential != 0 {
 		if d.tenDigits && creates >= fewNumbersLeft {
 			s.RunsOut = dir
@@ -272,7 +274,7 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	if n.owner == sess.ID {
 		*owned--
 	}
-	return step{op: o, path: o.Path}, 0
+	return step{op: o, path: o.Path, node: n.node, dir: parent.node}, 0
 }
 
 // checkSet checks a set. As in ZooKeeper, the quota comes before the version
@@ -296,7 +298,7 @@ func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) 
 		n.version, n.data = nextVersion(n.version), int64(len(o.Data))
 		d.put(o.Path, n)
 	}
-	return step{op: o, path: o.Path}, 0
+	return step{op: o, path: o.Path, node: n.node}, 0
 }
 
 // checkSetACL checks a setACL, in ZooKeeper's order of errors (DM-43).
@@ -346,7 +348,7 @@ func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 	if !holds {
 		return step{}, ErrGuard
 	}
-	return step{op: o, path: o.Path}, 0
+	return step{op: o, path: o.Path, node: n.node}, 0
 }
 
 // MaxDeleteTree bounds how many znodes one atomic deletion may take: it holds the tree's lock.

@@ -82,12 +82,14 @@ const (
 	pageSize     = 8 << 10
 )
 
-// sizeClasses are in ascending order. The capacity of a slice that has grown reveals them.
-var sizeClasses = func() []int {
-	classes := []int{0}
-	for last := 0; last < maxSizeClass; {
-		last = cap(slices.Grow([]byte(nil), last+1))
-		classes = append(classes, last)
+// sizeClasses has the class for each number of 8-byte words. The capacity of a slice that has grown reveals it.
+var sizeClasses = func() (classes [maxSizeClass/8 + 1]uint16) {
+	class := 0
+	for words := range classes {
+		if 8*words > class {
+			class = cap(slices.Grow([]byte(nil), 8*words))
+		}
+		classes[words] = uint16(class)
 	}
 	return classes
 }()
@@ -97,6 +99,5 @@ func allocated(bytes int) int64 {
 	if bytes > maxSizeClass {
 		return (int64(bytes) + pageSize - 1) / pageSize * pageSize
 	}
-	i, _ := slices.BinarySearch(sizeClasses, bytes)
-	return int64(sizeClasses[i])
+	return int64(sizeClasses[(bytes+7)/8])
 }

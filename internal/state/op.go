@@ -3,6 +3,7 @@
 package state
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/zk/zk/internal/codec"
@@ -152,6 +153,9 @@ func (k OpKind) String() string {
 // Claims reports whether the step lets the state choose jobs of the queue at its path.
 func (k OpKind) Claims() bool { return k == Claim || k == ClaimRun }
 
+// namesZnode reports whether the step can only succeed if a znode has its path.
+func (k OpKind) namesZnode() bool { return k == Set || k == Delete || k == Check || k == CheckCreated }
+
 // Op is one step of a transaction.
 type Op struct {
 	Kind    OpKind
@@ -205,10 +209,10 @@ func appendOp(b []byte, o *Op) []byte {
 }
 
 // readOp decodes an operation, and has toString convert what the state does not
-// keep: its data, and the path of a set.
+// keep: its data, and the path of an operation whose znode has one already.
 func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 	*o = (Op{Kind: OpKind(r.Byte())})
-	if o.Kind == Set {
+	if o.Kind.namesZnode() {
 		o.Path = toString(r.Bytes())
 	} else {
 		o.Path = r.String()
@@ -366,7 +370,11 @@ func AppendOutcome(b []byte, o *Outcome) []byte {
 	b = codec.AppendVarint(b, int64(o.Zxid))
 	b = codec.AppendVarint(b, int64(o.Code))
 	b = codec.AppendVarint(b, int64(o.ID))
-	b = codec.AppendUvarint(b, uint64(len(o.Steps)))
+	size := 0
+	for i := range o.Steps {
+		size += len(o.Steps[i].Path) + 16
+	}
+	b = codec.AppendUvarint(slices.Grow(b, size), uint64(len(o.Steps)))
 	for i := range o.Steps {
 		s := &o.Steps[i]
 		b = codec.AppendVarint(b, int64(s.Code))

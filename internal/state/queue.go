@@ -34,7 +34,7 @@ type queueIndex struct {
 	size    int // entries and claims
 	free    *sorted[freeEntry]
 	keyed   *sorted[keyedEntry]
-	claimed map[string]int // the claims by key, or by name if they have none
+	claimed map[string]int // the claims that have a key, by key
 }
 
 // freeEntry sorts in the order of delivery (Q-S4).
@@ -94,14 +94,11 @@ func (t *tree) indexJob(n *Znode, delta int) {
 	case key != "":
 		x.changeKeyed(keyedEntry{key, e.Seq, n}, kind == layout.QueueClaims, delta)
 	case kind == layout.QueueEntries:
-		if x.claimed[name] == 0 {
+		if t.counterpart(queue, layout.QueueClaims, name) == nil {
 			x.setFree(freeEntryOf(n, e), delta > 0)
 		}
 	default:
-		x.countClaim(name, delta)
-		path := append(make([]byte, 0, maxText), dir[:len(dir)-len(layout.QueueClaims)]...) // on the stack
-		path = append(append(path, layout.QueueEntries+"/"...), name...)
-		if entry := t.nodes.get(borrow(path)); entry != nil {
+		if entry := t.counterpart(queue, layout.QueueEntries, name); entry != nil {
 			x.setFree(freeEntryOf(entry, e), delta < 0)
 		}
 	}
@@ -112,6 +109,14 @@ func (t *tree) indexJob(n *Znode, delta int) {
 	}
 }
 
+// counterpart returns the claim of an entry, or the entry of a claim, which is in dir. It may be nil.
+func (t *tree) counterpart(queue, dir, name string) *Znode {
+	path := append(make([]byte, 0, maxText), strings.TrimSuffix(queue, "/")...) // on the stack
+	path = append(append(path, '/'), dir...)
+	path = append(append(path, '/'), name...)
+	return t.nodes.get(borrow(path))
+}
+
 func (x *queueIndex) setFree(e freeEntry, free bool) {
 	if free {
 		btreeOf(x.free).ReplaceOrInsert(e)
@@ -120,13 +125,13 @@ func (x *queueIndex) setFree(e freeEntry, free bool) {
 	}
 }
 
-func (x *queueIndex) countClaim(of string, delta int) {
+func (x *queueIndex) countClaim(key string, delta int) {
 	if x.claimed == nil {
 		x.claimed = map[string]int{}
 	}
-	x.claimed[of] += delta
-	if x.claimed[of] == 0 {
-		delete(x.claimed, of)
+	x.claimed[key] += delta
+	if x.claimed[key] == 0 {
+		delete(x.claimed, key)
 	}
 }
 
@@ -135,17 +140,16 @@ func (x *queueIndex) changeKeyed(e keyedEntry, claim bool, delta int) {
 	if x.keyed == nil {
 		x.keyed = newSorted(lessKeyed, newFreeList[keyedEntry](smallFreeList))
 	}
-	claims := "=" + e.key // no entry has this name
 	x.setFirstFree(e.key, false)
 	switch {
 	case claim:
-		x.countClaim(claims, delta)
+		x.countClaim(e.key, delta)
 	case delta > 0:
 		btreeOf(x.keyed).ReplaceOrInsert(e)
 	default:
 		btreeOf(x.keyed).Delete(e)
 	}
-	if x.claimed[claims] == 0 {
+	if x.claimed[e.key] == 0 {
 		x.setFirstFree(e.key, true)
 	}
 }

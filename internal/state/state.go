@@ -54,6 +54,8 @@ type State struct {
 	ops        []Op     // room for Apply to decode a request in
 	steps      []step   // room for the checked operations
 
+	overlay map[string]draftNode // room for the draft of a large transaction
+
 	// Effects of the request being applied, for the caller of apply to carry out and clear.
 	Changes  []Change    // in order
 	Ended    []SessionID // sessions closed or expired, and those attached elsewhere
@@ -437,11 +439,22 @@ func (s *State) close(sess *Session) {
 	}
 }
 
-func (s *State) delete(n *Znode) {
+func (s *State) delete(n *Znode) { s.deleteFrom(nil, n) }
+
+// deleteFrom is delete for a caller that may know n's parent.
+func (s *State) deleteFrom(dir, n *Znode) {
 	if n.NumChildren() > 0 {
 		panic("zk: " + n.Path() + " deleted with children")
 	}
-	s.cut(n)
+	s.cut(n, s.known(dir, zkpath.Parent(n.Path())))
+}
+
+// known returns n, or looks up its path if n is nil.
+func (t *tree) known(n *Znode, path string) *Znode {
+	if n == nil {
+		return t.nodes.get(path)
+	}
+	return n
 }
 
 // deleteTree deletes n and its descendants. The descendants stay linked to n,
@@ -452,11 +465,10 @@ func (s *State) deleteTree(n *Znode, size int) {
 	if s.Journal.On && !Reserved(n.Path()) { // its edit keeps the whole tree alive
 		s.Journal.Bytes += before - s.bytes + int64(size)*znodeMemory
 	}
-	s.cut(n)
+	s.cut(n, s.nodes.get(zkpath.Parent(n.Path())))
 }
 
-func (s *State) cut(n *Znode) {
-	dir := s.nodes.get(zkpath.Parent(n.Path()))
+func (s *State) cut(n, dir *Znode) {
 	s.remove(n, dir, s.Zxid)
 	deleted := Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL()}
 	if n.children() != nil {
@@ -501,7 +513,14 @@ func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	steps := slices.Grow(s.steps[:0], len(ops))[:len(ops)]
 	defer func() { s.steps = recycled(steps) }()
 	d := draft{tree: s.tree, bounds: q.Bounds, tenDigits: q.TenDigits}
-	if len(ops) > 1 || HasClaim(ops) {
+	switch {
+	case len(ops) > Chunk: // A small transaction would take longer to clear this map than to make its own.
+		if s.overlay == nil {
+			s.overlay = map[string]draftNode{}
+		}
+		d.overlay, d.searches = s.overlay, map[string]*search{}
+		defer s.recycleOverlay()
+	case len(ops) > 1 || HasClaim(ops):
 		d.overlay, d.searches = make(map[string]draftNode, len(ops)), map[string]*search{}
 	}
 	failed, code := s.checkAll(&d, ops, steps, sess, st)
@@ -522,7 +541,7 @@ func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	}
 	s.Changes = slices.Grow(s.Changes, 2*(d.parentWeight+len(ops)))
 	for i := range steps {
-		results[i] = s.perform(&steps[i], sess)
+		s.perform(&steps[i], sess, &results[i])
 	}
 	return results, 0
 }
@@ -538,6 +557,14 @@ func recycled[T any](used []T) []T {
 	}
 	clear(used)
 	return used[:0]
+}
+
+// recycleOverlay is recycled for the overlay.
+func (s *State) recycleOverlay() {
+	if len(s.overlay) > maxRecycled {
+		s.overlay = nil
+	}
+	clear(s.overlay)
 }
 
 // checkAll turns ops into steps, or returns the index and code of the first that
@@ -559,11 +586,16 @@ func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Sta
 	return 0, 0
 }
 
-func (s *State) perform(p *step, sess *Session) Result {
+// perform carries out a step, and fills in its result.
+func (s *State) perform(p *step, sess *Session, r *Result) {
 	if p.mark != "" {
 		s.countDelivery(p.mark)
 	}
-	r := Result{Path: p.path}
+	if p.op.Kind.namesZnode() {
+		p.node = s.known(p.node, p.path)
+		p.path = p.node.Path() // the operation's would keep the whole log entry alive
+	}
+	r.Path = p.path
 	switch p.op.Kind {
 	case Create, Claim:
 		kind := nodeContainer
@@ -578,7 +610,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 		if p.parents != nil {
 			first = p.parents[0]
 		}
-		dir := s.nodes.get(zkpath.Parent(first))
+		dir := s.known(p.dir, zkpath.Parent(first))
 		for _, path := range p.parents {
 			dir = s.add(newZnode(path, "", false, kind, acl), dir)
 		}
@@ -593,9 +625,9 @@ func (s *State) perform(p *step, sess *Session) Result {
 		s.add(n, dir)
 		r.Stat = n.Stat()
 	case Set:
-		n := s.nodes.get(p.path)
+		n := p.node
 		s.set(n, p.op.Data, p.op.Null, s.Zxid, s.Now)
-		r.Path, r.Stat = n.Path(), n.Stat() // p.path would keep the whole log entry alive
+		r.Path, r.Stat = n.Path(), n.Stat() // the former path would keep the former data alive
 		s.Changes = append(s.Changes, Change{Kind: Changed, Path: r.Path, ACL: n.ACL()})
 		s.record(Changed, n, nil)
 	case SetACL:
@@ -608,7 +640,7 @@ func (s *State) perform(p *step, sess *Session) Result {
 		s.record(ACLChanged, n, former)
 		r.Stat = n.Stat()
 	case Delete:
-		s.delete(s.nodes.get(p.path))
+		s.deleteFrom(p.dir, p.node)
 	case DeleteTree:
 		s.deleteTree(s.nodes.get(p.path), p.deleteCount)
 	case ClaimRun:
@@ -616,7 +648,6 @@ func (s *State) perform(p *step, sess *Session) Result {
 	case Advance:
 		s.advance(s.nodes.get(p.path), p.op.N)
 	}
-	return r
 }
 
 func (s *State) add(n, dir *Znode) *Znode {

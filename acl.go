@@ -83,7 +83,8 @@ func createsWithoutACL(step *state.Op) bool {
 }
 
 // GetACL returns a znode's access control list. Without [PermAdmin] the hashes of
-// digest identities are hidden. Errors: [ErrNoNode], [ErrNoAuth].
+// digest identities are hidden. If the list has several spellings of a certificate's
+// subject in a row, as [CreatorACL] stores them, it shows the first. Errors: [ErrNoNode], [ErrNoAuth].
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := s.target("get acl", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {

@@ -37,6 +37,9 @@
 // server_conn.go, and with Client.exchange in client_call.go.
 //
 // The package reaches a member only through the public API of package zk. Its
-// rules are in docs/internals/spec/wire-protocol.md. docs/zookeeper/compatibility.md lists what
-// differs from ZooKeeper on purpose, and which clients were tested.
+// rules are in the [specification]. [Compatibility] lists what differs from
+// ZooKeeper on purpose, and which clients were tested.
+//
+// [specification]: https://github.com/zk/zk/blob/main/docs/internals/spec/wire-protocol.md
+// [Compatibility]: https://github.com/zk/zk/blob/main/docs/zookeeper/compatibility.md
 package wire

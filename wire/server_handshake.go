@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/subject"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -140,7 +141,7 @@ func (c *conn) identities() (list []zk.Auth) {
 	if c.addr.IsValid() {
 		list = append(list, zk.Auth{Scheme: "ip", Cred: []byte(c.addr.String())})
 	}
-	for _, id := range subjectIDs(subjectOf(c.nc)) {
+	for _, id := range subject.IDs(subjectOf(c.nc)) {
 		list = append(list, zk.Auth{Scheme: "x509", Cred: []byte(id)})
 	}
 	return list

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/subject"
 )
 
 // Caller is the session that has asked for a change.
@@ -34,15 +35,16 @@ func NameOf(ctx context.Context) (name string) {
 }
 
 // attrs lists IP addresses apart from the other identities, as ZooKeeper's
-// audit log does.
+// audit log does. It names a certificate once.
 func (c Caller) attrs() []slog.Attr {
 	var users, ips []string
-	for _, id := range c.Identities {
-		switch id.Scheme {
-		case state.SchemeIP:
+	for i, id := range c.Identities {
+		switch last := c.Identities[max(i-1, 0)]; {
+		case id.Scheme == state.SchemeIP:
 			ips = append(ips, id.ID)
-		case state.SchemeSuper:
+		case id.Scheme == state.SchemeSuper:
 			users = append(users, state.SchemeSuper)
+		case id.Scheme == state.SchemeX509 && last.Scheme == id.Scheme && subject.Respelled(last.ID, id.ID):
 		default:
 			users = append(users, formatID(id.Scheme, id.ID))
 		}

@@ -4,10 +4,12 @@ package hosted
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/subject"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -166,6 +168,10 @@ func (s *Session) GetACL(
 		z = t.Zxid
 		acl, st, code = t.GetACL(at.Full, s.Identities())
 		return code
+	})
+	// A script that drops a certificate's entry must not leave its other spellings (DM-109).
+	acl = slices.CompactFunc(acl, func(a, b state.ACL) bool {
+		return a.Scheme == state.SchemeX509 && b.Scheme == a.Scheme && a.Perm == b.Perm && subject.Respelled(a.ID, b.ID)
 	})
 	return acl, st, z, err
 }

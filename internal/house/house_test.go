@@ -116,7 +116,7 @@ func TestImports(t *testing.T) {
 	}{
 		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
 		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/layout", "internal/zkpath", "internal/wait", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/hostmemory", "internal/logging", "internal/measure"), func(p string) bool {
+		{"what the root rests on does not know it", in("internal/backup", "internal/codec", "internal/layout", "internal/zkpath", "internal/wait", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/feed", "internal/remote", "internal/zkerr", "internal/watch", "internal/audit", "internal/session", "internal/hosted", "internal/hostaddr", "internal/hostclock", "internal/hostmemory", "internal/logging", "internal/measure", "internal/subject"), func(p string) bool {
 			dir, ok := m.local(p)
 			return ok && !under(dir, "internal")
 		}},
@@ -130,7 +130,7 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport" && dir != "internal/socket"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson", "internal/timings")(p) // no state of a member
+			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson", "internal/timings", "internal/subject")(p) // no state of a member
 		}},
 		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
 			in("admin", "examples", "zktest"), local("internal/logging")},

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package wire
+package subject
 
 import (
 	"cmp"
+	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/binary"
 	"encoding/hex"
@@ -17,19 +18,19 @@ import (
 // spellings are the ways in which a stored ACL may name a certificate's subject
 // (DM-109). ZooKeeper uses Java's X500Principal.getName. Releases up to 171ec3c4
 // used pkix.RDNSequence.String of the Go that they were built with. ACLs keep that
-// text for ever, so none of these functions may change. The first is the one that
-// earlier releases know, because a program may put its first identity into an ACL.
+// text for ever, so none of these functions may change.
 //
-// Invariant: one reader of RFC 2253 gets the subject back from every spelling, so
+// Invariant: read gets the subject back from every spelling, so
 // two subjects never share an identity. Where Java or Go would print the text of
 // another value, these functions print the value's encoding or its true text.
 var spellings = [...]func(attribute) string{
 	attribute.go126, attribute.go127, attribute.java17, attribute.java25,
 }
 
-// subjectIDs returns the distinct spellings of a subject in DER. It returns none
-// if the subject is empty or malformed.
-func subjectIDs(der []byte) (ids []string) {
+// IDs returns the distinct spellings of a subject in DER. It returns none if the
+// subject is empty or malformed. The first is the one that GetACL shows. So it is
+// what earlier releases have if this Go builds them, which is what scripts know.
+func IDs(der []byte) (ids []string) {
 	rdns := parseSubject(der)
 	for _, spell := range spellings {
 		var parts []string
@@ -42,6 +43,12 @@ func subjectIDs(der []byte) (ids []string) {
 		}
 		if id := strings.Join(parts, ","); id != "" && !slices.Contains(ids, id) {
 			ids = append(ids, id)
+		}
+	}
+	var name pkix.RDNSequence
+	if _, err := asn1.Unmarshal(der, &name); err == nil {
+		if i := slices.Index(ids, name.String()); i > 0 {
+			ids[0], ids[i] = ids[i], ids[0]
 		}
 	}
 	return ids
@@ -91,7 +98,11 @@ func decodeText(v asn1.RawValue) (string, bool) {
 	case asn1.TagPrintableString, asn1.TagIA5String, asn1.TagNumericString, asn1.TagGeneralString:
 		return s, isASCII(s)
 	case asn1.TagT61String:
-		return fromLatin1(s), true
+		runes := make([]rune, len(s)) // Latin-1
+		for i, b := range v.Bytes {
+			runes[i] = rune(b)
+		}
+		return string(runes), true
 	case asn1.TagBMPString:
 		var runes []rune
 		for pair := range slices.Chunk(v.Bytes, 2) {

@@ -130,6 +130,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
+	if left == 0 {
+		a.throttle.lastAttempts.Add(1)
+		defer a.throttle.lastAttempts.Add(-1)
+	}
 	began := time.Now()
 	failure, canceled := a.call(retry.Timeout)
 	if canceled {

@@ -39,7 +39,8 @@ const (
 // run. If many run and none ends, the throttle guesses that they wait, and raises the
 // ceiling by a step. Its patience is the time before such a guess. A wrong guess adds to
 // the load, so the patience grows once that may do harm: the delay nears what the session
-// bears, a job has timed out, or another Work has jobs, whose timeouts it would not see.
+// bears, a job has timed out or has no attempt to spare, or another Work has jobs, whose
+// timeouts it would not see.
 //
 // In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
 // a test, and the reasons are in D74.
@@ -51,6 +52,7 @@ type throttle struct {
 	scheduler    scheduler
 	log          *slog.Logger
 	wake         chan struct{} // asks run for a sample
+	lastAttempts atomic.Int64  // running jobs that a timeout might turn into dead letters
 
 	mu    sync.Mutex // guards the fields below
 	limit int        // of jobs
@@ -256,7 +258,7 @@ func (t *throttle) learn(now time.Time) {
 // While jobs end, or once more may do harm, it quadruples if the load has risen with the jobs.
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
-	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs
+	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.lastAttempts.Load() == 0
 	if harmless && time.Since(t.ended) >= stalledAfter {
 		return minPatience, last.patience // The host may only be pausing.
 	}

@@ -276,6 +276,7 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onBusyHost(t, "plain", func(h *busyHost) {
 				deadLetters := h.timingOut(22, 2*time.Second, late)
+				h.retry.Times = 2 // so that Work lets in too many; each run wants to be the first attempt
 				if name == "own timeout" {
 					h.inner, h.retry.Timeout = h.retry.Timeout, 0
 				}
@@ -291,10 +292,28 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 	}
 }
 
+// Q-L8. The error hides its cause, so a timeout could not be forgiven.
+func TestJobsWithOneAttemptAreNotRisked(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		deadLetters := h.timingOut(0, 0, errors.New("resize: context deadline exceeded"))
+		defer h.work(40)()
+		for range 60 {
+			h.put(1, cpuJob{CPU: 2 * time.Second})
+			time.Sleep(timeSlice)
+		}
+		time.Sleep(2 * time.Minute)
+		h.want("done", &h.done, 60, 60)
+		if n := deadLetters(); n > 0 {
+			h.t.Errorf("%d dead letters, want none", n)
+		}
+	})
+}
+
 // Q-S9
 func TestOnlyTheDeadlinesErrorIsForgiven(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		deadLetters := h.timingOut(22, 2*time.Second, errors.New("the image is damaged"))
+		deadLetters := h.timingOut(22, 2*time.Second, fmt.Errorf("the image is damaged: %w", recipes.ErrGiveUp))
+		h.retry.Times = 2
 		defer h.slowWrites()()
 		defer h.work(40)()
 		time.Sleep(time.Minute)

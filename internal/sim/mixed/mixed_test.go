@@ -35,10 +35,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestBesideEarlierReleases(t *testing.T) {
 	testsize.LongOnly(t, "it compiles an earlier zk")
-	for _, release := range releases {
+	for i, release := range releases {
 		t.Run(release, func(t *testing.T) {
+			skip := ""
+			if i > 0 { // those before the last have no event for a new ACL
+				skip = "TestSameLogHasSameEffects"
+			}
 			out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", overlay(t, release),
-				"./testdata", fmt.Sprint("-v=", testing.Verbose()), "-run="+*only, fmt.Sprint("-seeds=", *seeds)).CombinedOutput()
+				"./testdata", fmt.Sprint("-v=", testing.Verbose()), "-run="+*only, "-skip="+skip,
+				fmt.Sprint("-seeds=", *seeds)).CombinedOutput()
 			t.Logf("%s", out)
 			testkit.Must(t, err)
 		})
@@ -69,8 +74,9 @@ func overlay(t *testing.T, release string) string {
 			add(source, f.Name)
 		}
 	}
-	add(os.DirFS("testdata"), "member/member.go")
-	add(os.DirFS("testdata"), "member/client.go")
+	for _, name := range []string{"member.go", "client.go", "state.go"} {
+		add(os.DirFS("testdata"), "member/"+name)
+	}
 	list, err := json.Marshal(map[string]any{"Replace": files})
 	testkit.Must(t, err)
 	file := filepath.Join(dir, "overlay.json")

@@ -21,7 +21,7 @@ import (
 type ticket struct {
 	contender
 	origin      claimOrigin
-	read        *storedEntry // what a race has read before its claim
+	read        *storedEntry // what a race has read before its claim, or a prefetcher after it
 	waitedSince zk.Token     // that of the waiter which the claim has replaced; 0 if the job was ready
 }
 
@@ -200,13 +200,16 @@ func (m *Message[T]) watchClaim() {
 
 // load reads m's entry as its claim has left it.
 func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
-	if t.origin != originRaced {
+	switch {
+	case t.origin == originRaced:
+		m.stored = *t.read
+		m.stored.Stat, _, err = t.s.Exists(ctx, m.stored.Path)
+	case t.read != nil:
+		m.stored = *t.read
+	default:
 		if m.stored, err = m.queue.store().loadWithoutHistory(ctx, t.s, m.entry); err == nil {
 			m.stored.history, err = m.queue.store().readHistory(ctx, t.s, m.entry, m.stored.Stat, 1)
 		}
-	} else {
-		m.stored = *t.read
-		m.stored.Stat, _, err = t.s.Exists(ctx, m.stored.Path)
 	}
 	if err == nil && !t.claims(m.stored.Stat) {
 		return noJob("receive", m.stored.Path)
@@ -215,7 +218,7 @@ func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 		return err
 	}
 	m.deadLetter, err = m.queue.store().readFailure(ctx, t.s, m.entry, m.stored)
-	if errors.Is(err, zk.ErrNoAuth) { // the job matters more than its record
+	if noAuth(err) { // the job matters more than its record
 		return nil
 	}
 	return err

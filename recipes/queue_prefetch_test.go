@@ -480,6 +480,47 @@ func TestPrefetchSavesADistantClientRoundTrips(t *testing.T) {
 	})
 }
 
+// Some jobs are deleted while their claims are on the way, and others are out of order or have an id.
+func TestClientReadsPrefetchedJobsInPages(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const jobs, oneWay = 600, 20 * time.Millisecond
+		s := session(t, ctx, c.Member(0))
+		q, deleted := newQueue(s), func(job int) bool { return job%100 == 50 }
+		var ops []zk.Op
+		for job := range jobs {
+			opt := map[int]recipes.EnqueueOptions{10: {Priority: 1}, 80: {ID: fmt.Sprint(job)}}[job%100]
+			ops = append(ops, enqueueOps(t, ctx, q, job, opt)...)
+		}
+		_, err := s.Txn(ctx, ops...)
+		must(t, err)
+		claimed := make(chan string, jobs)
+		must(t, s.WatchFunc(ctx, "/q/taken", zk.WatchSubtree, func(ev zk.Event) {
+			if job, _ := zk.Sequence(ev.Path); ev.Type == zk.EventCreated && deleted(int(job)) {
+				claimed <- strings.Replace(ev.Path, "taken", "entries", 1)
+			}
+		}))
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		defer client.Close()
+		c.ClientNetwork().Slow("far", zktest.Name(0), oneWay)
+		var ran runCounts
+		defer startWork(t, ctx, newQueue(client), 1, intRetry{Prefetch: 100}, func(ctx context.Context, m *intJob) error {
+			if job, _ := zk.Sequence(m.Path()); int(job) != m.Value || deleted(m.Value) {
+				t.Errorf("got job %d with the claim %s, want another", m.Value, m.Path())
+			}
+			return ran.firstAttempts(t)(ctx, m)
+		})()
+		for range jobs / 100 {
+			must(t, s.Delete(ctx, soon(t, "the job is not claimed", claimed), zk.AnyVersion))
+		}
+		eventually(t, "not all jobs run", func() bool { return ran.jobs() == jobs-jobs/100 })
+		if reads := c.Member(0).Stats().Reads; reads > jobs/2 {
+			t.Errorf("got %d reads for %d jobs, want at most half as many", reads, jobs)
+		}
+	})
+}
+
 func TestPrefetchKeepsWorkersBusyWithTimes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)

@@ -7,9 +7,11 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
 )
 
 // write performs a round, and returns the jobs that it has claimed. It goes on
@@ -103,14 +105,67 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 // load turns claims into messages. The reads have no timeout. Refunding a job's
 // attempt needs its entry too, so giving up would save nothing.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
-	ctx, jobs := s.Context(), make([]*Message[T], len(run))
-	readEach(s, run, func(i int, t ticket) {
-		var err error
-		if jobs[i], err = p.queue.deliver(ctx, t, p.kind); err != nil {
-			p.coolDown()
+	ctx, store, jobs := s.Context(), p.queue.store(), make([]*Message[T], len(run))
+	readEach(s, store.pagesOf(run), func(_ int, page span) {
+		if page.to-page.from > 1 {
+			store.readPage(ctx, run[page.from:page.to])
+		}
+		for i := page.from; i < page.to; i++ {
+			var err error
+			if jobs[i], err = p.queue.deliver(ctx, run[i], p.kind); err != nil {
+				p.coolDown()
+			}
 		}
 	})
 	return slices.DeleteFunc(jobs, func(m *Message[T]) bool { return m == nil })
+}
+
+// span is a range of indexes.
+type span struct{ from, to int }
+
+// pageSize is how many znodes the first request of zk.Session.SequentialAfter reads.
+const pageSize = 8
+
+// pagesOf divides a run into the parts that a client reads with one request each. A part is
+// a single job, or a whole page of jobs with consecutive numbers that need no further read.
+func (q queueStore) pagesOf(run []ticket) (pages []span) {
+	var last entry
+	consecutive := 0
+	for i, t := range run {
+		e, _ := q.names.parse(zkpath.Base(t.path))
+		switch {
+		case e.id != "" || e.due != 0 || t.s.Member() != nil:
+			consecutive = 0
+		case e.seq == last.seq+1:
+			consecutive++
+		default:
+			consecutive = 1
+		}
+		last, pages = e, append(pages, span{i, i + 1})
+		if consecutive == pageSize {
+			consecutive, pages = 0, append(pages[:len(pages)-pageSize], span{i + 1 - pageSize, i + 1})
+		}
+	}
+	return pages
+}
+
+// readPage reads the entries of a page into its tickets. It stops at the first that is
+// missing, and at an error: deliver then reads the rest, and reports what is wrong.
+func (q queueStore) readPage(ctx context.Context, page []ticket) {
+	s, first := page[0].s, page[0].path
+	number := first[strings.LastIndexByte(first, '-')+1:] // as a name, it sorts just before its entry
+	for z, err := range s.SequentialAfter(ctx, q.entries(), number) {
+		e, _ := q.names.parse(zkpath.Base(page[0].path))
+		if err != nil || zkpath.Base(z.Path) != e.name {
+			return
+		}
+		if stored, err := q.loadFrom(ctx, s, e, z); err == nil {
+			page[0].read = &stored
+		}
+		if page = page[1:]; len(page) == 0 {
+			return
+		}
+	}
 }
 
 // readEach calls read for all items: together on a client, and one by one on a

@@ -143,7 +143,7 @@ export function members(page, ctx) {
     if (yes) attempt(call("POST", "members", { body: JSON.stringify({ id: id.value, addr: addr.value, voter: voter.checked }) }), `${id.value} was added.`);
   };
   const remove = async (/** @type {Member} */ m) => {
-    const yes = await ask(`Remove ${m.id}?`, [h("p", null, "Its id cannot be used again.")], [{ label: "Remove", value: "yes", kind: "danger" }]);
+    const yes = await ask(`Remove ${m.id}?`, [h("p", null, "It stops, and can rejoin with an empty directory.")], [{ label: "Remove", value: "yes", kind: "danger" }]);
     if (yes) attempt(call("DELETE", `members/${encodeURIComponent(m.id)}`), `${m.id} was removed.`);
   };
   const recover = h("button", { class: "danger", hidden: true, onclick: recoverQuorum }, "Recover the quorum");

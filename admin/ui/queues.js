@@ -15,6 +15,20 @@ const shownData = 300;
 
 const shorten = (/** @type {string} */ text) => (text.length > shownData ? `${text.slice(0, shownData)}…` : text);
 
+/** The arguments of a pool's job, or else all its data. They are cut from the text, because parsing would round large numbers. @param {Job} job */
+function shownArgs({ kind, data }) {
+  const args = kind && /^\s*\{\s*"kind"\s*:\s*"(?:[^"\\]|\\.)*"\s*,\s*"args"\s*:(.*)\}\s*$/s.exec(data)?.[1].trim();
+  try {
+    JSON.parse(args || ""); // it fails if more fields follow
+    return args || data;
+  } catch {
+    return data;
+  }
+}
+
+/** Lets a line break after a comma, and not within a word. */
+const breakable = (/** @type {string} */ text) => text.split(/(?<=,)/).flatMap((part) => [part, h("wbr", null)]);
+
 const states = [["", "All states"], ["running", "Running"], ["waiting", "Waiting"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["failed", "Dead letters"]];
 
 const queueLink = (/** @type {string} */ path) => h("a", { class: "path", href: href("queues", path) }, path);
@@ -35,7 +49,7 @@ export function queues(page, ctx) {
       h("td", { "data-label": "jobs" }, count(r.items ?? 0)), h("td", { "data-label": "running" }, count(r.taken ?? 0)),
       h("td", { "data-label": "retrying" }, count(r.retrying ?? 0)),
       h("td", { "data-label": "oldest" }, r.ageSeconds ? duration(r.ageSeconds) : "–"),
-      h("td", { "data-label": "dead letters" }, r.deadLetters ? h("span", { class: "chip bad" }, count(r.deadLetters)) : "0"))),
+      h("td", { "data-label": "dead letters" }, r.deadLetters ? h("span", { class: "chip bad" }, count(r.deadLetters)) : "–"))),
   });
   const add = async () => {
     const to = await enqueue("");
@@ -134,8 +148,8 @@ function queue(page, ctx, path) {
     const now = Date.parse(of.now), enqueued = job.enqueued ?? job.created, znode = `${path}${of.layout === "kazoo" ? "/entries" : ""}/${job.name}`;
     return h("tr", { "data-key": job.name },
       h("td", { class: "wide" }, ctx.may("write") && !job.claimed && box(job), job.kind && h("strong", { class: "kind" }, shorten(job.kind)),
-        h("code", { class: "job" }, shorten(job.data)),
-        job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, options(job).join(", ")), h("p", { class: "fine" }, znodeLink(znode, job.name))),
+        h("code", { class: "job" }, breakable(shorten(shownArgs(job)))),
+        job.encoding === "base64" && h("span", { class: "chip" }, "base64"), h("p", { class: "fine" }, options(job).map((option) => `${option}, `), znodeLink(znode, "znode"))),
       h("td", null, state(job, now), runner(job, now)), h("td", { "data-label": "age", title: moment(enqueued), class: "nowrap" }, since(enqueued, now)),
       h("td", { "data-label": "attempts" }, count(job.attempts)),
       h("td", { class: "wide" }, job.error && h("p", { class: "error" }, job.error), job.source && h("p", { class: "fine" }, "source ", queueLink(job.source))),

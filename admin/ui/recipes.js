@@ -18,13 +18,16 @@ const kindChip = (/** @type {Recipe} */ r) => h("span", { class: `chip ${r.kind}
 /** The holders and waiters that a table row shows. The tree shows more. */
 const shownInRow = 3;
 
-/** A holder or a waiter. @param {Contender} p @param {number} now */
-const contender = (p, now) =>
-  h("li", null,
-    h("span", { class: "said" }, p.data || p.name || p.session),
+/** A holder or a waiter. Its default data is the name of its member or host, and its session. @param {Contender} p @param {number} now */
+function contender(p, now) {
+  const said = p.data.replace(` ${p.session}`, ""), token = `token ${p.fencingToken}`;
+  const who = p.until ? h("span", { class: "fine", title: token }, `until ${p.until} UTC`)
+    : h("a", { href: `#/sessions/${p.session}`, title: `${p.name || "unnamed"} session ${p.session}, ${token}` }, p.member ? `on ${p.member}` : "session");
+  return h("li", null,
+    h("span", null, said && said !== p.member && [h("span", { class: "said" }, said), " "], who),
     p.writes !== undefined && h("span", { class: "chip" }, "writer"),
-    h("span", { class: "since", title: moment(p.since) }, since(p.since, now)),
-    h("span", { class: "fine" }, p.until ? `until ${p.until} UTC` : h("a", { href: `#/sessions/${p.session}` }, `${p.name || "session"}${p.member ? ` on ${p.member}` : ""}`), ` · token ${p.fencingToken}`));
+    h("span", { class: "since", title: moment(p.since) }, since(p.since, now)));
+}
 
 /** @param {Recipe} r @param {number} now @param {number} [max] */
 const holders = (r, now, max = Infinity) => [

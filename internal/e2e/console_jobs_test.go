@@ -158,6 +158,9 @@ func TestConsoleOperatesFailingQueue(t *testing.T) {
 
 	b.click("[data-dead-letters] a")
 	b.shows("tbody .kind", "refund")
+	if data := eval[string](b, `document.querySelector("tbody .job").innerText`); data != `"a"` {
+		t.Errorf("got the job %s, want only its arguments", data)
+	}
 	b.fits("purge")
 	b.click("[data-purge]")
 	b.click("dialog button.danger")

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/zk/zk"
@@ -36,7 +37,13 @@ func TestConsoleShowsSizeLimitAndDecimalTokens(t *testing.T) {
 	must(s.Set(t.Context(), "/", nil, zk.AnyVersion))(t)
 	b.shows(".hero", "Healthy")
 	b.open("#/recipes")
-	b.shows(".holders", fmt.Sprint("token ", held.Token()))
+	b.shows(".holders", "on "+m.ID())
+	if text := eval[string](b, `document.querySelector(".holders").innerText`); strings.Contains(text, "shared") {
+		t.Errorf("the holder of an exclusive lock reads %q, want only its member and the time", text)
+	}
+	if title := eval[string](b, `document.querySelector(".holders a").title`); !strings.HasSuffix(title, fmt.Sprint("token ", held.Token())) {
+		t.Errorf("got the title %q, want the token %d", title, held.Token())
+	}
 }
 
 // A watch that has overflowed once is no reason for an operator to act.

@@ -485,6 +485,7 @@ func TestConsoleOperatesRecipes(t *testing.T) {
 
 	b.open("/write/#/queues")
 	b.shows("tbody .chip.bad", "53")
+	b.shows("[data-key='/shop/mail #1'] [data-label='dead letters']", "–")
 	b.screenshot("queues")
 	b.click("a[href$='mail-dead']")
 	b.shows("tbody .error", "smtp refuses "+markup)

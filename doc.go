@@ -99,10 +99,12 @@
 // offers most of these over HTTP.
 //
 // Some calls work only once all members are upgraded to a release that has them.
-// docs/upgrade.md lists those releases.
+// [Upgrade] lists those releases.
 //
 // # Serve another protocol
 //
 // [Listener], [Member.Attach] and [SessionConfig.External] are for servers that
 // give others access to the tree, as package wire does for ZooKeeper's clients.
+//
+// [Upgrade]: https://github.com/zk/zk/blob/main/docs/upgrade.md
 package zk

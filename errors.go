@@ -12,15 +12,17 @@ import (
 )
 
 // Code is a result code and an error. You can compare it, and use it with
-// errors.Is. Values from -1 to -999 are ZooKeeper's own (see the table in
-// docs/internals/spec/data-model.md, section 13). Values of -1000 and below are ours, and
-// never reach ZooKeeper's clients.
+// errors.Is. Values from -1 to -999 are ZooKeeper's own (see the
+// [table of codes]). Values of -1000 and below are ours, and never reach ZooKeeper's
+// clients.
 //
 // Its methods are:
 //
 //	func (Code) Error() string        // the code in words, without operation or path
 //	func (Code) Is(target error) bool // lets errors.Is match fs.ErrNotExist and the like
 //	func (Code) String() string       // the same as Error
+//
+// [table of codes]: https://github.com/zk/zk/blob/main/docs/internals/spec/data-model.md#13-codes
 type Code = state.Code
 
 // ZooKeeper's result codes.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkpath"
@@ -69,12 +70,10 @@ func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption
 		acl, _, err = whole.GetACL(ctx, dir)
 	}
 	switch {
-	case errors.Is(err, ErrNoAuth) || slices.ContainsFunc(acl, hidesHash):
+	case errors.Is(err, ErrNoAuth) || layout.HidesHashes(acl):
 		return session.ParentACL(), nil
 	case err != nil || slices.Equal(acl, OpenACL()):
 		return nil, err
 	}
 	return session.Inherit(storedACL(acl)), nil
 }
-
-func hidesHash(a ACL) bool { return a.Scheme == state.SchemeDigest && strings.HasSuffix(a.ID, ":x") }

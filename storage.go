@@ -21,7 +21,7 @@ import (
 // [Config.Dir]. All of it belongs to one member at a time. It need not check what
 // it reads, because the member puts a checksum on every entry, vote and value.
 // But whatever a call has written when it returns must still be there after a
-// crash. zktest.TestStorage checks a Storage, and docs/plugging.md shows one.
+// crash. zktest.TestStorage checks a Storage, and [the manual] shows one.
 //
 // A field that is nil gets its default in Dir. Without a Dir that is in memory,
 // and Open warns of it: a member restarts only with both Log and Stable, and
@@ -33,6 +33,8 @@ import (
 //
 // The first error ends the member. So does a call of Log or Stable, or of a
 // snapshot's sink, that takes longer than [Config.DiskTimeout].
+//
+// [the manual]: https://github.com/zk/zk/blob/main/docs/plugging.md
 type Storage struct {
 	// Log keeps log entries. It may take their bytes as they are and must not
 	// change them. It must keep Index, Term, Type, Data and Extensions, which the

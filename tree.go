@@ -59,11 +59,13 @@ func copyData(n *session.Node) []byte {
 // restored. With each new leader it jumps to the time in microseconds, so that
 // an ensemble which is put back to an older copy does not use the lost ones
 // again. That fails while it is ahead of the clock, as after a wrong time was
-// corrected: docs/recovery.md has the steps for that case.
+// corrected: [the manual] has the steps for that case.
 //
 // Its method is:
 //
 //	func (Zxid) String() string // 0x and lower-case hex, as in ZooKeeper
+//
+// [the manual]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 type Zxid = state.Zxid
 
 // Token is the zxid that created a znode, used as a fencing token. It strictly
@@ -321,8 +323,8 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 	return s.SequentialAfter(ctx, path, "", opt...)
 }
 
-// SequentialAfter is Sequential for the children that follow one called after
-// in that order, whether it is still there or not; "" for all.
+// SequentialAfter is [Session.Sequential] from the child that follows the name after.
+// No child need have that name any more. With "" it yields all children.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		at, after, opt := s.target("children", path), after, opt

@@ -143,7 +143,7 @@ func (z *barrierZnode) takeOver(ctx context.Context, path string) error {
 // unlessRefused drops the error of a call that an ACL or a limit has refused. Setting
 // and lifting a barrier matter more than telling who has taken it over.
 func unlessRefused(err error) error {
-	if errors.Is(err, zk.ErrNoAuth) || noRoom(err) {
+	if noAuth(err) || noRoom(err) {
 		return nil
 	}
 	return err
@@ -372,7 +372,7 @@ func (b *Barrier) liftAfterDo(ctx context.Context, z *barrierZnode, late func() 
 		return onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error {
 			removed, err := z.remove(ctx, s, b.Path)
 			// Without PermRead there is no telling whose barrier it is.
-			if !errors.Is(err, zk.ErrNoAuth) && (err != nil || removed || late()) {
+			if !noAuth(err) && (err != nil || removed || late()) {
 				return err
 			}
 			return s.Delete(ctx, b.Path, zk.AnyVersion)

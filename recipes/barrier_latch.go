@@ -124,11 +124,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 		}
 	}
 	var latch zk.Zxid // the czxid first seen, to notice a latch that was created again
-	for z, err := range s.WatchValue(ctx, l.Path) {
-		if noAuth(err) && latch != 0 { // the watch goes on
-			s.Logger().Warn(refusedToFollow, "path", l.Path, "err", err)
-			continue
-		}
+	for z, err := range logLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
 		if err != nil {
 			return endOfWait(ctx, s, err)
 		}

@@ -5,7 +5,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -78,7 +77,7 @@ func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Zno
 			z, err := v.Get(zkpath.Join(dir, name))
 			if err == nil {
 				list = append(list, z)
-			} else if errors.Is(err, zk.ErrNoAuth) {
+			} else if noAuth(err) {
 				return nil
 			}
 			return err

@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"iter"
 	"time"
 
 	"github.com/zk/zk"
@@ -25,6 +26,22 @@ func noAuth(err error) bool { return errors.Is(err, zk.ErrNoAuth) }
 func outlastLockout(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
 	s.Logger().Warn(refusedToFollow, "path", path, "err", refusal)
 	return outlastRefusal(ctx, s, read)
+}
+
+// logLockouts turns the refusals that follow the first result of a watch on path into
+// warnings. The watch goes on after those.
+func logLockouts[T any](s *zk.Session, path string, watch iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		began := false
+		for v, err := range watch {
+			if began && noAuth(err) {
+				s.Logger().Warn(refusedToFollow, "path", path, "err", err)
+			} else if !yield(v, err) {
+				return
+			}
+			began = true
+		}
+	}
 }
 
 // outlastRefusal calls fn, which uses s, and calls it again for as long as an ACL

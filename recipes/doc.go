@@ -171,7 +171,7 @@
 //
 // # Exceptions to the common rules
 //
-// docs/recipes.md has the rules that all recipes follow, except in these cases:
+// All recipes follow the [common rules], except in these cases:
 //
 //   - If somebody breaks a lock, its function is canceled just afterwards. If
 //     somebody lifts a barrier, its function goes on.
@@ -196,5 +196,8 @@
 // [Encoding], or to use [Queue.PutID], [Queue.PutPriority], [Queue.Remove] or
 // [ShardedQueue].
 //
-// The guarantees of each recipe are in docs/internals/spec/recipes.md.
+// The guarantees of each recipe are in the [specification].
+//
+// [common rules]: https://github.com/zk/zk/blob/main/docs/recipes.md
+// [specification]: https://github.com/zk/zk/blob/main/docs/internals/spec/recipes.md
 package recipes

@@ -5,7 +5,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"strings"
 
@@ -120,7 +119,7 @@ func compareContenders(a, b string) int {
 // path if the session may not read it.
 func statOf(ctx context.Context, s *zk.Session, path string) (zk.Znode, bool, error) {
 	st, found, err := s.Exists(ctx, path)
-	if errors.Is(err, zk.ErrNoAuth) {
+	if noAuth(err) {
 		found, err = true, nil
 	}
 	return zk.Znode{Path: path, Stat: st}, found, err

@@ -197,7 +197,7 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 		list, err = visit(v, zkpath.Join(path, name), names[1:], list)
 		return err
 	})
-	if errors.Is(err, zk.ErrNoAuth) {
+	if noAuth(err) {
 		err = nil
 	}
 	return list, err
@@ -211,7 +211,7 @@ func visit(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode
 	}
 	z, err := v.Get(path)
 	switch {
-	case noNode(err) || errors.Is(err, zk.ErrNoAuth):
+	case noNode(err) || noAuth(err):
 		return list, nil
 	case err != nil || unwritten(z.Stat):
 		return list, err

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
@@ -19,18 +18,13 @@ type jobACL struct{ list []zk.ACL }
 
 func isOpen(acl []zk.ACL) bool { return slices.Equal(acl, zk.OpenACL()) }
 
-func hidesHash(a zk.ACL) bool { return a.Scheme == "digest" && strings.HasSuffix(a.ID, ":x") }
-
-// hidesHashes reports whether a list was read without zk.PermAdmin, and so cannot be copied.
-func hidesHashes(acl []zk.ACL) bool { return slices.ContainsFunc(acl, hidesHash) }
-
 // readJobACL returns the ACL that the job at a path is to keep.
 func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) {
 	acl, _, err := s.GetACL(ctx, job)
 	switch {
 	case noNode(err), isOpen(acl): // If it is gone, the write fails too, and says why.
 		return jobACL{}, nil
-	case hidesHashes(acl):
+	case layout.HidesHashes(acl):
 		acl = []zk.ACL{{Scheme: layout.ACLOfDeleted, ID: job}}
 	}
 	return jobACL{list: acl}, preferContextError(ctx, err)
@@ -43,7 +37,7 @@ func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	if job.list == nil {
 		return job, err
 	}
-	if claim, err := readJobACL(ctx, m.grant.s, m.grant.path); claim.list != nil || errors.Is(err, zk.ErrNoAuth) {
+	if claim, err := readJobACL(ctx, m.grant.s, m.grant.path); claim.list != nil || noAuth(err) {
 		return jobACL{}, nil
 	}
 	return job, nil
@@ -55,7 +49,7 @@ func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	switch {
 	case noNode(err) && dir != "/":
 		return isClosed(ctx, s, zkpath.Parent(dir))
-	case errors.Is(err, zk.ErrNoAuth):
+	case noAuth(err):
 		return true, nil
 	}
 	return !isOpen(acl), preferContextError(ctx, err)

@@ -117,7 +117,7 @@ func (q queueStore) findDeadLetter(ctx context.Context, s *zk.Session, id string
 		}
 		return nil
 	})
-	if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
+	if err != nil && !noNode(err) && !noAuth(err) {
 		return entry{}, preferContextError(ctx, err)
 	}
 	for _, mark := range slices.Backward(marks) { // a record may have outlived its dead letter
@@ -226,7 +226,7 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 			continue
 		case !ok || txn.Index < len(steps):
 			return err
-		case errors.Is(err, zk.ErrNoAuth): // the job matters more than its record
+		case noAuth(err): // the job matters more than its record
 			return m.end(ctx, end, noRoom, steps...)
 		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
 			return err

@@ -4,9 +4,9 @@ package recipes
 
 import (
 	"context"
-	"errors"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 )
 
 // storedEntry is an entry as it was read, with one of its items selected.
@@ -115,13 +115,13 @@ func (q queueStore) loadFrom(ctx context.Context, s *zk.Session, e entry, read z
 		if err != nil {
 			return z, preferContextError(ctx, err)
 		}
-		if !isOpen(acl) && !hidesHashes(acl) {
+		if !isOpen(acl) && !layout.HidesHashes(acl) {
 			z.acl.list = acl
 		}
 	}
 	if path := q.failurePath(e); path != "" {
 		_, found, err := s.Exists(ctx, path)
-		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+		if err != nil && !noAuth(err) {
 			return z, preferContextError(ctx, err)
 		}
 		if found {

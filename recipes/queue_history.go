@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -104,7 +103,7 @@ func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st 
 	// Attempts may have been added since it was written, as by a crash.
 	for g := groupOf(max(attemptsOf(st)-own, 0)); g >= 0; g-- {
 		z, err := peek(ctx, s, q.historyPath(g, e))
-		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+		if err != nil && !noAuth(err) {
 			return nil, preferContextError(ctx, err)
 		}
 		if z.Stat.Czxid == 0 {
@@ -136,14 +135,14 @@ func (q queueStore) prepareHistory(
 		return nil, nil
 	}
 	switch _, orphan, err := s.Exists(ctx, path); {
-	case orphan || errors.Is(err, zk.ErrNoAuth):
+	case orphan || noAuth(err):
 		return []zk.Op{zk.OpDelete(path, zk.AnyVersion)}, nil
 	case err != nil:
 		return nil, err
 	}
 	// Whoever may end a job must be able to delete its history, and nobody else.
 	acl, _, err := s.GetACL(ctx, q.entries())
-	if hidesHashes(acl) {
+	if layout.HidesHashes(acl) {
 		acl = nil
 	}
 	return makeDirOps(q.historyDir(g), acl), err

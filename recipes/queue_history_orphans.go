@@ -5,7 +5,6 @@ package recipes
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -69,7 +68,7 @@ func (q queueStore) sampleHistories(
 // hasJob reports false for an orphan.
 func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (found bool, err error) {
 	if e, ok := q.names.parse(h.Entry); ok {
-		if _, found, err := s.Exists(ctx, q.entryPath(e)); found || errors.Is(err, zk.ErrNoAuth) {
+		if _, found, err := s.Exists(ctx, q.entryPath(e)); found || noAuth(err) {
 			return true, nil
 		}
 	}
@@ -92,7 +91,7 @@ func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (foun
 // If those are all orphans, it assumes that the others are too.
 func (q queueStore) countHistories(ctx context.Context, s *zk.Session, g historyGroup) (int, error) {
 	dir, _, err := s.Exists(ctx, q.historyDir(g))
-	if errors.Is(err, zk.ErrNoAuth) {
+	if noAuth(err) {
 		return 0, nil
 	}
 	if dir.NumChildren == 0 {

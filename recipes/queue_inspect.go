@@ -246,7 +246,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	}
 	if job.Claimed {
 		claim, err := peek(ctx, s, q.store().claimPath(e)) // it may be gone by now
-		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+		if err != nil && !noAuth(err) {
 			return job, z, err
 		}
 		job.Runner, job.Started = claim.Data, claim.Stat.Ctime

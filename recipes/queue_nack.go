@@ -109,7 +109,7 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 		{deliveries: all.attempts, attempts: all.attempts},
 	})
 	// An ACL may refuse a history too, and a sweep may have deleted the orphan in its place.
-	refused := func(err error) bool { return overLimit(err) || errors.Is(err, zk.ErrNoAuth) || noNode(err) }
+	refused := func(err error) bool { return overLimit(err) || noAuth(err) || noNode(err) }
 	write := func(c carryOver, _ error) error {
 		steps := append(r.deleteOps(), q.delayOps(m.entry, z, prefix, c)...)
 		if c.history {

@@ -133,14 +133,14 @@ func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Dur
 			left--
 			return left > 0
 		})
-		if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+		if err != nil && !noAuth(err) {
 			return 0, err
 		}
 	}
 	slices.SortFunc(jobs, func(a, b postponed) int { return cmp.Compare(b.tried, a.tried) })
 	for _, job := range jobs[:min(len(jobs), maxRetryScan)] {
 		switch _, waits, err := q.statUnclaimed(ctx, s, job.entry); {
-		case err != nil && !errors.Is(err, zk.ErrNoAuth):
+		case err != nil && !noAuth(err):
 			return 0, err
 		case waits:
 			return max(job.tried, 0), nil
@@ -179,7 +179,7 @@ func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [histor
 		stats, errs := make([]zk.Stat, len(delayed)), make([]error, len(delayed))
 		readEach(s, delayed, func(i int, e entry) { stats[i], _, errs[i] = s.Exists(ctx, q.entryPath(e)) })
 		for i, err := range errs {
-			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+			if err != nil && !noAuth(err) {
 				return n, err
 			}
 			attempts := attemptsOf(stats[i])

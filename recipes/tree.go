@@ -91,7 +91,7 @@ func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)
 	for t.path != "/" {
 		_, found, err := s.Exists(ctx, t.path)
-		if found || errors.Is(err, zk.ErrNoAuth) {
+		if found || noAuth(err) {
 			break
 		}
 		if err == nil {

@@ -222,16 +222,10 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 		yielded, stopped := map[string]zk.Token{}, false
 		err = keepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // the proposals that this session has seen
-			began := false
-			for _, err := range s.WatchChildren(ctx, t.Path) {
-				if noAuth(err) && began { // the watch goes on
-					s.Logger().Warn(refusedToFollow, "path", t.Path, "err", err)
-					continue
-				}
+			for _, err := range logLockouts(s, t.Path, s.WatchChildren(ctx, t.Path)) {
 				if err != nil {
 					return err
 				}
-				began = true
 				list, err := t.list(ctx, s, site, known)
 				if err != nil {
 					return err
@@ -286,7 +280,7 @@ func (t *TwoPhase) list(
 					list = append(list, t.proposal(id, site, z))
 				}
 			}
-			if noNode(err) || errors.Is(err, zk.ErrNoAuth) {
+			if noNode(err) || noAuth(err) {
 				return nil
 			}
 			return err
@@ -374,7 +368,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 		}
 		return subtree.EachChild(v, p.path, func(name string) error {
 			z, err := v.Get(p.at(name))
-			if err != nil && !errors.Is(err, zk.ErrNoAuth) {
+			if err != nil && !noAuth(err) {
 				return err
 			}
 			// Only a znode that Propose has created is a site, and those all
@@ -385,7 +379,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			site := Site{Name: name}
 			site.Voted, site.Vote, site.Err = ballot(z)
 			alive, err := v.Get(zkpath.Join(z.Path, aliveName))
-			if err != nil && !noNode(err) && !errors.Is(err, zk.ErrNoAuth) {
+			if err != nil && !noNode(err) && !noAuth(err) {
 				return err
 			}
 			site.Alive = err == nil && alive.Stat.EphemeralOwner != 0

@@ -13,20 +13,17 @@ import (
 // valueWatch follows a Value, for Watch and for Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
-	began  bool // it has read the znode
 	fresh  freshness
 	stored bool // the last good value came from the znode, and not from Default
 }
 
-// all yields what decode makes of each state of the znode. It goes on after a refusal
-// of any read but the first.
+// all yields what decode makes of each state of the znode.
 func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error), yield func(T, error) bool) {
 	v := w.value
 	show := func(s *zk.Session, z zk.Znode, refusal error) bool {
 		if refusal != nil {
-			return yield(*new(T), refusal) && w.began
+			return yield(*new(T), refusal)
 		}
-		w.began = true
 		x, err := decode(z)
 		if err == nil {
 			if w.stored && unwritten(z.Stat) {
@@ -47,12 +44,10 @@ func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		began := false
 		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
 			if refusal != nil {
-				return yield(*new(T), refusal) && began
+				return yield(*new(T), refusal)
 			}
-			began = true
 			return yield(decode(z))
 		})
 		if err != nil {
@@ -62,13 +57,15 @@ func watchDecoded[T any](
 }
 
 // watchZnode calls fn with the newest state of a znode after each change, across
-// sessions, or with the refusal of an ACL. It returns nil only if fn has returned false.
-// Unlike zk.Session.WatchValue, it knows how long a change has been on its way.
+// sessions, or with the refusal of an ACL. It returns nil if fn has returned false, or if
+// the first read is refused. Unlike zk.Session.WatchValue, it knows how long a change has
+// been on its way.
 func watchZnode(
 	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness,
 	fn func(s *zk.Session, z zk.Znode, refusal error) bool,
 ) error {
 	var last zk.Znode
+	began := false
 	return keepFollowing(ctx, src, op, path, func(s *zk.Session) error {
 		w, err := s.Watch(ctx, path, zk.WatchNode|zk.WatchAccess)
 		if err != nil {
@@ -82,7 +79,7 @@ func watchZnode(
 			case noAuth(err):
 				fresh.stop()
 				last = zk.Znode{}
-				if !fn(s, last, err) {
+				if !fn(s, last, err) || !began {
 					return nil
 				}
 			case err != nil && !noNode(err):
@@ -90,7 +87,7 @@ func watchZnode(
 			default:
 				fresh.follows(s, time.Time{})
 				if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
-					last = zk.Znode{Path: path, Data: data, Stat: st}
+					last, began = zk.Znode{Path: path, Data: data, Stat: st}, true
 					if !fn(s, last, nil) {
 						return nil
 					}

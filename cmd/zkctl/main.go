@@ -2,8 +2,8 @@
 
 // Command zkctl works with ensembles of package zk, and of Apache ZooKeeper,
 // through ZooKeeper's client protocol: as commands for scripts, and as a shell.
-// zkctl serve runs a member with that protocol on a port. See docs/zkctl.md and
-// docs/zookeeper/serve.md.
+// zkctl serve runs a member with that protocol on a port. The manual has a page on
+// [the commands], and one on [zkctl serve].
 //
 // # Commands under a lock
 //
@@ -60,6 +60,9 @@
 // Unused flags and empty values other than DATA are rejected, because they
 // usually are mistakes. In the file of --auth, lines that start with # are
 // skipped, and a space at the end is a part of the password.
+//
+// [the commands]: https://github.com/zk/zk/blob/main/docs/zkctl.md
+// [zkctl serve]: https://github.com/zk/zk/blob/main/docs/zookeeper/serve.md
 package main
 
 import (

@@ -43,13 +43,14 @@ const (
 	maxCalls = 16
 )
 
-// database is a table in a pool, of whose connections we assume nothing.
+// database is the outbox's table, and the pool that reaches it. The pool's connections
+// may have any settings, and may lead to different servers.
 type database struct {
 	table
 	pool    *sql.DB
-	timeout time.Duration           // It limits each transaction of a relay.
-	calls   chan struct{}           // It has an element for each transaction that has not ended.
-	last    *atomic.Pointer[server] // It tells whether a shortcut is worth a try.
+	timeout time.Duration           // the limit on each transaction of a relay
+	calls   chan struct{}           // an element for each transaction that has not ended
+	last    *atomic.Pointer[server] // the server seen last, which tells whether a shortcut is worth a try
 }
 
 func newDatabase(t table, pool *sql.DB) database {

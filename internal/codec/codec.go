@@ -61,11 +61,6 @@ func AppendUint64(b []byte, x uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, x)
 }
 
-// AppendUint32 appends x in four bytes, big-endian.
-func AppendUint32(b []byte, x uint32) []byte {
-	return binary.BigEndian.AppendUint32(b, x)
-}
-
 // A Reader takes values off the front of a byte slice, which it never
 // changes. After the first error every method returns a zero value. The zero
 // Reader has nothing to read.
@@ -158,15 +153,6 @@ func (r *Reader) Uint64() uint64 {
 		return 0
 	}
 	return binary.BigEndian.Uint64(p)
-}
-
-// Uint32 reads what AppendUint32 wrote.
-func (r *Reader) Uint32() uint32 {
-	p := r.take(4)
-	if p == nil {
-		return 0
-	}
-	return binary.BigEndian.Uint32(p)
 }
 
 // Count reads a uvarint that says how many elements follow, each of them at

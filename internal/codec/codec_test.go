@@ -30,7 +30,6 @@ func TestRoundTrip(t *testing.T) {
 	b = AppendByte(b, 0xff)
 	b = AppendBool(b, true)
 	b = AppendBool(b, false)
-	b = AppendUint32(b, math.MaxUint32)
 	b = AppendUvarint(b, 2)
 	b = append(b, 1, 2)
 
@@ -71,9 +70,6 @@ func TestRoundTrip(t *testing.T) {
 	}
 	if !r.Bool() || r.Bool() {
 		t.Error("Bool: want true, false")
-	}
-	if got := r.Uint32(); got != math.MaxUint32 {
-		t.Errorf("Uint32: %d, want %d", got, uint32(math.MaxUint32))
 	}
 	if got := r.Count(1); got != 2 {
 		t.Errorf("Count: %d, want 2", got)
@@ -118,7 +114,6 @@ func TestMalformedInputFails(t *testing.T) {
 		{"byte of nothing", nil, func(r *Reader) any { return r.Byte() }, byte(0), ErrShort},
 		{"bool of two", []byte{2}, func(r *Reader) any { return r.Bool() }, false, ErrMalformed},
 		{"uint64 cut", make([]byte, 7), func(r *Reader) any { return r.Uint64() }, uint64(0), ErrShort},
-		{"uint32 cut", make([]byte, 3), func(r *Reader) any { return r.Uint32() }, uint32(0), ErrShort},
 		{"count beyond the input", []byte{3, 0, 0}, func(r *Reader) any { return r.Count(1) }, 0, ErrShort},
 		{"count of large elements", []byte{2, 0, 0, 0}, func(r *Reader) any { return r.Count(2) }, 0, ErrShort},
 		{"count without a size", []byte{2, 0}, func(r *Reader) any { return r.Count(0) }, 0, ErrShort},
@@ -140,7 +135,7 @@ func TestFirstErrorStays(t *testing.T) {
 	r := NewReader([]byte{2, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1})
 	r.Bool()
 	if r.Uvarint() != 0 || r.Varint() != 0 || r.Int32() != 0 || r.String() != "" || r.Bytes() != nil ||
-		r.Byte() != 0 || r.Bool() || r.Uint64() != 0 || r.Uint32() != 0 || r.Count(1) != 0 || r.Len() != 0 {
+		r.Byte() != 0 || r.Bool() || r.Uint64() != 0 || r.Count(1) != 0 || r.Len() != 0 {
 		t.Error("a read after an error returned something")
 	}
 	if err := r.Done(); !errors.Is(err, ErrMalformed) {
@@ -179,12 +174,12 @@ func FuzzReader(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}, []byte("\x05\x07\x08\x03abc\x02xy\x09\x01\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x02\x01"))
 	f.Add([]byte{0}, []byte{0x80, 0x00})
 	f.Add([]byte{3}, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01})
-	f.Add([]byte{9}, []byte{0xff, 0xff, 0xff, 0xff, 0x0f})
+	f.Add([]byte{8}, []byte{0xff, 0xff, 0xff, 0xff, 0x0f})
 	f.Fuzz(func(t *testing.T, reads, in []byte) {
 		r := NewReader(in)
 		var out []byte
 		for _, kind := range reads {
-			switch kind % 10 {
+			switch kind % 9 {
 			case 0:
 				out = AppendUvarint(out, r.Uvarint())
 			case 1:
@@ -202,8 +197,6 @@ func FuzzReader(f *testing.F) {
 			case 7:
 				out = AppendUint64(out, r.Uint64())
 			case 8:
-				out = AppendUint32(out, r.Uint32())
-			case 9:
 				n := r.Count(2)
 				if 2*n > r.Len() {
 					t.Fatalf("count %d with %d bytes left, want at least 2 bytes for each", n, r.Len())

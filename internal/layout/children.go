@@ -54,13 +54,3 @@ const TimedLeaseHolder = "lease_holder"
 func IsOutcome(name, data string) bool {
 	return strings.HasPrefix(name, IDPrefix) && strings.HasPrefix(data, `{"status":`)
 }
-
-// ACLOfDeleted is the scheme of an ACL that stands for that of a job which is created
-// anew. Its id ends the path of a znode that the transaction has deleted. The member fills
-// in that znode's list. One of an earlier release refuses the scheme.
-const ACLOfDeleted = "acl of the deleted"
-
-// ACLForLock is the scheme of an ACL that stands for that of a lock of REST or zkctl. The
-// member fills in session.Share of the parent's list. One of an earlier release refuses
-// the scheme.
-const ACLForLock = "acl for a lock"

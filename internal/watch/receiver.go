@@ -147,9 +147,9 @@ func NewWatcher(id state.SessionID, limit int, ids *atomic.Pointer[[]state.Ident
 	return Watcher{id: id, limit: limit, ids: ids}
 }
 
-// Adopt makes r end with the session, even while it has no watch. The Table does
-// that for the first watch of r. Others may only call it before the Watcher is
-// in use.
+// Adopt makes r end with the session, even while it has no watch. The Table calls
+// Adopt for the first watch of r. Other code may call Adopt only before the Watcher
+// is in use.
 func (w *Watcher) Adopt(r *Receiver) {
 	if w.receivers == nil {
 		w.receivers = map[*Receiver]struct{}{}

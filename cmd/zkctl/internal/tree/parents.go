@@ -6,9 +6,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
 )
@@ -42,11 +42,10 @@ func (c *Client) InheritedACL(ctx context.Context, dir string) ([]zk.ACL, error)
 		from = zkpath.Parent(from)
 		acl, _, err = c.GetACL(ctx, from)
 	}
-	hidesHash := func(a zk.ACL) bool { return a.Scheme == "digest" && strings.HasSuffix(a.ID, ":x") }
 	switch {
 	case errors.Is(err, zk.ErrNoNode): // the chroot is missing
 		return zk.OpenACL(), nil
-	case errors.Is(err, zk.ErrNoAuth) || slices.ContainsFunc(acl, hidesHash):
+	case errors.Is(err, zk.ErrNoAuth) || layout.HidesHashes(acl):
 		if from != dir && c.Notef != nil {
 			c.Notef("%s will be open to all: copying the ACL of %s needs the permission a(dmin) there", dir, from)
 		}

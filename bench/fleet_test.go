@@ -224,7 +224,7 @@ func measureFleet(tb testing.TB, size int) []time.Duration {
 
 var fleetSizes = flag.String("fleet.sizes", "5,50,100", "the numbers of processes in BenchmarkFleet")
 
-// BenchmarkFleet prints the table in docs/performance.md. It fails if an instance loses
+// BenchmarkFleet prints the table in docs/internals/performance.md. It fails if an instance loses
 // its lock.
 func BenchmarkFleet(b *testing.B) {
 	table := []string{"| instances |", "|---|"}

@@ -51,7 +51,7 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	}
 }
 
-// These are the steps of "Clocks that were ahead" in recovery.md.
+// These are the steps of "Clocks that were ahead" in docs/internals/spec/operations.md.
 func TestWayBackFromATimeInTheFuture(t *testing.T) {
 	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()
@@ -107,7 +107,7 @@ func TestWayBackFromATimeInTheFuture(t *testing.T) {
 	must(t, m.Shutdown(ctx))
 
 	// The zxid is still ahead, so going back to a copy takes the steps of "If the
-	// zxid is ahead of the clock" in recovery.md.
+	// zxid is ahead of the clock" on the same page.
 	must(t, os.CopyFS(in("volume"), os.DirFS(in("new"))))
 	lost := []zk.Zxid{workAfterLoss(t, in("new"), nil)}
 	for skips := range 2 { // since the copy, by the attempt before

@@ -83,8 +83,9 @@ func createsWithoutACL(step *state.Op) bool {
 }
 
 // GetACL returns a znode's access control list. Without [PermAdmin] the hashes of
-// digest identities are hidden. If the list has several spellings of a certificate's
-// subject in a row, as [CreatorACL] stores them, it shows the first. Errors: [ErrNoNode], [ErrNoAuth].
+// digest identities are hidden. Of entries that differ only in how they spell a certificate's
+// subject, as [CreatorACL] stores them, it shows the one that package crypto/x509/pkix prints.
+// Errors: [ErrNoNode], [ErrNoAuth].
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := s.target("get acl", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {

@@ -44,6 +44,8 @@ type prefetcher[T any] struct {
 	commit   time.Duration // how long the last round took
 	rate     float64       // the bytes a second at which the last run arrived
 
+	smallJobs bool // those of the last run were, so that a client reads them in pages
+
 	mu      sync.Mutex // guards the fields below; a watch takes it, so its holder must not use a session
 	changed sync.Cond  // for loops that wait for a job, or for run to have written everything
 
@@ -255,6 +257,7 @@ func (p *prefetcher[T]) fill(r *round[T], jobs []*Message[T]) {
 			p.buffer, p.bytes = append(p.buffer, bufferedJob[T]{m, now}), p.bytes+len(m.stored.Data)
 		}
 		p.rate = float64(p.bytes-before) / p.commit.Seconds()
+		p.smallJobs = p.bytes-before <= len(jobs)*maxSmallJob
 		p.changed.Broadcast()
 	case r.jobs > 0 && len(p.finished) == 0:
 		p.session = nil // Only a loop can wait for a job, or claim one that has had an attempt.

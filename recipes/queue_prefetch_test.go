@@ -521,6 +521,33 @@ func TestClientReadsPrefetchedJobsInPages(t *testing.T) {
 	})
 }
 
+// A page of large jobs would take several round trips.
+func TestClientReadsLargeJobsOneByOne(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const jobs = 200
+		q := recipes.NewQueue[string](session(t, ctx, c.Member(0)), "/q")
+		must(t, q.PutAll(ctx, slices.Repeat([]string{strings.Repeat("x", 2<<10)}, jobs)...))
+		client, err := c.Client(ctx, "far")
+		must(t, err)
+		defer client.Close()
+		c.ClientNetwork().Slow("far", zktest.Name(0), 20*time.Millisecond)
+		working, stop := context.WithCancel(ctx)
+		defer stop()
+		left := jobs
+		recipes.NewQueue[string](client, "/q").Work(working, 1, recipes.Retry[string]{Prefetch: 100},
+			func(context.Context, *recipes.Message[string]) error {
+				if left--; left == 0 {
+					stop()
+				}
+				return nil
+			})
+		if reads := c.Member(0).Stats().Reads; left > 0 || reads < jobs {
+			t.Errorf("got %d reads, and %d of %d jobs are left; want a read for each, and none left", reads, left, jobs)
+		}
+	})
+}
+
 func TestPrefetchKeepsWorkersBusyWithTimes(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)

@@ -106,51 +106,62 @@ func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) e
 // attempt needs its entry too, so giving up would save nothing.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 	ctx, store, jobs := s.Context(), p.queue.store(), make([]*Message[T], len(run))
-	readEach(s, store.pagesOf(run), func(_ int, page span) {
-		if page.to-page.from > 1 {
-			store.readPage(ctx, run[page.from:page.to])
+	deliver := func(i int) {
+		var err error
+		if jobs[i], err = p.queue.deliver(ctx, run[i], p.kind); err != nil {
+			p.coolDown()
 		}
-		for i := page.from; i < page.to; i++ {
-			var err error
-			if jobs[i], err = p.queue.deliver(ctx, run[i], p.kind); err != nil {
-				p.coolDown()
-			}
+	}
+	var reading sync.WaitGroup // so that a client's requests share round trips
+	for i := 0; i < len(run); i++ {
+		switch first := i; {
+		case s.Member() != nil:
+			deliver(i)
+		case p.smallJobs && store.beginsPage(run[i:]):
+			i += pageSize - 1
+			reading.Go(func() {
+				store.readPage(ctx, run[first:first+pageSize])
+				for j := first; j < first+pageSize; j++ {
+					if run[j].read != nil {
+						deliver(j)
+					} else {
+						reading.Go(func() { deliver(j) })
+					}
+				}
+			})
+		default:
+			reading.Go(func() { deliver(first) })
 		}
-	})
+	}
+	reading.Wait()
 	return slices.DeleteFunc(jobs, func(m *Message[T]) bool { return m == nil })
 }
 
-// span is a range of indexes.
-type span struct{ from, to int }
+const (
+	// pageSize is how many znodes the first request of zk.Session.SequentialAfter reads.
+	pageSize = 8
 
-// pageSize is how many znodes the first request of zk.Session.SequentialAfter reads.
-const pageSize = 8
+	// maxSmallJob is the mean size up to which pages pay. One of large jobs takes several round trips.
+	maxSmallJob = 1 << 10
+)
 
-// pagesOf divides a run into the parts that a client reads with one request each. A part is
-// a single job, or a whole page of jobs with consecutive numbers that need no further read.
-func (q queueStore) pagesOf(run []ticket) (pages []span) {
-	var last entry
-	consecutive := 0
-	for i, t := range run {
-		e, _ := q.names.parse(zkpath.Base(t.path))
-		switch {
-		case e.id != "" || e.due != 0 || t.s.Member() != nil:
-			consecutive = 0
-		case e.seq == last.seq+1:
-			consecutive++
-		default:
-			consecutive = 1
-		}
-		last, pages = e, append(pages, span{i, i + 1})
-		if consecutive == pageSize {
-			consecutive, pages = 0, append(pages[:len(pages)-pageSize], span{i + 1 - pageSize, i + 1})
+// beginsPage reports whether run begins with a page of jobs that have consecutive
+// numbers, and need no read but that of their entries.
+func (q queueStore) beginsPage(run []ticket) bool {
+	if len(run) < pageSize {
+		return false
+	}
+	first, _ := zk.Sequence(run[0].path)
+	for i, t := range run[:pageSize] {
+		if e, _ := q.names.parse(zkpath.Base(t.path)); e.id != "" || e.due != 0 || e.seq != first+int64(i) {
+			return false
 		}
 	}
-	return pages
+	return true
 }
 
-// readPage reads the entries of a page into its tickets. It stops at the first that is
-// missing, and at an error: deliver then reads the rest, and reports what is wrong.
+// readPage reads the entries of a page into its tickets, with one request. It stops at the
+// first that is missing, and at an error: deliver reads the rest, and reports what is wrong.
 func (q queueStore) readPage(ctx context.Context, page []ticket) {
 	s, first := page[0].s, page[0].path
 	number := first[strings.LastIndexByte(first, '-')+1:] // as a name, it sorts just before its entry

@@ -68,6 +68,12 @@ func TestCertificateIsOneIdentityInEverySpelling(t *testing.T) {
 	if want := `user="` + known + `" `; !strings.Contains(audit.String(), want) {
 		t.Errorf("got the audit log %q, want %s", &audit, want)
 	}
+	both := []zk.ACL{{Perm: zk.PermAll, Scheme: "x509", ID: spellings["java"]}, {Perm: zk.PermAll, Scheme: "x509", ID: known}}
+	_, err = client.WithACL(both...).Create(ctx, "/taken-over", nil, zk.Persistent)
+	must(t, err)
+	if acl, _, err := client.GetACL(ctx, "/taken-over"); !slices.Equal(acl, both[1:]) {
+		t.Errorf("got %v, %v, want the entry that an earlier release matches: %v", acl, err, both[1:])
+	}
 	acl, _, err := client.GetACL(ctx, "/new")
 	must(t, err)
 	acl = slices.DeleteFunc(acl, func(a zk.ACL) bool { return a.ID == known })

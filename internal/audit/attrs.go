@@ -38,13 +38,13 @@ func NameOf(ctx context.Context) (name string) {
 // audit log does. It names a certificate once.
 func (c Caller) attrs() []slog.Attr {
 	var users, ips []string
-	for i, id := range c.Identities {
-		switch last := c.Identities[max(i-1, 0)]; {
+	for _, id := range c.Identities {
+		switch {
 		case id.Scheme == state.SchemeIP:
 			ips = append(ips, id.ID)
 		case id.Scheme == state.SchemeSuper:
 			users = append(users, state.SchemeSuper)
-		case id.Scheme == state.SchemeX509 && last.Scheme == id.Scheme && subject.Respelled(last.ID, id.ID):
+		case id.Scheme == state.SchemeX509 && len(users) > 0 && users[len(users)-1] == subject.Usual(id.ID):
 		default:
 			users = append(users, formatID(id.Scheme, id.ID))
 		}

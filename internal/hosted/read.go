@@ -169,11 +169,25 @@ func (s *Session) GetACL(
 		acl, st, code = t.GetACL(at.Full, s.Identities())
 		return code
 	})
-	// A script that drops a certificate's entry must not leave its other spellings (DM-109).
-	acl = slices.CompactFunc(acl, func(a, b state.ACL) bool {
-		return a.Scheme == state.SchemeX509 && b.Scheme == a.Scheme && a.Perm == b.Perm && subject.Respelled(a.ID, b.ID)
+	return withoutRespellings(acl), st, z, err
+}
+
+// withoutRespellings drops the entries that repeat another in a further spelling of its certificate.
+// Otherwise a script that removes the entry which it knows would revoke nothing (DM-109).
+func withoutRespellings(acl []state.ACL) []state.ACL {
+	certificates := map[state.ACL]bool{}
+	for _, a := range acl {
+		if a.Scheme == state.SchemeX509 {
+			certificates[a] = true
+		}
+	}
+	return slices.DeleteFunc(acl, func(a state.ACL) bool {
+		if len(certificates) < 2 || a.Scheme != state.SchemeX509 {
+			return false
+		}
+		usual := state.ACL{Perm: a.Perm, Scheme: a.Scheme, ID: subject.Usual(a.ID)}
+		return usual != a && certificates[usual]
 	})
-	return acl, st, z, err
 }
 
 // ScanNames implements session.Backend.

@@ -514,9 +514,9 @@ func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	defer func() { s.steps = recycled(steps) }()
 	d := draft{tree: s.tree, bounds: q.Bounds, tenDigits: q.TenDigits}
 	switch {
-	case len(ops) > Chunk: // A small transaction would take longer to clear this map than to make its own.
+	case len(ops) > Chunk && len(ops) <= maxRecycled: // A small one would take longer to clear the map than to make one.
 		if s.overlay == nil {
-			s.overlay = map[string]draftNode{}
+			s.overlay = make(map[string]draftNode, len(ops))
 		}
 		d.overlay, d.searches = s.overlay, map[string]*search{}
 		defer s.recycleOverlay()

@@ -5,46 +5,67 @@ package subject
 import (
 	"encoding/asn1"
 	"encoding/hex"
-	"regexp"
-	"strconv"
+	"slices"
 	"strings"
 )
 
-// Respelled reports whether two identities differ, and yet name the same subject.
-func Respelled(a, b string) bool { return a != b && read(a) == read(b) }
-
-var (
-	typeAndValue = regexp.MustCompile(`(?s)([^=,+]+)=((?:\\.|[^\\,+])*)`)
-	escapedChar  = regexp.MustCompile(`(?s)\\(00|.)`)
-)
-
-// read reads RFC 2253, without knowing which spelling it has. It replaces each attribute
-// by its OID and the meaning of its value, and leaves what it does not understand.
-func read(id string) string {
-	return typeAndValue.ReplaceAllStringFunc(id, func(pair string) string {
-		name, value, _ := strings.Cut(pair, "=")
-		v := asn1.RawValue{Tag: asn1.TagUTF8String}
-		if digits, ok := strings.CutPrefix(value, "#"); ok {
-			der, notHex := hex.DecodeString(digits)
-			if rest, err := asn1.Unmarshal(der, &v); notHex != nil || err != nil || len(rest) > 0 {
-				return pair
+// read is parseSubject for the text of RFC 2253, whichever spelling that has.
+func read(id string) (rdns [][]attribute) {
+	for _, rdn := range slices.Backward(split(id, ',')) {
+		var list []attribute
+		for _, pair := range split(rdn, '+') {
+			name, text, named := strings.Cut(pair, "=")
+			value, ok := readValue(text)
+			if !named || !ok {
+				return nil
 			}
-			return oidOf(name) + meaning(v)
+			a := attribute{oid: oidOf(name), value: value}
+			a.text, a.isText = decodeText(value)
+			list = append(list, a)
 		}
-		if strings.HasPrefix(value, `\00`) {
-			v.Tag = asn1.TagBMPString
+		rdns = append(rdns, list)
+	}
+	return rdns
+}
+
+// split cuts s at each sep that is not escaped. An empty s has no parts.
+func split(s string, sep byte) (parts []string) {
+	if s == "" {
+		return nil
+	}
+	start := 0
+	for i := 0; i < len(s); i++ {
+		switch s[i] {
+		case '\\':
+			i++
+		case sep:
+			parts, start = append(parts, s[start:i]), i+1
 		}
-		v.Bytes = escapedChar.ReplaceAllFunc([]byte(value), func(escaped []byte) []byte {
-			if string(escaped) == `\00` {
-				return []byte{0}
-			}
-			return escaped[1:]
-		})
-		if _, ok := decodeText(v); !ok {
-			return pair
+	}
+	return append(parts, s[start:])
+}
+
+func readValue(text string) (v asn1.RawValue, ok bool) {
+	if digits, inHex := strings.CutPrefix(text, "#"); inHex {
+		der, notHex := hex.DecodeString(digits)
+		rest, err := asn1.Unmarshal(der, &v)
+		return v, notHex == nil && err == nil && len(rest) == 0
+	}
+	v.Tag = asn1.TagUTF8String
+	if strings.HasPrefix(text, `\00`) { // see java17
+		v.Tag = asn1.TagBMPString
+	}
+	for i := 0; i < len(text); i++ {
+		c := text[i]
+		if strings.HasPrefix(text[i:], `\00`) {
+			c, i = 0, i+2
+		} else if c == '\\' && i+1 < len(text) {
+			c, i = text[i+1], i+1
 		}
-		return oidOf(name) + meaning(v)
-	})
+		v.Bytes = append(v.Bytes, c)
+	}
+	_, ok = decodeText(v)
+	return v, ok
 }
 
 func oidOf(name string) string {
@@ -56,15 +77,4 @@ func oidOf(name string) string {
 		}
 	}
 	return name
-}
-
-// meaning is the same for the encodings of one text, and for those of one time.
-func meaning(v asn1.RawValue) string {
-	if text, ok := decodeText(v); ok {
-		return strconv.QuoteToASCII(text)
-	}
-	if timeOfUTCRange.Match(v.FullBytes) {
-		return "#" + hex.EncodeToString(encodeValue(asn1.TagUTCTime, string(v.Bytes[2:])))
-	}
-	return "#" + hex.EncodeToString(v.FullBytes)
 }

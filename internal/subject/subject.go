@@ -18,40 +18,45 @@ import (
 // spellings are the ways in which a stored ACL may name a certificate's subject
 // (DM-109). ZooKeeper uses Java's X500Principal.getName. Releases up to 171ec3c4
 // used pkix.RDNSequence.String of the Go that they were built with. ACLs keep that
-// text for ever, so none of these functions may change.
+// text for ever, so none of these functions may change. The first is this Go's.
 //
 // Invariant: read gets the subject back from every spelling, so
 // two subjects never share an identity. Where Java or Go would print the text of
 // another value, these functions print the value's encoding or its true text.
-var spellings = [...]func(attribute) string{
-	attribute.go126, attribute.go127, attribute.java17, attribute.java25,
-}
+var spellings = func() []func(attribute) string {
+	list := []func(attribute) string{attribute.go126, attribute.go127, attribute.java17, attribute.java25}
+	if unnamed := (pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{1, 2}, Value: "a"}}}); unnamed.String() == "1.2=a" {
+		list[0], list[1] = list[1], list[0]
+	}
+	return list
+}()
 
-// IDs returns the distinct spellings of a subject in DER. It returns none if the
-// subject is empty or malformed. The first is the one that GetACL shows. So it is
-// what earlier releases have if this Go builds them, which is what scripts know.
+// IDs returns the distinct spellings of a subject in DER, that of [Usual] first. It
+// returns none if the subject is empty or malformed.
 func IDs(der []byte) (ids []string) {
 	rdns := parseSubject(der)
 	for _, spell := range spellings {
-		var parts []string
-		for _, rdn := range slices.Backward(rdns) {
-			values := make([]string, len(rdn))
-			for i, a := range rdn {
-				values[i] = spell(a)
-			}
-			parts = append(parts, strings.Join(values, "+"))
-		}
-		if id := strings.Join(parts, ","); id != "" && !slices.Contains(ids, id) {
+		if id := format(rdns, spell); id != "" && !slices.Contains(ids, id) {
 			ids = append(ids, id)
 		}
 	}
-	var name pkix.RDNSequence
-	if _, err := asn1.Unmarshal(der, &name); err == nil {
-		if i := slices.Index(ids, name.String()); i > 0 {
-			ids[0], ids[i] = ids[i], ids[0]
-		}
-	}
 	return ids
+}
+
+// Usual returns an identity in the spelling of this Go. Earlier releases that it builds know
+// only that one, and so do their users' scripts. The result is "" if id names no subject.
+func Usual(id string) string { return format(read(id), spellings[0]) }
+
+func format(rdns [][]attribute, spell func(attribute) string) string {
+	var parts []string
+	for _, rdn := range slices.Backward(rdns) {
+		values := make([]string, len(rdn))
+		for i, a := range rdn {
+			values[i] = spell(a)
+		}
+		parts = append(parts, strings.Join(values, "+"))
+	}
+	return strings.Join(parts, ",")
 }
 
 // attribute is one type and value of a subject.

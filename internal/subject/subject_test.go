@@ -7,9 +7,9 @@ import (
 	"encoding/asn1"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -93,40 +93,47 @@ func FuzzIdentityNamesOneSubject(f *testing.F) {
 		f.Add(s.bytes(f))
 	}
 	f.Fuzz(func(t *testing.T, der []byte) {
-		var want []string
-		for _, rdn := range slices.Backward(parseSubject(der)) {
-			var values []string
-			for _, a := range rdn {
-				values = append(values, a.oid+meaning(a.value))
-			}
-			want = append(want, strings.Join(values, "+"))
-		}
-		for _, id := range IDs(der) {
-			if got, want := read(id), strings.Join(want, ","); got != want {
+		want, ids := meaning(parseSubject(der)), IDs(der)
+		for _, id := range ids {
+			if got := meaning(read(id)); got != want {
 				t.Errorf("%q reads as %s, want %s", id, got, want)
 			}
+			if got := Usual(id); got != ids[0] {
+				t.Errorf("%q is usually %q, want %q", id, got, ids[0])
+			}
 		}
+		Usual(string(der)) // An ACL may have any text.
 	})
 }
 
-func TestRespelledTellsSubjectsApart(t *testing.T) {
-	for _, row := range []struct {
-		a, b string
-		want bool
-	}{
-		{"DC=com", "0.9.2342.19200300.100.1.25=#1303636f6d", true},
-		{`CN=a\=b`, "CN=a=b", true},
-		{"CN=a", "CN=a", false},
-		{"CN=a", "CN=b", false},
-		{"CN=a,O=b", "CN=a+O=b", false},
-		{"CN=a,O=b", `CN=a\,O=b`, false},
-		{"CN=#zz", "CN=#yy", false},
-		{"CN=#0c0161", "CN=#0c016100", false},
-		{"CN=\xfe", "CN=\xff", false},
-		{"alice", "bob", false},
+// meaning is the same for the encodings of one text, and for those of one time.
+func meaning(rdns [][]attribute) string {
+	return format(rdns, func(a attribute) string {
+		switch {
+		case a.isText:
+			return fmt.Sprintf("%s%+q", a.oid, a.text)
+		case timeOfUTCRange.Match(a.value.FullBytes):
+			return fmt.Sprintf("%s#170d%x", a.oid, a.value.Bytes[2:])
+		}
+		return fmt.Sprintf("%s#%x", a.oid, a.value.FullBytes)
+	})
+}
+
+func TestUsualKeepsSubjectsApart(t *testing.T) {
+	for id, want := range map[string]string{
+		`CN=a\=b`:      "CN=a=b",
+		"2.5.4.3=a":    "CN=a",
+		"CN=#0c0161":   "CN=a",
+		"CN=a+O=b":     "CN=a+O=b",
+		`CN=a\,O=b`:    `CN=a\,O=b`,
+		"CN=#zz":       "",
+		"CN=#0c016100": "",
+		"CN=\xff":      "",
+		"CN=a,alice":   "",
+		"":             "",
 	} {
-		if got := Respelled(row.a, row.b); got != row.want {
-			t.Errorf("%q and %q: got %t, want %t", row.a, row.b, got, row.want)
+		if got := Usual(id); got != want {
+			t.Errorf("%q: got %q, want %q", id, got, want)
 		}
 	}
 }

@@ -114,7 +114,7 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 	if err == nil {
 		r.noteSuccess()
 	} else {
-		failing = r.noteError()
+		failing = r.noteError(len(p.fit) > 1 && len(p.recent) == 1 && p.recent[i] != nil)
 	}
 	if p.byIncarnation[i] != nil {
 		p.results[i] = r

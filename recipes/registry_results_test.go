@@ -96,6 +96,7 @@ func TestDoSkipsAnInstanceThatBeginsToFail(t *testing.T) {
 		pause, takes time.Duration // between two calls; a call that fails
 		every, want  int           // which of its calls fail; how many do
 		updates      bool
+		alone        bool // no other instance has had an error
 	}{
 		"dead":              {every: 1, want: 5},
 		"dead, few calls":   {every: 1, pause: time.Second, want: 2},
@@ -103,6 +104,7 @@ func TestDoSkipsAnInstanceThatBeginsToFail(t *testing.T) {
 		"half":              {every: 2, want: 14},
 		"half, and updated": {every: 2, updates: true, want: 14},
 		"a quarter":         {every: 4, want: 14},
+		"a tenth, alone":    {every: 10, alone: true, want: 4},
 		"Threshold 1":       {threshold: 1, every: 1, want: 1},
 		"Threshold 8":       {threshold: 8, every: 1, want: 8},
 	} {
@@ -111,6 +113,9 @@ func TestDoSkipsAnInstanceThatBeginsToFail(t *testing.T) {
 				x := newCaller(t, ctx, c, 3)
 				x.Threshold = row.threshold
 				x.call(300, 0, noCallFails)
+				if !row.alone {
+					x.NoteResult(x.offers[1].Instance(), errCall)
+				}
 				calls, failed, n := 0, 0, 300
 				if row.pause > 0 {
 					n = 25 // within Window

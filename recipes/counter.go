@@ -3,6 +3,7 @@
 package recipes
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -54,6 +55,7 @@ const (
 	// Int64BE is eight bytes, big-endian: Curator's DistributedAtomicLong. It is the default.
 	// Eight bytes that spell a decimal number, such as "10000000", were typed by somebody, and
 	// are a [*DecodeError]. So it has no room for those few values, which all lie beyond ±6e17.
+	// [Counter.Add] goes past them.
 	Int64BE Encoding = iota
 	// Int32BE is four bytes, big-endian: Curator's SharedCount and DistributedAtomicInteger.
 	// Ordinary counts spell four digits too, so a typed "1000" is read as 825241648.
@@ -120,12 +122,17 @@ func (e Encoding) decode(data string) (int64, error) {
 	return 0, fmt.Errorf("%d bytes are not encoded as %v", len(data), e)
 }
 
-// plus returns the sum, or false if the encoding has no room for it.
+// plus returns the sum, or false if the encoding has no room for it. It passes the few values
+// that read as text. A counter that releases up to 171ec3c4 took from a typed number must go on.
 func (e Encoding) plus(v, delta int64) (int64, bool) {
 	if delta > 0 && v > math.MaxInt64-delta || delta < 0 && v < math.MinInt64-delta {
 		return v, false
 	}
-	return v + delta, e.fits(v + delta)
+	sum := v + delta
+	for e == Int64BE && !e.fits(sum) {
+		sum += int64(cmp.Compare(delta, 0))
+	}
+	return sum, e.fits(sum)
 }
 
 func (c *Counter) decode(z zk.Znode) (int64, error) {
@@ -157,8 +164,8 @@ func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Se
 }
 
 func (c *Counter) overflow(v, delta int64) error {
-	if sum := v + delta; c.Encoding == Int64BE && (sum > v) == (delta > 0) {
-		return fmt.Errorf("%w: %d at %s would read as text: %s", ErrOverflow, sum, c.Path, afterAJump)
+	if c.Encoding == Int64BE && delta == 0 {
+		return fmt.Errorf("%w: %d at %s would read as text: %s", ErrOverflow, v, c.Path, afterAJump)
 	}
 	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }

@@ -213,13 +213,13 @@ func TestCounterReadsAllThatItWrites(t *testing.T) {
 		n := recipes.NewCounter(s, "/long")
 		wants(t, n.Set(ctx, digits), recipes.ErrOverflow)
 		must(t, n.Set(ctx, digits-1))
-		_, _, err := n.Add(ctx, 1)
-		wants(t, err, recipes.ErrOverflow)
-		if _, after, err := n.Add(ctx, 11); err != nil || after != digits+10 {
-			t.Errorf("got %d, %v, want %d", after, err, int64(digits+10))
+		for _, step := range [][2]int64{{1, digits + 10}, {-1, digits - 1}} {
+			if _, after, err := n.Add(ctx, step[0]); err != nil || after != step[1] {
+				t.Errorf("got %d, %v, want %d", after, err, step[1])
+			}
 		}
 
-		_, err = s.Create(ctx, "/int", []byte("1000"), zk.Persistent)
+		_, err := s.Create(ctx, "/int", []byte("1000"), zk.Persistent)
 		must(t, err)
 		n = &recipes.Counter{Session: s, Path: "/int", Encoding: recipes.Int32BE}
 		if _, after, err := n.Add(ctx, 1); err != nil || after != 0x31303031 {

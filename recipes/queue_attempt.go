@@ -148,11 +148,14 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.acknowledge(ctx)
 	}
 	m.failure = errorText(failure)
-	switch {
-	case failedByShutdown(a.running, failure), a.forgives(failure, began, retry.Timeout):
+	if failedByShutdown(a.running, failure) {
 		return a.release(0, true)
-	case errors.Is(failure, ErrGiveUp), left == 0:
+	}
+	switch forgiven := a.forgives(failure, began, retry.Timeout); {
+	case errors.Is(failure, ErrGiveUp), left == 0: // Such a job may not be safe to repeat.
 		return a.fail(ctx, failure, m.attempts)
+	case forgiven:
+		return a.release(0, true)
 	}
 	if chosen, ok := errors.AsType[*retryAfterError](failure); ok {
 		return a.retryLater(ctx, chosen.delay, false)
@@ -160,13 +163,14 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	return a.retryLater(ctx, a.retry.after(m.attempts), false)
 }
 
-// forgives tells the throttle of a job that has missed its timeout, or a deadline of its own.
+// forgives tells the throttle of a job that may have missed its timeout, or a deadline of its own.
 // It reports whether the attempt does not count, because the throttle had let in too many jobs.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
 	if errors.Is(failure, context.DeadlineExceeded) {
 		return a.throttle.timedOut(began)
 	}
-	if timeout > 0 && time.Since(began) >= timeout { // The error may have another cause.
+	// The error may hide a timeout, or may have another cause.
+	if ran := time.Since(began); ran >= stalledAfter || timeout > 0 && ran >= timeout {
 		a.throttle.timedOut(began)
 	}
 	return false

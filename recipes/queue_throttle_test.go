@@ -35,13 +35,14 @@ type busyHost struct {
 	retry recipes.Retry[cpuJob]
 	noise func() float64 // by which a lap is multiplied; nil for none
 	late  error          // what a job returns after its deadline
+	again bool           // jobs may have a second attempt
 	inner time.Duration  // a timeout that each job sets itself; 0 for none
 
 	own       atomic.Int64 // the host's goroutines that compute
 	computing atomic.Int64 // jobs
 	jobs      atomic.Int64 // the throttles' count
 
-	running, done, short, redelivered, arrived, timedOut atomic.Int64
+	running, done, short, redelivered, arrived, timedOut, retried atomic.Int64
 }
 
 type busyQueue interface {
@@ -100,7 +101,9 @@ func (h *busyHost) run(ctx context.Context, m *recipes.Message[cpuJob]) error {
 	h.running.Add(1)
 	defer h.running.Add(-1)
 	h.redelivered.Add(int64(m.Deliveries() - 1))
-	if m.Attempt() != 1 {
+	if m.Attempt() == 2 && h.again {
+		h.retried.Add(1)
+	} else if m.Attempt() != 1 {
 		h.t.Errorf("attempt %d, want 1", m.Attempt())
 	}
 	if h.inner > 0 {
@@ -254,10 +257,10 @@ func TestShortJobsPassLongOnesThatCompute(t *testing.T) {
 	})
 }
 
-// timingOut puts n jobs, each with one attempt and a Timeout of 15 s. Jobs of 2 s miss that once more than 15 compute.
+// timingOut puts n jobs, each with two attempts and a Timeout of 15 s. Jobs of 2 s miss that once more than 15 compute.
 func (h *busyHost) timingOut(n int, cpu time.Duration, late error) (deadLetters func() int) {
 	dead := recipes.NewQueue[cpuJob](h.s, "/dead")
-	h.late, h.retry.Timeout, h.retry.Times, h.retry.Failed = late, 15*time.Second, 1, dead
+	h.late, h.retry.Timeout, h.retry.Times, h.retry.Failed = late, 15*time.Second, 2, dead
 	h.put(n, cpuJob{CPU: cpu})
 	return func() int {
 		letters, err := dead.Len(h.ctx)
@@ -271,12 +274,10 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 	for name, late := range map[string]error{
 		"wrapped":     fmt.Errorf("resize: %w", context.DeadlineExceeded),
 		"own timeout": context.DeadlineExceeded,
-		"given up":    errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded),
 	} {
 		t.Run(name, func(t *testing.T) {
 			onBusyHost(t, "plain", func(h *busyHost) {
 				deadLetters := h.timingOut(22, 2*time.Second, late)
-				h.retry.Times = 2 // so that Work lets in too many; each run wants to be the first attempt
 				if name == "own timeout" {
 					h.inner, h.retry.Timeout = h.retry.Timeout, 0
 				}
@@ -296,6 +297,7 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 func TestJobsWithOneAttemptAreNotRisked(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
 		deadLetters := h.timingOut(0, 0, errors.New("resize: context deadline exceeded"))
+		h.retry.Times = 1
 		defer h.work(40)()
 		for range 60 {
 			h.put(1, cpuJob{CPU: 2 * time.Second})
@@ -309,31 +311,63 @@ func TestJobsWithOneAttemptAreNotRisked(t *testing.T) {
 	})
 }
 
-// Q-S9
+// Q-L8, Q-S9. The error hides the timeout, so its attempt counts. But the throttle must not cause more.
 func TestOnlyTheDeadlinesErrorIsForgiven(t *testing.T) {
-	onBusyHost(t, "plain", func(h *busyHost) {
-		deadLetters := h.timingOut(22, 2*time.Second, fmt.Errorf("the image is damaged: %w", recipes.ErrGiveUp))
-		h.retry.Times = 2
-		defer h.slowWrites()()
-		defer h.work(40)()
-		time.Sleep(time.Minute)
-		h.want("timed out", &h.timedOut, 1, 22)
-		h.want("done", &h.done, 22-h.timedOut.Load(), 22-h.timedOut.Load())
-		if n := deadLetters(); int64(n) != h.timedOut.Load() {
-			h.t.Errorf("%d dead letters, want one for each of %d timeouts", n, h.timedOut.Load())
-		}
-	})
+	for _, own := range []bool{false, true} {
+		t.Run(fmt.Sprint("own timeout ", own), func(t *testing.T) {
+			onBusyHost(t, "plain", func(h *busyHost) {
+				deadLetters := h.timingOut(0, 0, errors.New("signal: killed"))
+				h.retry.Timeout = 35 * time.Second
+				if h.again = true; own {
+					h.inner, h.retry.Timeout = h.retry.Timeout, 0
+				}
+				defer h.work(40)()
+				for range 100 {
+					h.put(1, cpuJob{CPU: 4 * time.Second})
+					time.Sleep(time.Second / 2)
+				}
+				h.wantWithin(10*time.Minute, "done", &h.done, 100)
+				h.want("timed out", &h.timedOut, 1, 25)
+				h.want("retried", &h.retried, h.timedOut.Load(), h.timedOut.Load())
+				if n := deadLetters(); n > 0 {
+					h.t.Errorf("%d dead letters, want none", n)
+				}
+			})
+		})
+	}
+}
+
+// Q-S9. The jobs only wait, for a call that times out. The load is the host's.
+func TestThrottleRepeatsNoJobThatIsNotToBeRetried(t *testing.T) {
+	for times, late := range map[int]error{1: context.DeadlineExceeded, 2: errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded)} {
+		t.Run(fmt.Sprint("Times ", times), func(t *testing.T) {
+			onBusyHost(t, "plain", func(h *busyHost) {
+				deadLetters := h.timingOut(0, 0, late)
+				h.retry.Times = times
+				defer h.work(40)()
+				h.put(20, cpuJob{Wait: forever})
+				time.Sleep(time.Second)
+				h.own.Store(14)
+				time.Sleep(time.Minute)
+				h.want("redelivered", &h.redelivered, 0, 0)
+				if n := deadLetters(); n != 20 {
+					h.t.Errorf("%d dead letters, want all 20 jobs", n)
+				}
+			})
+		})
+	}
 }
 
 // Q-S9
 func TestJobThatAlwaysHangsBecomesADeadLetter(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		deadLetters := h.timingOut(60, forever, context.DeadlineExceeded)
+		deadLetters := h.timingOut(30, forever, context.DeadlineExceeded)
+		h.again = true
 		defer h.work(40)()
 		time.Sleep(3 * time.Minute)
-		h.want("timed out", &h.timedOut, 61, 60+40) // Only those of the first round run again.
-		if n := deadLetters(); n != 60 {
-			h.t.Errorf("%d dead letters, want all 60 jobs", n)
+		h.want("timed out", &h.timedOut, 61, 90) // Only those of the first round run a third time.
+		if n := deadLetters(); n != 30 {
+			h.t.Errorf("%d dead letters, want all 30 jobs", n)
 		}
 	})
 }
@@ -357,12 +391,12 @@ func TestDisabledThrottleRunsAllWorkers(t *testing.T) {
 // Q-S9
 func TestDisabledThrottleForgivesNoTimeout(t *testing.T) {
 	onBusyHost(t, "plain", func(h *busyHost) {
-		h.retry.DisableThrottle = true
+		h.retry.DisableThrottle, h.again = true, true
 		deadLetters := h.timingOut(60, 2*time.Second, context.DeadlineExceeded)
 		defer h.work(60)()
 		time.Sleep(time.Minute)
-		if n := deadLetters(); n != 60 || h.timedOut.Load() != 60 {
-			h.t.Errorf("%d dead letters after %d timeouts, want 60 of each", n, h.timedOut.Load())
+		if n := deadLetters(); n != 60 || h.timedOut.Load() != 120 {
+			h.t.Errorf("%d dead letters after %d timeouts, want 60 after 120", n, h.timedOut.Load())
 		}
 	})
 }

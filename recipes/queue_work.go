@@ -188,10 +188,10 @@ func (r *Retry[T]) attemptsLeft(m *Message[T]) int {
 // jobs for each processor. Work then logs a warning and runs fewer than n jobs, but at least
 // GOMAXPROCS+1. It returns to n step by step while no job ends, or if more jobs add no load.
 // A claimed job that may not start goes back, which uses no attempt. The first time that a
-// job times out among too many computing ones, the throttle becomes stricter, and forgives the
-// jobs that run then: those whose error wraps context.DeadlineExceeded, also for a deadline of
-// their own, go back too. None of this happens with retry.DisableThrottle, or in a synctest
-// bubble.
+// job times out, or fails after 6 s or more, while too many compute, the throttle becomes stricter.
+// It forgives the jobs that run then, if their error wraps context.DeadlineExceeded and they would
+// be retried anyway: they go back too. None of this happens with retry.DisableThrottle, or in a
+// synctest bubble.
 //
 // Cost: n+2 goroutines, and one ephemeral for all idle workers. A running job has one
 // more of each. One write acknowledges a job and claims the next; see Queue. Layout

@@ -62,7 +62,7 @@ type Recovered struct {
 //
 // The tokens are higher only if the clock is past the highest zxid ever used, read
 // as microseconds. If clocks were ahead once, it may not be, and lost tokens can
-// repeat. See [If the zxid is ahead of the clock].
+// repeat. See "If the zxid is ahead of the clock" in [Recovery].
 //
 // A holder of a lock may outlive its ensemble, and rely on its lease. So
 // Recover waits for the longest timeout of the sessions that it finds in from,
@@ -73,7 +73,7 @@ type Recovered struct {
 // member, [ErrLocked] if from is in use, [ErrBadArguments] if data is or would be
 // in a Storage, and those of Open and Restore.
 //
-// [If the zxid is ahead of the clock]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
+// [Recovery]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	const op = "recover"
 	if ctx == nil {

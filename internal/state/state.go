@@ -514,7 +514,7 @@ func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	defer func() { s.steps = recycled(steps) }()
 	d := draft{tree: s.tree, bounds: q.Bounds, tenDigits: q.TenDigits}
 	switch {
-	case len(ops) > Chunk && len(ops) <= maxRecycled: // A small one would take longer to clear the map than to make one.
+	case len(ops) > Chunk && len(ops) <= maxRecycled: // For a small one, a new map is cheaper than clearing this.
 		if s.overlay == nil {
 			s.overlay = make(map[string]draftNode, len(ops))
 		}

@@ -155,7 +155,14 @@ func TestWorkerKeepsNoJobWhileItsLogBlocks(t *testing.T) {
 				blocked, healthy := recipes.NewQueue[string](s, "/mail"), recipes.NewQueue[any](s, "/mail")
 				blocked.Layout, healthy.Layout = row.layout, row.layout
 				must(t, healthy.Put(ctx, row.job))
-				fail := func(context.Context, *textMessage) error { return errors.New("down") }
+				fail := func(ctx context.Context, m *textMessage) error {
+					if m.Deliveries() == 1 {
+						return errors.New("down")
+					}
+					// In Curator's layout this worker may win the race again, and a retry's delay would keep doubling.
+					time.Sleep(time.Second)
+					return m.Nack(ctx, 0)
+				}
 				work := func(ctx context.Context) error { return blocked.Work(ctx, 1, recipes.Retry[string]{}, fail) }
 				log.during(t, ctx, work, func() {
 					log.want(t, 1)

@@ -153,6 +153,9 @@ func TestVotersStayForAJobThatFinishes(t *testing.T) {
 			cfg := logTo(log)
 			cfg.Base.Voters = tc.voters
 			rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				// With latency, both are stopping before the leader chooses its successor. One that stops
+				// while it takes over would cost an election.
+				c.Network().Latency(time.Millisecond, time.Millisecond)
 				running, stop := context.WithCancel(ctx)
 				defer stop()
 				var idle sync.WaitGroup

@@ -16,6 +16,7 @@ import (
 	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/watch"
 )
 
@@ -552,7 +553,32 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 	if ctx == nil || nc == nil {
 		return reject("serve session", "", ErrBadArguments, "nil context or connection")
 	}
+	m.clients.Add(1)
+	defer m.clients.Add(-1)
 	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
+}
+
+// AwaitClients is for protocol servers. One that shuts down calls it before it ends the
+// connections of [Member.ServeSession]. It returns at once, unless a barrier or a latch of
+// package recipes has opened for this member within the last second, so that clients may still
+// be passing it. It then waits until they have all hung up, at most for the rest of that second
+// and for half of ctx's time.
+func (m *Member) AwaitClients(ctx context.Context) {
+	if ctx == nil {
+		return
+	}
+	passing, cancel := m.sessions.Barriers.WhilePassing(ctx)
+	defer cancel()
+	m.awaitHangUps(passing)
+}
+
+// awaitHangUps returns once no call of ServeSession runs, or ctx is canceled.
+func (m *Member) awaitHangUps(ctx context.Context) {
+	for attempt := 0; m.clients.Load() > 0; attempt++ {
+		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
+			return
+		}
+	}
 }
 
 // OfferClientAddr is for protocol servers. It is [Member.SetClientAddr] for a server

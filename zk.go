@@ -37,6 +37,7 @@ type Member struct {
 	shared     sharedSession
 	audit      *audit.Log
 	clientAddr atomic.Pointer[string] // the last argument of SetClientAddr
+	clients    atomic.Int64           // the calls of ServeSession that run
 
 	restarted    bool                                // Open has found the log of an ensemble
 	certified    certified                           // the user's transport, or else ours; may be nil
@@ -297,6 +298,11 @@ func (m *Member) Close() error {
 // package recipes is stopping on another member. So give ctx more time than their Grace.
 // For jobs that run and have not been told to stop, it stays for a second.
 //
+// For a second after a barrier or a latch of that package has opened for this member, others
+// may still be passing it. For the rest of that second, and at most half of ctx's time, the member
+// serves its Go clients until they hang up. If its stop would end the quorum, it also stays until
+// the other members are stopping too.
+//
 // With Config.Voters it also hands its vote to the members that stay, and waits
 // up to 30 s for a leader to do that. Only the last three members with a Dir
 // keep their votes, and with Config.EphemeralDir only the last one. A member that
@@ -310,10 +316,14 @@ func (m *Member) Shutdown(ctx context.Context) error {
 	if m.ensemble.Life.Running("shutdown") != nil {
 		return m.Close()
 	}
+	passing, cancel := m.sessions.Barriers.WhilePassing(ctx)
+	defer cancel()
+	m.awaitHangUps(passing) // Others take a member that is leaving for one that needs no quorum.
 	m.sessions.SetLeaving(true)
 	led, stop := m.ensemble.Roles.WhileLeaderKnown(ctx)
 	defer stop()
 	m.sessions.CloseAll(led)
+	m.ensemble.Membership.KeepQuorum(passing) // A change of leader could use up that time.
 	if m.ensemble.Roles.Leading() {
 		m.TransferLeadership(led, "")
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Barrier blocks all callers of Wait while it is set.
@@ -25,6 +26,9 @@ import (
 // A barrier has no owner: any call of Lift lifts it. Unless it is Ephemeral, it
 // outlives the process that set it. It does not stop callers that have already
 // passed Wait.
+//
+// If your program exits after a lift or a Wait, end it with [zk.Member.Shutdown],
+// which lets the other waiters pass first.
 type Barrier struct {
 	_ noCopy
 
@@ -160,15 +164,22 @@ func (b *Barrier) Lift(ctx context.Context) error {
 	defer cancel()
 	b.lifts.Add(1)
 	own := b.last.Load()
-	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error {
-		return s.Delete(ctx, b.Path, zk.AnyVersion)
-	})
+	err := onSession(ctx, b.Session, "lift barrier", b.Path, func(s *zk.Session) error { return b.liftAny(ctx, s) })
 	if err == nil || noNode(err) {
 		b.last.CompareAndSwap(own, nil)
 		return nil
 	}
 	if unanswered(err) && own != nil && b.last.CompareAndSwap(own, nil) {
 		return b.liftLater(own, err)
+	}
+	return err
+}
+
+// liftAny deletes the barrier, whoever has set it.
+func (b *Barrier) liftAny(ctx context.Context, s *zk.Session) error {
+	err := s.Delete(ctx, b.Path, zk.AnyVersion)
+	if err == nil {
+		wait.BarrierOpened(s.Context())
 	}
 	return err
 }
@@ -236,6 +247,9 @@ func (z *barrierZnode) remove(ctx context.Context, s *zk.Session, path string) (
 	if noNode(err) || errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) {
 		return false, nil
 	}
+	if err == nil {
+		wait.BarrierOpened(s.Context())
+	}
 	return err == nil, err
 }
 
@@ -253,7 +267,8 @@ func (z *barrierZnode) compareACL(ctx context.Context, s *zk.Session, path strin
 // barrier, Lift fails, and the log says so once. Errors: ctx's, and that of a
 // [*zk.Session] if it ends, as in a restore that deletes the barrier.
 //
-// If the ensemble stops right after the lift, a client passes after its session's timeout.
+// If the ensemble stops right after the lift, a client that has heard of the lift passes
+// after its session's timeout.
 func (b *Barrier) Wait(ctx context.Context) error {
 	var seen zk.Stat
 	return onSession(ctx, b.Session, "wait at barrier", b.Path, func(s *zk.Session) error {
@@ -262,6 +277,7 @@ func (b *Barrier) Wait(ctx context.Context) error {
 		}
 		err := b.awaitFall(ctx, s, &seen)
 		if err == nil && seen.Czxid != 0 {
+			wait.BarrierOpened(s.Context())
 			err = b.confirmFall(ctx, s, seen)
 		}
 		return endOfWait(ctx, s, err)
@@ -375,7 +391,7 @@ func (b *Barrier) liftAfterDo(ctx context.Context, z *barrierZnode, late func() 
 			if !noAuth(err) && (err != nil || removed || late()) {
 				return err
 			}
-			return s.Delete(ctx, b.Path, zk.AnyVersion)
+			return b.liftAny(ctx, s)
 		})
 	})
 	if noNode(err) {

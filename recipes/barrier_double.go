@@ -5,6 +5,7 @@ package recipes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -19,6 +20,12 @@ import (
 // Give all members the same Size. If they differ, the Size of the member that
 // came last begins the round, and all who wait take part. All take part too if one
 // of them has AllowLate, or uses Curator, kazoo or a release up to 2026-12-28.
+//
+// Give each run of your program its own path. A process that has died counts until its
+// session expires, and that time begins again at each start of the ensemble. So after an
+// interrupted run, a round can begin with a dead member in place of a live one, which then
+// waits for ever. If the program exits after a round, end it with [zk.Member.Shutdown],
+// which lets the others leave first.
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
 // for the round that is in progress. The data of ready says who is in the
@@ -67,8 +74,9 @@ type Membership struct {
 	barrier *DoubleBarrier
 	round   barrierRound
 
-	leaveMu wait.Mutex // serializes Leave
-	away    bool       // the member has left, but still waits for the others; guarded by leaveMu
+	leaveMu wait.Mutex // serializes Leave, and guards the fields below
+	away    bool       // the member has left, but still waits for the others
+	failed  bool       // a Leave has ended before the others had left
 }
 
 // Enter returns once Size members were there at one moment. Errors: ctx's; the
@@ -104,6 +112,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 		b.abandon(path)
 		return nil, endOfWait(ctx, s, err)
 	}
+	wait.BarrierOpened(s.Context())
 	return m, nil
 }
 
@@ -359,10 +368,11 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRo
 
 // Leave gives up the membership, and returns once all members of the round have
 // left or are gone. If ctx is done first, or the membership is lost, it returns
-// that error. The member has still left, and does not hold up the others. Call
-// Leave again to keep waiting for the others. Once it has returned nil, or
-// after Release, the error is [ErrReleased]. If there are several calls at the
-// same time, one leaves, and the others wait for it.
+// that error. The member has still left, and does not hold up the others. After
+// ctx's error, call Leave again to keep waiting for the others. If the session has
+// ended, such a later call fails with [ErrLost] and the session's error. Once Leave
+// has returned nil, or after Release, the error is [ErrReleased]. If there are several
+// calls at the same time, one leaves, and the others wait for it.
 func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")
@@ -371,11 +381,19 @@ func (m *Membership) Leave(ctx context.Context) error {
 		return err
 	}
 	defer m.leaveMu.Unlock()
-	err := endOfWait(ctx, m.Session(), m.leaveAndWait(ctx))
-	if err != nil {
-		m.grant.free() // free deletes the znode in the background, because ctx may be done
+	s := m.Session()
+	err := endOfWait(ctx, s, m.leaveAndWait(ctx))
+	if err == nil {
+		m.away, m.failed = false, false
+		wait.BarrierOpened(s.Context())
+		return nil
 	}
-	m.away = err != nil && (m.away || ctx.Err() != nil) && !errors.Is(m.Err(), ErrLost)
+	m.grant.free() // free deletes the znode in the background, because ctx may be done
+	m.away = (m.away || ctx.Err() != nil) && !errors.Is(m.Err(), ErrLost)
+	if ended := s.Err(); ended != nil && m.failed {
+		return fmt.Errorf("%w: %w", ErrLost, ended)
+	}
+	m.failed = m.failed || !errors.Is(err, ErrReleased)
 	return err
 }
 

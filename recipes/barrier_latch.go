@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Latch is a count-down latch. It blocks all waiters until something has
@@ -26,6 +27,10 @@ import (
 // A latch cannot tell who has counted. If a process dies before it has counted,
 // the waiters stay blocked. If it does its work again, it counts again. If that
 // matters, use a [DoubleBarrier].
+//
+// Give each run of your program its own path, or the counts of an earlier run open
+// the latch too soon. If the program exits after the latch, end it with
+// [zk.Member.Shutdown], which lets the other waiters pass first.
 type Latch struct {
 	_ noCopy
 
@@ -79,12 +84,15 @@ func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64
 // [*DecodeError] for the stored data; and those of every write. A call that
 // failed can only have counted if [zk.MaybeApplied] is true.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
-	if _, err := l.begin(ctx, "count down"); err != nil {
+	s, err := l.begin(ctx, "count down")
+	if err != nil {
 		return 0, err
 	}
+	var counted bool
 	err = changeOn(ctx, l.Session, "count down", l.Path, func(z zk.Znode) ([]byte, bool, error) {
 		n, err := l.remaining(z)
-		if err != nil || n == 0 {
+		counted = err == nil && n > 0
+		if !counted {
 			remaining = 0
 			return nil, false, err
 		}
@@ -96,6 +104,9 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	})
 	if err != nil {
 		return 0, err
+	}
+	if counted { // even if some remains: the last count may come before this process calls Wait
+		wait.BarrierOpened(s.Context())
 	}
 	return remaining, nil
 }
@@ -123,6 +134,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 			return err
 		}
 	}
+	atFirst, _ := l.remaining(z)
 	var latch zk.Zxid // the czxid first seen, to notice a latch that was created again
 	for z, err := range logLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
 		if err != nil {
@@ -135,9 +147,15 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 			return ErrBroken
 		}
 		n, err := l.remaining(z)
-		if err != nil || n == 0 {
+		if err != nil {
 			return err
 		}
+		if n == 0 {
+			break
+		}
+	}
+	if atFirst > 0 {
+		wait.BarrierOpened(s.Context())
 	}
 	return nil
 }

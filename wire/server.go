@@ -255,8 +255,14 @@ func (s *Server) stopError() error {
 // that it has, and closes the connections. When ctx ends, it closes them even
 // if there are requests without an answer. It does not close sessions, because
 // clients take them to another member.
+//
+// If a barrier or a latch has just opened for the member, Shutdown first goes on
+// serving for up to a second, so that Go clients pass too: see [zk.Member.AwaitClients].
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
+	if s.Member != nil {
+		s.Member.AwaitClients(ctx) // Some listeners take their connections with them.
+	}
 	drained := s.registry.stop()
 	for _, c := range s.registry.listConns() {
 		c.drain()

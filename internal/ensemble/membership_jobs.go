@@ -5,6 +5,7 @@ package ensemble
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -75,23 +76,17 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 				silent = append(silent, id)
 			}
 		}
-		up, staying, jobs := 1, 0, wait.NoJobs
-		for id, a := range answers {
-			if n.isVoter(id) {
-				up++
-				if !a.stopping {
-					staying++
-				}
-			}
+		jobs := wait.NoJobs
+		for _, a := range answers {
 			if a.hasSessions() {
 				jobs = max(jobs, a.jobs)
 			}
 		}
-		half := len(n.voters()) / 2
+		now, afterStops := m.hasQuorum(answers)
 		busy := jobs == wait.FinishingJobs || jobs == wait.RunningJobs && time.Since(began) < signalSpread
 		// Once the listeners are closed, only the leader may reach all members, and know of their jobs.
-		needed := busy && up > half || answers[n.leader()].windingDown
-		if !needed || staying > half || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+		needed := busy && now || answers[n.leader()].windingDown
+		if !needed || afterStops || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			break
 		}
 		others = slices.DeleteFunc(others, func(id string) bool {
@@ -100,6 +95,37 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 		})
 	}
 	return silent
+}
+
+// KeepQuorum keeps a voter whose stop would end the quorum, until ctx is canceled or all
+// other members are stopping too (D85).
+func (m *Membership) KeepQuorum(ctx context.Context) {
+	n := m.node
+	for attempt := 0; ctx.Err() == nil && n.isVoter(n.cfg.ID); attempt++ {
+		others := slices.DeleteFunc(slices.Clone(m.peers.others()), m.isGone)
+		answers, _ := gather(others, func(id string) (jobsAnswer, error) { return m.askForJobs(ctx, id) })
+		now, afterStops := m.hasQuorum(answers)
+		inUse := slices.ContainsFunc(slices.Collect(maps.Values(answers)), jobsAnswer.hasSessions)
+		if !inUse || !now || afterStops || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+			return
+		}
+	}
+}
+
+// hasQuorum reports whether this voter, which is stopping, and those that have answered are
+// a quorum, and whether they still are without those that are stopping.
+func (m *Membership) hasQuorum(answers map[string]jobsAnswer) (now, afterStops bool) {
+	up, staying := 1, 0
+	for id, a := range answers {
+		if m.node.isVoter(id) {
+			up++
+			if !a.stopping {
+				staying++
+			}
+		}
+	}
+	half := len(m.node.voters()) / 2
+	return up > half, staying > half
 }
 
 func (m *Membership) askForJobs(ctx context.Context, id string) (jobsAnswer, error) {

@@ -54,6 +54,8 @@ type Parts struct {
 // for concurrent use.
 type Manager struct {
 	Parts
+	Barriers wait.Barriers // Recipes report to it.
+
 	cfg         Config
 	clock       hostclock.Clock
 	heartbeater heartbeater
@@ -73,6 +75,7 @@ func NewManager(cfg Config, parts Parts) *Manager {
 		return m.Ensemble.Roles.AwaitQuorumLeft(ctx) // Roles is nil until the ensemble has started
 	})
 	m.leaseParent = wait.WithWorkers(m.leaseParent, parts.Ensemble.Workers)
+	m.leaseParent = wait.WithBarriers(m.leaseParent, &m.Barriers)
 	m.heartbeater = heartbeater{
 		ensemble: parts.Ensemble, replica: parts.Replica, clock: &m.clock, log: parts.Log,
 		interval: cfg.SessionTimeout / 3, wake: make(chan struct{}, 1),

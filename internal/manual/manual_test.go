@@ -104,7 +104,8 @@ func codeOf(t *testing.T, pattern string) string {
 // A test runs every code block of the guides. By default the block appears
 // verbatim in this package, or in an example that is tested.
 func TestPagesAreRun(t *testing.T) {
-	code := codeOf(t, "*_test.go") + codeOf(t, "../../examples/lock/main.go") + codeOf(t, "../../examples/primitives/*.go")
+	code := codeOf(t, "*_test.go") + codeOf(t, "../../examples/lock/main.go") + codeOf(t, "../../examples/primitives/*.go") +
+		codeOf(t, "testdata/batch/main.go")
 	adapters := codeOf(t, "../../integrations/*/example_test.go") + codeOf(t, "../../integrations/*/*/example_test.go")
 	for _, b := range blocks(t) {
 		first, _, _ := strings.Cut(b.text, "\n")

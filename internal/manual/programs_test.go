@@ -100,6 +100,35 @@ func TestReadmeJobFailsOver(t *testing.T) {
 	}
 }
 
+// Three processes share the jobs of a run and exit, twice on the same directories.
+func TestBatchJobEndsAndRunsAgain(t *testing.T) {
+	testsize.LongOnly(t, "it starts six processes")
+	t.Parallel()
+	const jobs = 30
+	program, dir := testproc.Build(t, "testdata/batch"), t.TempDir()
+	addrs := []string{testproc.FreeAddr(t), testproc.FreeAddr(t), testproc.FreeAddr(t)}
+	for _, run := range []string{"first", "second"} {
+		var processes []*testproc.Process
+		for i, adds := range []int{0, jobs, 0} {
+			processes = append(processes, testproc.Start(t, exec.Command(program,
+				filepath.Join(dir, fmt.Sprint(i)), addrs[i], strings.Join(addrs, " "), run, fmt.Sprint(adds))))
+		}
+		var done, want []string
+		for _, p := range processes {
+			if code := p.Wait(t); code != 0 {
+				t.Fatalf("%s run: exit code %d, want 0: %s", run, code, p)
+			}
+			done = append(done, strings.Fields(p.Stdout())...)
+		}
+		for i := range jobs {
+			want = append(want, fmt.Sprint(run, i))
+		}
+		if !slices.Equal(slices.Sorted(slices.Values(done)), slices.Sorted(slices.Values(want))) {
+			t.Errorf("%s run: the jobs %q are done, want each of %d once", run, done, jobs)
+		}
+	}
+}
+
 // The programs to deploy answer their probes before there is a quorum, and exit when
 // their member stops by itself.
 func TestDeployedProgramsFollowTheirMember(t *testing.T) {

@@ -42,8 +42,8 @@ func readmeLock(ctx context.Context, m *zk.Member, report func(context.Context) 
 	})
 }
 
-func readmeBarrier(ctx context.Context, m *zk.Member, compute func(context.Context) error) error {
-	round := recipes.NewDoubleBarrier(m, "/app/round", 3)
+func readmeBarrier(ctx context.Context, m *zk.Member, run string, compute func(context.Context) error) error {
+	round := recipes.NewDoubleBarrier(m, "/app/round/"+run, 3)
 	return round.Do(ctx, compute) // starts when three have entered, returns when all are done
 }
 
@@ -107,7 +107,7 @@ func TestReadmeBarrierWaitsForThree(t *testing.T) {
 				time.Sleep(delay)
 				entered.Add(1)
 				var atStart int32
-				err := readmeBarrier(ctx, c.Member(i), func(context.Context) error {
+				err := readmeBarrier(ctx, c.Member(i), "1", func(context.Context) error {
 					atStart = entered.Load()
 					time.Sleep(delay)
 					done.Add(1)

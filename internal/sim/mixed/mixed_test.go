@@ -24,7 +24,7 @@ import (
 const module = "github.com/zk/zk"
 
 // releases are the last two, and the last with the format before.
-var releases = []string{"171ec3c4", "99c02c43", "3c252d1d"}
+var releases = []string{"45dc01be", "171ec3c4", "3c252d1d"}
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")
@@ -38,7 +38,7 @@ func TestBesideEarlierReleases(t *testing.T) {
 	for i, release := range releases {
 		t.Run(release, func(t *testing.T) {
 			skip := ""
-			if i > 0 { // those before the last have no event for a new ACL
+			if i == len(releases)-1 { // it has no event for a new ACL
 				skip = "TestSameLogHasSameEffects"
 			}
 			out, err := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-overlay", overlay(t, release),

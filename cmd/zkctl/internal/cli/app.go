@@ -3,19 +3,19 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"runtime/debug"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
 	"github.com/spf13/cobra"
 )
@@ -28,20 +28,20 @@ type app struct {
 	events *eventPrinter
 	shell  *shell
 
-	releaseInterrupts func() // stops the program's own handling of interrupts
+	releaseInterrupts func() // lets the next interrupt kill the program
 }
 
 // newApp builds the parts. life ends with the program, and not with an
 // interrupt.
 func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, errOut io.Writer) *app {
-	p := &printer{out: out, err: errOut}
+	p := &printer{out: interrupt.Writer(out), err: interrupt.MessageWriter(errOut), stdout: out, stderr: errOut}
 	a := &app{
-		conn: &connector{out: p}, out: p, stdin: &input{in: in, prompts: errOut}, events: &eventPrinter{out: p},
+		conn: &connector{out: p}, out: p, stdin: &input{in: in, prompts: p.err}, events: &eventPrinter{out: p},
 		releaseInterrupts: releaseInterrupts,
 	}
 	a.shell = &shell{
 		conn: a.conn, out: a.out, stdin: a.stdin, events: a.events,
-		life: life, releaseInterrupts: releaseInterrupts, commands: a.commands, execute: a.execute, check: a.check,
+		life: life, commands: a.commands, execute: a.execute, check: a.check,
 	}
 	return a
 }
@@ -49,25 +49,32 @@ func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, e
 // Main runs the program with its arguments, and returns the exit code.
 func Main(args []string) int {
 	if len(args) > 2 && args[0] == supervisor.Arg {
-		return report(supervisor.Main(args[1], args[2:]))
+		return report(os.Stderr, supervisor.Main(args[1], args[2:]))
 	}
-	life, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	defer stop()
-	ctx, releaseInterrupts := signal.NotifyContext(life, os.Interrupt)
-	a := newApp(life, releaseInterrupts, os.Stdin, os.Stdout, os.Stderr)
+	a := newApp(interrupt.Catch(), interrupt.Release, os.Stdin, os.Stdout, os.Stderr)
 	defer a.conn.close()
-	defer releaseInterrupts()
-	return report(a.execute(ctx, args))
+	return report(a.out.err, untilSignal(a.execute, args))
+}
+
+// untilSignal runs a command. If a signal comes that the command does not
+// accept, it has failed, whatever it returns: its work may be incomplete.
+func untilSignal(execute func(context.Context, []string) error, args []string) error {
+	ctx := interrupt.Context()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	err := execute(ctx, args)
+	return cmp.Or(interrupt.Err(), err)
 }
 
 // report prints an error and returns its exit code.
-func report(err error) int {
+func report(to io.Writer, err error) int {
 	code := exit.Code(err)
 	if _, ok := errors.AsType[exit.Status](err); ok {
 		return code
 	}
 	if err != nil && code != exit.Interrupted {
-		fmt.Fprintf(os.Stderr, "zkctl: %v%s\n", err, loginAdvice(err))
+		fmt.Fprintf(to, "zkctl: %v%s\n", err, loginAdvice(err))
 	}
 	return code
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/internal/busyfile"
 	"github.com/spf13/cobra"
 )
@@ -25,6 +26,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := context.WithoutCancel(cmd.Context()) // the editor handles interrupts
+			defer interrupt.Accept()
 			c, err := g.conn.Session(ctx)
 			if err != nil {
 				return err
@@ -79,7 +81,7 @@ func (g *znodeCommands) edit(file string) ([]byte, error) {
 		return nil, exit.Usagef("$VISUAL or $EDITOR is not a command")
 	}
 	editor := exec.Command(words[0], append(words[1:], file)...)
-	editor.Stdin, editor.Stdout, editor.Stderr = g.stdin.in, g.out.out, g.out.err
+	editor.Stdin, editor.Stdout, editor.Stderr = g.stdin.in, g.out.stdout, g.out.stderr
 	if err := editor.Run(); err != nil {
 		return nil, exit.Usagef("%s: %w", words[0], err)
 	}

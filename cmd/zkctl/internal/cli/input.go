@@ -13,6 +13,7 @@ import (
 
 	"github.com/peterh/liner"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 )
 
 // input owns the standard input, from which data, answers and the commands of a
@@ -35,7 +36,7 @@ func (i *input) confirm(question string) error {
 		line, err = i.ask(question)
 	case isTerminal(i.in):
 		fmt.Fprint(i.prompts, question)
-		line, err = bufio.NewReader(i.in).ReadString('\n')
+		line, err = bufio.NewReader(interrupt.Reader(i.in)).ReadString('\n')
 	default:
 		return exit.Usagef("no terminal to confirm on: use --yes")
 	}
@@ -49,17 +50,28 @@ func (i *input) confirm(question string) error {
 	return exit.Usagef("not done")
 }
 
+var errHasCommands = exit.Usagef("- cannot be used: commands are being read from the standard input")
+
+// checkFile rejects the FILE - in an interactive shell. Its terminal has no end
+// of file, and a read that an interrupt has abandoned would swallow a key.
+func (i *input) checkFile(name string) error {
+	if name == "-" && i.ask != nil {
+		return errHasCommands
+	}
+	return nil
+}
+
 // parseData returns the bytes that a DATA argument stands for.
 func (i *input) parseData(text string) ([]byte, error) {
 	switch {
 	case i.literal:
 	case text == "-":
 		if i.hasCommands {
-			return nil, exit.Usagef("- cannot be used: commands are being read from the standard input")
+			return nil, errHasCommands
 		}
-		return io.ReadAll(i.in)
+		return io.ReadAll(interrupt.Reader(i.in))
 	case strings.HasPrefix(text, "@"):
-		b, err := os.ReadFile(text[1:])
+		b, err := interrupt.ReadFile(text[1:])
 		if err != nil {
 			return nil, exit.AsUsage(err)
 		}

@@ -67,7 +67,7 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 			}
 			return g.runLocked(cmd.Context(), lock.Job{Path: args[0], Try: try, Wait: wait, Command: supervisor.Command{
 				Args: append([]string{program}, command[1:]...), Env: os.Environ(),
-				Stdin: g.stdin.in, Stdout: g.out.out, Stderr: g.out.err,
+				Stdin: g.stdin.in, Stdout: g.out.stdout, Stderr: g.out.stderr,
 			}})
 		},
 		ValidArgsFunction: g.conn.complete,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/takeover"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -55,6 +56,9 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if f.follow {
+				defer interrupt.Accept()
+			}
 			return f.explainLogin(g.migrate(cmd.Context(), m, f.dirs))
 		},
 	}
@@ -99,13 +103,23 @@ func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.
 		Source: f.from, SourceAuth: f.auth, Dest: g.conn.servers, Root: "/",
 		Prune: f.prune, Following: f.follow, VerifyOnly: f.verify,
 		Dialer: g.conn, Report: g.out, Out: g.out.out,
-		Confirm: g.stdin.confirmUnless(f.yes), OnInterrupt: g.releaseInterrupts,
+		Confirm: g.stdin.confirmUnless(f.yes), OnInterrupt: g.beginCutover,
 	}
 	if len(args) > 0 {
 		m.Root = args[0]
 	}
 	m.Limiter, err = f.rate()
 	return m, err
+}
+
+// beginCutover accepts the signal that ends migrate --follow. A second interrupt
+// kills a single command, but not a shell, which has a session and a terminal to
+// clean up.
+func (g *jobCommands) beginCutover() {
+	interrupt.Accept()
+	if !g.conn.shared {
+		g.releaseInterrupts()
+	}
 }
 
 // migrate runs m, from ZooKeeper's files if dirs names some.

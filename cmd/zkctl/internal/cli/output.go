@@ -20,9 +20,10 @@ import (
 // printer owns the output. Data goes to out and everything else to err, so that
 // a script can read the former.
 type printer struct {
-	out, err io.Writer
-	format   string    // the format: text, json or raw
-	shown    time.Time // when progress was last shown
+	out, err       io.Writer // a signal ends their waits
+	stdout, stderr io.Writer // what they write to, which a child inherits
+	format         string    // the format: text, json or raw
+	shown          time.Time // when progress was last shown
 }
 
 // Notef prints a line for the user that is not data.
@@ -68,7 +69,7 @@ func (p *printer) printJSON(v any) error {
 // Progress shows the progress of a long command in one line of a terminal. ""
 // clears that line.
 func (p *printer) Progress(text string) {
-	if p.err != os.Stderr || !isTerminalFile(os.Stderr) {
+	if !isTerminalFile(p.stderr) {
 		p.logProgress(text)
 		return
 	}
@@ -249,7 +250,7 @@ func (p *printer) print(text string) error {
 // scripts need not skip it.
 func (p *printer) table(heading string, rows func(*tabwriter.Writer)) error {
 	w := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
-	if p.out == os.Stdout && isTerminalFile(os.Stdout) {
+	if isTerminalFile(p.stdout) {
 		fmt.Fprintln(w, heading)
 	}
 	rows(w)
@@ -263,7 +264,11 @@ func orDash(s string) string {
 	return s
 }
 
-func isTerminalFile(f *os.File) bool {
+func isTerminalFile(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
 	info, err := f.Stat()
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }

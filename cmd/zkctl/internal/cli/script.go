@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
@@ -38,7 +39,7 @@ func (s *shell) runScript(ctx context.Context) error {
 		if differs {
 			s.out.Notef("line %d: %s", line, differsNote)
 		}
-		return s.runLine(ctx, words)
+		return untilSignal(s.execute, words)
 	})
 }
 
@@ -47,14 +48,14 @@ const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; 
 // openScript returns the whole script, or a stream if it comes from a pipe.
 func (s *shell) openScript() (text string, stream io.Reader, err error) {
 	if s.file != "" {
-		b, err := os.ReadFile(s.file)
+		b, err := interrupt.ReadFile(s.file)
 		if err != nil {
 			return "", nil, exit.AsUsage(err)
 		}
 		text, err = textfile.Decode(s.file, b)
 		return text, nil, err
 	}
-	in := bufio.NewReader(s.stdin.in)
+	in := bufio.NewReader(interrupt.Reader(s.stdin.in))
 	first, _ := in.Peek(2)
 	isUTF16 := string(first) == "\xff\xfe" || string(first) == "\xfe\xff"
 	if !isUTF16 && !isRegularFile(s.stdin.in) {

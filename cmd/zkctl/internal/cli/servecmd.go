@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/server"
 	"github.com/zk/zk/transport"
 	"github.com/spf13/cobra"
@@ -40,6 +41,7 @@ func (g *localCommands) serveCommand() *cobra.Command {
 			if err := f.Check(cmd.Flags().Changed); err != nil {
 				return err
 			}
+			defer interrupt.Accept()
 			return f.Serve(cmd.Context(), g.out.out, g.out.err)
 		},
 	}
@@ -170,7 +172,7 @@ func (g *localCommands) digestCommand() *cobra.Command {
 			if len(args) > 0 {
 				text = args[0]
 			} else {
-				line, err := bufio.NewReader(g.stdin.in).ReadString('\n')
+				line, err := bufio.NewReader(interrupt.Reader(g.stdin.in)).ReadString('\n')
 				if err != nil && err != io.EOF {
 					return err
 				}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/peterh/liner"
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/spf13/cobra"
 )
@@ -27,11 +27,10 @@ type shell struct {
 	stdin  *input
 	events *eventPrinter
 
-	life              context.Context // ends with the program, and not with an interrupt
-	releaseInterrupts func()
-	commands          func() *cobra.Command
-	execute           func(ctx context.Context, args []string) error
-	check             func(ctx context.Context, args []string) error // execute without running the command
+	life     context.Context // ends with the program, and not with an interrupt
+	commands func() *cobra.Command
+	execute  func(ctx context.Context, args []string) error
+	check    func(ctx context.Context, args []string) error // execute without running the command
 
 	file    string // --file
 	syntax  string // --syntax
@@ -47,14 +46,13 @@ func (s *shell) run() error {
 	}
 	s.stdin.literal = s.syntax == syntaxZkCli
 	s.running, s.conn.shared, s.stdin.hasCommands, s.events.background = true, true, true, s.life
-	s.releaseInterrupts() // an interrupt now ends only the running command
 	ctx := s.life
 	if s.file != "" || !isTerminal(s.stdin.in) {
 		return s.runScript(ctx)
 	}
-	line := liner.NewLiner()
+	line := &lineEditor{State: liner.NewLiner(), prompts: s.out.err}
 	defer line.Close()
-	s.stdin.ask = line.Prompt
+	s.stdin.ask = line.readLine
 	line.SetCtrlCAborts(true)
 	line.SetTabCompletionStyle(liner.TabPrints)
 	line.SetWordCompleter(func(text string, pos int) (string, []string, string) {
@@ -73,9 +71,12 @@ func (s *shell) run() error {
 	}()
 	fmt.Fprintf(s.out.err, "zkctl on %s; help shows the commands, quit exits\n", s.conn.servers)
 	for {
-		text, err := line.Prompt("zk> ")
+		interrupt.Accept() // an interrupt ends a command, and not the shell
+		text, err := line.readLine("zk> ")
 		switch {
-		case errors.Is(err, liner.ErrPromptAborted):
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, liner.ErrPromptAborted), errors.Is(err, context.Canceled):
 			continue
 		case errors.Is(err, io.EOF):
 			fmt.Fprintln(s.out.err)
@@ -98,26 +99,12 @@ func (s *shell) run() error {
 			if words[0] == "quit" || words[0] == "exit" {
 				return nil
 			}
-			err = s.runLine(ctx, words)
+			err = untilSignal(s.execute, words)
 		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
+		if err != nil && exit.Code(err) != exit.Interrupted {
 			fmt.Fprintf(s.out.err, "%v\n", err)
 		}
 	}
-}
-
-// runLine runs one command of a shell. An interrupt ends it, not the shell.
-func (s *shell) runLine(ctx context.Context, words []string) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
-	defer stop()
-	err := s.execute(ctx, words)
-	if ctx.Err() != nil && isTerminal(s.stdin.in) {
-		return nil
-	}
-	return err
 }
 
 func (s *shell) connectCommand() *cobra.Command {

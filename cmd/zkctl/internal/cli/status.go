@@ -5,13 +5,13 @@ package cli
 import (
 	"errors"
 	"fmt"
-	"os"
 	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/spf13/cobra"
 )
@@ -122,6 +122,7 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 			if every < 100*time.Millisecond || count < 0 {
 				return exit.Usagef("--every must be at least 100ms, and --count not negative")
 			}
+			defer interrupt.Accept()
 			tick := time.NewTicker(every)
 			defer tick.Stop()
 			var before []monitor.Status
@@ -134,10 +135,11 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 				took := time.Since(at).Seconds()
 				at = time.Now()
 				if n > 0 {
-					if g.out.out == os.Stdout && isTerminalFile(os.Stdout) {
+					if isTerminalFile(g.out.stdout) {
 						fmt.Fprint(g.out.out, "\x1b[H\x1b[J")
 					}
-					if err := g.out.printRates(list, before, took); err != nil || n == count {
+					err := g.out.printRates(list, before, took)
+					if cmd.Context().Err() == nil && (err != nil || n == count) {
 						return err
 					}
 				}

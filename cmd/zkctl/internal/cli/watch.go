@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/spf13/cobra"
@@ -52,7 +53,12 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 				}
 				w.cursor, w.wholeTxns = zk.Zxid(z), true
 			}
-			return w.run(cmd.Context())
+			defer interrupt.Accept()
+			err := w.run(cmd.Context())
+			if cmd.Context().Err() != nil && g.conn.shared && isTerminal(g.stdin.in) {
+				return nil // the operator has seen enough, and the script goes on
+			}
+			return err
 		},
 		ValidArgsFunction: g.conn.complete,
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
@@ -147,7 +148,8 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if err != nil {
 		return err
 	}
-	if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil {
+	// A signal during the output is the normal end of an ephemeral znode, or fails the command anyway.
+	if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil && cmd.Context().Err() == nil {
 		return err
 	}
 	if given := c.Timeout(); f.ephemeral && given != g.conn.timeout && !g.conn.warnedTimeout {
@@ -157,6 +159,7 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if f.ephemeral && !g.conn.shared {
 		select {
 		case <-cmd.Context().Done():
+			interrupt.Accept()
 		case <-c.Done():
 			return c.Err()
 		}

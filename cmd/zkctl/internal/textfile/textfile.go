@@ -5,13 +5,14 @@ package textfile
 import (
 	"bytes"
 	"encoding/binary"
-	"os"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 )
 
 // File is a decoded text file. It is comparable, so that a caller can detect a
@@ -20,13 +21,29 @@ type File struct{ Name, Text string }
 
 // Read reads a file of settings or keys and decodes it. Such a file has no use
 // for a byte-order mark or a carriage return anywhere, so Read leaves none.
+// A pipe is read once, and later calls return the same text.
 func Read(name string) (File, error) {
-	b, err := os.ReadFile(name)
+	b, err := readBytes(name)
 	if err != nil {
 		return File{}, exit.AsUsage(err)
 	}
 	text, err := Decode(name, b)
 	return File{name, strings.NewReplacer("\ufeff", "", "\r", "\n").Replace(text)}, err
+}
+
+// streams has the bytes of each pipe that the user has named. zkctl reads
+// certificates again for each connection, when a pipe would be empty or block.
+var streams sync.Map
+
+func readBytes(name string) ([]byte, error) {
+	if b, ok := streams.Load(name); ok {
+		return b.([]byte), nil
+	}
+	b, err := interrupt.ReadFile(name)
+	if err == nil && len(b) > 0 && interrupt.IsStream(name) {
+		streams.Store(name, b)
+	}
+	return b, err
 }
 
 // leadingMarks are byte-order marks at the start of a line, where concatenated

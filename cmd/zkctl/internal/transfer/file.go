@@ -7,14 +7,17 @@ import (
 	"compress/gzip"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/busyfile"
 )
@@ -22,14 +25,14 @@ import (
 // readFile parses a file, or stdin for the name "-".
 func readFile[T any](name string, stdin io.Reader, parse func(io.Reader) (T, error)) (v T, err error) {
 	if name != "-" {
-		f, err := os.Open(name)
+		f, err := interrupt.OpenFile(name, os.O_RDONLY)
 		if err != nil {
 			return v, exit.AsUsage(err)
 		}
 		defer f.Close()
 		stdin = f
 	}
-	if v, err = parse(stdin); err != nil {
+	if v, err = parse(interrupt.Reader(stdin)); err != nil {
 		err = exit.Usagef("%s: %w", name, err)
 	}
 	return v, err
@@ -50,17 +53,42 @@ func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 }
 
 // Inspect is zk.Inspect, but describes zkctl's backups by their own root and
-// znodes, not by the ensemble that they would make.
+// znodes, not by the ensemble that they would make. It copies a pipe to a
+// temporary file, because only the end of a snapshot tells it from a backup.
 func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
-	ours, err := readFile(name, strings.NewReader(""), func(r io.Reader) (bool, error) {
-		return backup.IsZkctl(r), nil
-	})
-	if err != nil || !ours {
-		return zk.Inspect(ctx, name, nil)
+	if !interrupt.IsStream(name) {
+		return inspectFile(ctx, name, name)
 	}
-	file, err := ReadBackup(name, nil)
+	f, err := os.CreateTemp("", "zkctl-*")
 	if err != nil {
+		return zk.Inspection{}, fmt.Errorf("%s is a pipe, and needs a temporary file: %w", name, err)
+	}
+	defer busyfile.Remove(f.Name())
+	_, err = readFile(name, nil, func(r io.Reader) (int64, error) { return io.Copy(f, r) })
+	if err := cmp.Or(err, f.Close()); err != nil {
 		return zk.Inspection{}, err
+	}
+	return inspectFile(ctx, f.Name(), name)
+}
+
+// inspectFile inspects what is at path, and calls it name in errors.
+func inspectFile(ctx context.Context, path, name string) (zk.Inspection, error) {
+	f, err := os.Open(path)
+	if err == nil {
+		defer f.Close()
+	}
+	// ReadAt leaves the offset alone, which /dev/stdin may share with the next open.
+	whole := func() io.Reader { return interrupt.Reader(io.NewSectionReader(f, 0, math.MaxInt64)) }
+	if err != nil || !backup.IsZkctl(whole()) {
+		in, err := zk.Inspect(ctx, path, nil)
+		if e, ok := errors.AsType[*zk.Error](err); ok {
+			e.Path = name
+		}
+		return in, err
+	}
+	file, err := backup.Read(whole())
+	if err != nil {
+		return zk.Inspection{}, exit.Usagef("%s: %w", name, err)
 	}
 	in := zk.Inspection{Kind: "backup of " + file.Root, Format: file.Format, Zxid: file.Zxid, Time: file.Time}
 	for _, r := range file.Records() {
@@ -90,11 +118,11 @@ func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error
 	}
 	info, err := os.Stat(name)
 	if err == nil && !info.Mode().IsRegular() {
-		f, err := os.OpenFile(name, os.O_WRONLY, 0)
+		f, err := interrupt.OpenFile(name, os.O_WRONLY)
 		if err != nil {
 			return exit.AsUsage(err)
 		}
-		return cmp.Or(write(f), f.Close())
+		return cmp.Or(write(interrupt.Writer(f)), f.Close())
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) { // a loop of symbolic links would have caused another error
 		name, err = followLinks(name)
@@ -132,7 +160,7 @@ func replaceFile(name string, write func(io.Writer) error) error {
 	if err != nil {
 		return exit.AsUsage(err)
 	}
-	if err = cmp.Or(write(f), f.Sync(), f.Close()); err == nil {
+	if err = cmp.Or(write(interrupt.Writer(f)), f.Sync(), f.Close()); err == nil {
 		err = busyfile.Rename(f.Name(), name)
 	}
 	if err != nil {

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package interrupt
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+)
+
+var (
+	mu       sync.Mutex             // guards the following
+	life     = context.Background() // ends at SIGTERM
+	command  = life                 // also ends at SIGINT
+	stop     context.CancelFunc     // of command
+	accepted bool                   // a command has accepted the SIGTERM
+)
+
+// Catch handles the signals for the rest of the process. It returns a context
+// that ends at SIGTERM, and not at SIGINT.
+func Catch() context.Context {
+	mu.Lock()
+	defer mu.Unlock()
+	life, _ = signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	command, stop = signal.NotifyContext(life, os.Interrupt)
+	return life
+}
+
+// Release lets the next SIGINT kill the process.
+func Release() { signal.Reset(os.Interrupt) }
+
+// Context returns the context for a command. It ends at the next signal, or has
+// ended if no command may start.
+func Context() context.Context {
+	mu.Lock()
+	defer mu.Unlock()
+	return command
+}
+
+// Accept says that the signals so far are no failure: they are how the caller is
+// meant to end, or they were for its child. After SIGINT the next command gets
+// a new context. After SIGTERM there is no next command.
+func Accept() {
+	mu.Lock()
+	defer mu.Unlock()
+	accepted = life.Err() != nil
+	if !accepted && command.Err() != nil {
+		defer stop() // only after the new context listens, or a signal in between would kill the process
+		command, stop = signal.NotifyContext(life, os.Interrupt)
+	}
+}
+
+// Err returns context.Canceled if a signal has come that nobody has accepted.
+func Err() error {
+	mu.Lock()
+	defer mu.Unlock()
+	if accepted {
+		return nil
+	}
+	return command.Err()
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package interrupt
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// fakeSIGTERM returns a function that has the effect of that signal.
+func fakeSIGTERM(t *testing.T) (send func()) {
+	life, send = context.WithCancel(context.Background())
+	command = life
+	t.Cleanup(func() { life, command, accepted = context.Background(), context.Background(), false })
+	return send
+}
+
+func TestMessagesOutlastSignalUnlessTheyBlock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fakeSIGTERM(t)()
+		var out strings.Builder
+		io.WriteString(Writer(&out), "data")
+		io.WriteString(MessageWriter(&out), "message")
+		if out.String() != "message" {
+			t.Errorf("it wrote %q, want only the message", out.String())
+		}
+		r, full := io.Pipe()
+		defer r.Close()
+		w, began := MessageWriter(full), time.Now()
+		for range 3 {
+			if _, err := io.WriteString(w, "message"); !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v, want context.Canceled", err)
+			}
+		}
+		if took := time.Since(began); took != grace {
+			t.Errorf("three messages took %v, want %v in all", took, grace)
+		}
+	})
+}
+
+func TestAcceptedSIGTERMLeavesTimeToFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fakeSIGTERM(t)()
+		Accept()
+		if Err() != nil || Context().Err() == nil {
+			t.Errorf("got %v and %v, want no failure, and no further command", Err(), Context().Err())
+		}
+		var out strings.Builder
+		if _, err := io.Copy(Writer(&out), Reader(strings.NewReader("result"))); err != nil || out.String() != "result" {
+			t.Errorf("it copied %q, %v, want the result", out.String(), err)
+		}
+		silent, w := io.Pipe()
+		defer w.Close()
+		if _, err := io.ReadAll(Reader(silent)); !errors.Is(err, context.Canceled) {
+			t.Errorf("got %v from a silent pipe, want context.Canceled", err)
+		}
+	})
+}

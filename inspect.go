@@ -5,12 +5,12 @@ package zk
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
-	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
@@ -71,7 +71,7 @@ type LoggedRequest struct {
 // directory's lock, so the member may be running, and the directory may be
 // read-only. It calls each, unless that is nil, for the requests in the log, in
 // order. An error of each ends Inspect. You see what users have stored,
-// whatever access control lists say.
+// whatever access control lists say. Only a backup may come from a pipe.
 //
 // If something is damaged, the error says what, and the Inspection has whatever
 // could be read. Errors: [ErrNoNode] if there is nothing to inspect,
@@ -95,10 +95,15 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 	}
 	_, noVotes := os.Stat(filepath.Join(path, boltName))
 	switch {
+	case !info.IsDir() && !info.Mode().IsRegular():
+		if err = in.backup(ctx, path); err != nil {
+			err = fmt.Errorf("only a backup can be read from a pipe: %w", err)
+		}
+		return in, inspectError(path, err)
 	case raftstore.IsSegment(path), info.IsDir() && noVotes != nil:
 		return in, inspectError(path, in.log(ctx, path, visit))
 	case !info.IsDir():
-		return in, inspectError(path, in.file(path))
+		return in, inspectError(path, in.file(ctx, path))
 	}
 	for try := 0; ; try++ {
 		in = Inspection{Kind: "member", Running: raftstore.InUse(path)}
@@ -241,20 +246,10 @@ func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble
 }
 
 // file reads a snapshot or a backup.
-func (in *Inspection) file(path string) error {
+func (in *Inspection) file(ctx context.Context, path string) error {
 	m, data, err := raftstore.ReadFile(path)
 	if errors.Is(err, raftstore.ErrNoSnapshot) {
-		f, err := os.Open(path)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		st, err := backup.ReadState(f)
-		if err == nil {
-			in.Kind = "backup"
-			in.describe(st)
-		}
-		return err
+		return in.backup(ctx, path)
 	}
 	in.Kind = "snapshot"
 	if err != nil {
@@ -264,6 +259,15 @@ func (in *Inspection) file(path string) error {
 	st, err := state.ReadSnapshot(data)
 	if err == nil {
 		in.Term, in.Index = m.Term, m.Index
+		in.describe(st)
+	}
+	return err
+}
+
+func (in *Inspection) backup(ctx context.Context, path string) error {
+	st, err := readBackupFile(ctx, path)
+	if err == nil {
+		in.Kind = "backup"
 		in.describe(st)
 	}
 	return err

@@ -154,12 +154,7 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 		return found, nil, err
 	}
 	if !info.IsDir() {
-		f, err := os.Open(from)
-		if err != nil {
-			return found, nil, err
-		}
-		defer f.Close()
-		st, err = backup.ReadState(f)
+		st, err = readBackupFile(ctx, from)
 		return found, st, err
 	}
 	s, err := openSurvivor(from, logger)
@@ -170,6 +165,31 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 	found.Member = s.ID
 	st, found.Term, found.Index, err = ensemble.Replay(ctx, s)
 	return found, st, err
+}
+
+// readBackupFile reads a backup in one pass, so path may be a pipe. It returns
+// when ctx ends, although nothing can cancel the open of a named pipe.
+func readBackupFile(ctx context.Context, path string) (*state.State, error) {
+	var st *state.State
+	done := make(chan error, 1)
+	go func() {
+		f, err := os.Open(path)
+		if err == nil {
+			stop := context.AfterFunc(ctx, func() { f.Close() })
+			st, err = backup.ReadState(f)
+			stop()
+			f.Close()
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if ctx.Err() == nil { // otherwise the closed file looks damaged
+			return st, err
+		}
+	case <-ctx.Done():
+	}
+	return nil, canceled(ctx, "read", path)
 }
 
 const errInStorage storageError = "its member kept data in a Config.Storage: " +

@@ -50,6 +50,9 @@ type connector struct {
 
 // dial returns the client, connected, and a context for one command.
 func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelFunc, *tree.Client, error) {
+	if err := ctx.Err(); err != nil { // an open session could still send a write, whose input the signal has cut off
+		return nil, nil, nil, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	if cn.client != nil && cn.client.Err() == nil {
 		return ctx, cancel, cn.client, nil

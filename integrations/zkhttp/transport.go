@@ -14,14 +14,9 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-const (
-	// maxSends bounds the instances that get one request, since it may be what has
-	// made them fail.
-	maxSends = 3
-
-	// maxKeptSends bounds the kept connections to one instance that get one request.
-	maxKeptSends = 2
-)
+// maxSends bounds the instances that get one request, since it may be what has
+// made them fail.
+const maxSends = 3
 
 var errHung = errors.New("no response")
 
@@ -160,36 +155,19 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 	// When a kept connection fails, net/http dials again for a repeatable request.
 	// The error of that dial hides that the instance has had it.
 	var written atomic.Bool
+	base := t.baseOr(t.direct)
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
 		if req.Body == nil || req.Body == http.NoBody { // net/http gives up if it cannot write a body
-			limitRepeats(trace)
+			base = repeatLimiter{base}
 		}
 	}
-	resp, err := t.baseOr(t.direct).RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
+	resp, err := base.RoundTrip(req.WithContext(httptrace.WithClientTrace(req.Context(), trace)))
 	if cause := refusal.Load(); cause != nil && err != nil && !malformed(err) {
 		err = *cause
 	}
 	op, ok := errors.AsType[*net.OpError](err)
 	return resp, !ok || op.Op != "dial" || written.Load(), err
-}
-
-// limitRepeats keeps net/http from repeating a request on one kept connection after the
-// other. After maxKeptSends it closes them unused, until net/http dials a new one, which
-// is its last try. To give up instead would fail a request whose connections are only stale.
-func limitRepeats(trace *httptrace.ClientTrace) {
-	var sends atomic.Int32
-	trace.WroteHeaderField = func(key string, _ []string) {
-		if key == "Host" { // HTTP/2 has none, and other requests share its connection
-			sends.Add(1)
-		}
-	}
-	trace.GotFirstResponseByte = func() { sends.Store(0) } // a Base that retries has lost no connection
-	trace.GotConn = func(got httptrace.GotConnInfo) {
-		if got.Reused && sends.Load() >= maxKeptSends {
-			got.Conn.Close()
-		}
-	}
 }
 
 func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {

@@ -4,6 +4,7 @@ package zkkoanf
 
 import (
 	"errors"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -63,14 +64,29 @@ func typed(data string) string {
 	if rest, ended := strings.CutSuffix(line, "\n"); ended {
 		line = strings.TrimSuffix(rest, "\r")
 	}
-	_, noInt := strconv.ParseInt(line, 0, 64)
-	_, noFloat := strconv.ParseFloat(line, 64)
-	_, noBool := strconv.ParseBool(line)
-	_, noDuration := time.ParseDuration(line)
-	if len(line) > maxNumber || noInt != nil && noFloat != nil && noBool != nil && noDuration != nil {
-		return data
+	if line != data && (isNumberOrBool(line) || isDuration(line)) {
+		return line
 	}
-	return line
+	return data
+}
+
+func isNumberOrBool(text string) bool {
+	_, noInt := strconv.ParseInt(text, 0, 64)
+	_, noFloat := strconv.ParseFloat(text, 64)
+	_, noBool := strconv.ParseBool(text)
+	return len(text) <= maxNumber && (noInt == nil || noFloat == nil || noBool == nil)
+}
+
+// days matches the unit that koanf adds to those of package time, with its number.
+var days = regexp.MustCompile(`(\d+\.?\d*|\.\d+)d`)
+
+// isDuration converts days as koanf does, because too many are no duration: "1234567d" is an id.
+func isDuration(text string) bool {
+	_, err := time.ParseDuration(days.ReplaceAllStringFunc(text, func(match string) string {
+		n, _ := strconv.ParseFloat(strings.TrimSuffix(match, "d"), 64) // an infinity is no duration either
+		return strconv.FormatFloat(24*n, 'f', 9, 64) + "h"
+	}))
+	return err == nil
 }
 
 // put stores a value in nested maps, and reports whether its place was free.

@@ -15,8 +15,8 @@ import (
 func TestTypedTextIsUnderstood(t *testing.T) {
 	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		must, tree := testkit.Must, recipes.NewTree(c.Member(0), "/")
-		rows := map[string]string{"8080\n": "8080", "\ufefftrue\r\n": "true", "\ufeff5s": "5s", "-0.5\n": "-0.5", "0x1f\n": "0x1f"}
-		for _, whole := range []string{"c2VjcmV0\n", "0123456789012345678901234567890\n", "1\n2\n", "1\n\n", "1\r", "\n", "\xff\xfe\n", "\x00\x00\x00\n"} {
+		rows := map[string]string{"8080\n": "8080", "\ufefftrue\r\n": "true", "\ufeff5s": "5s", "-0.5\n": "-0.5", "0x1f\n": "0x1f", "30d\n": "30d"}
+		for _, whole := range []string{"c2VjcmV0\n", "0123456789012345678901234567890\n", "1234567d\n", "1\n2\n", "1\n\n", "1\r", "\n", "\xff\xfe\n", "\x00\x00\x00\n"} {
 			rows[whole] = whole
 		}
 		for data, want := range rows {

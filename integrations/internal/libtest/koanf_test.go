@@ -396,3 +396,28 @@ func TestNewReaderIsToldOfClosedZnodes(t *testing.T) {
 		want("map[]")
 	})
 }
+
+func TestOnlyWhatKoanfReadsAsADurationLosesItsLineEnd(t *testing.T) {
+	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		tree := recipes.NewTree(c.Member(0), "/")
+		for _, text := range []string{
+			"30d", "1.5d", ".5d", "2.d", "-1d", "+1d12h", "1h1d", "5µs", "1000", "1e9", "106751d", "100000d23h59m59.999999999s",
+			"d", ".d", "1dd", "1d2", "1.2.5d", "30D", "30 d", "30days", "3w", "c0ffee1d", "106752d", "1234567d",
+		} {
+			must(t, tree.Put(ctx, "/config/bare", []byte(text)))
+			must(t, tree.Put(ctx, "/config/line", []byte(text+"\n")))
+			p, err := zkkoanf.Subtree(ctx, c.Member(0), "/config")
+			must(t, err)
+			k := koanf.New(".")
+			must(t, k.Load(p, nil))
+			p.Close()
+			want := text
+			if k.Duration("bare") == 0 {
+				want += "\n"
+			}
+			if got := k.String("line"); got != want {
+				t.Errorf("%q is read as %q, want %q", text+"\n", got, want)
+			}
+		}
+	})
+}

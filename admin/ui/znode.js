@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // One znode: its data as text, JSON or hex, to be edited with a check of its version, and what else is known of it.
-import { at, call, get } from "./api.js";
+import { at, call, get, Problem } from "./api.js";
 import { ask, attempt, bytes, count, duration, h, icon, many, moment, render, say, znodeLink } from "./dom.js";
 import { recipeCard } from "./recipes.js";
 
@@ -71,11 +71,14 @@ export function znode(panel, ctx, path, changed, select) {
   /** @type {{r: Recipe, now: number} | null} */
   let use = null;
   let view = "", whole = false, trouble = "", hidden = false;
+  /** The last read failed for a reason that passes, and no event will say when. */
+  let unanswered = false;
   /** The znode that is being edited, as it was when that began. @type {Znode | null} */
   let editing = null;
   const parent = path.slice(0, path.lastIndexOf("/")) || "/", inside = path === "/" ? "" : path;
 
   const load = async () => {
+    unanswered = false;
     try {
       const [now, list, found] = await Promise.all([get(at(path), ctx.signal), get(at(path) + "?view=acl", ctx.signal), get(at(path, "recipes") + "?here", ctx.signal)]);
       if (!view) view = now.encoding === "base64" ? "hex" : indented(now.data) ? "json" : "text";
@@ -87,6 +90,7 @@ export function znode(panel, ctx, path, changed, select) {
       if (ctx.signal.aborted) return;
       trouble = /** @type {any} */ (e).code === "NoNode" ? "This znode does not exist." : /** @type {Error} */ (e).message;
       hidden = /** @type {any} */ (e).code === "NoAuth";
+      unanswered = !(e instanceof Problem) || e.status === 0 || e.status >= 500;
       z = null;
     }
     show();
@@ -221,25 +225,23 @@ export function znode(panel, ctx, path, changed, select) {
   // The stream says when there is something new, and when it begins: what has happened since the last look would be missed.
   let stream = /** @type {EventSource | null} */ (null);
   const follow = () => {
-    if (document.hidden) {
-      stream?.close();
-      stream = null;
-    } else if (!stream) {
-      stream = new EventSource(`api/v1/${at(path, "watch")}?mode=node`);
-      // It may change a thousand times a second, and is read a few times. A page of its children is more to ask for.
-      let soon = 0, list = 0;
-      const news = (/** @type {MessageEvent} */ ev) => {
-        soon ||= setTimeout(() => {
-          soon = 0;
-          if (!editing) load();
-        }, 200);
-        if (ev.type === "children") list ||= setTimeout(() => {
-          list = 0;
-          changed(path);
-        }, 1000);
-      };
-      for (const name of ["sync", "created", "changed", "deleted", "children", "resync"]) stream.addEventListener(name, news);
-    }
+    if (document.hidden) return stream?.close();
+    if (ctx.signal.aborted || stream && stream.readyState !== EventSource.CLOSED) return;
+    const ofChildren = stream ? ["children", "resync", "sync"] : ["children", "resync"]; // a later stream has missed some
+    stream = new EventSource(`api/v1/${at(path, "watch")}?mode=node`);
+    // It may change a thousand times a second, and is read a few times. A page of its children is more to ask for.
+    let soon = 0, list = 0;
+    const news = (/** @type {MessageEvent} */ ev) => {
+      soon ||= setTimeout(() => {
+        soon = 0;
+        if (!editing) load();
+      }, 200);
+      if (ofChildren.includes(ev.type)) list ||= setTimeout(() => {
+        list = 0;
+        changed(path);
+      }, 1000);
+    };
+    for (const name of ["sync", "created", "changed", "deleted", "children", "resync"]) stream.addEventListener(name, news);
   };
   document.addEventListener("visibilitychange", follow, { signal: ctx.signal });
   ctx.signal.addEventListener("abort", () => stream?.close());
@@ -247,5 +249,8 @@ export function znode(panel, ctx, path, changed, select) {
   load();
   const settled = setTimeout(follow, 300); // not for each row that somebody passes
   ctx.signal.addEventListener("abort", () => clearTimeout(settled));
-  ctx.every(3000, () => { if (use && !editing) return load(); });
+  ctx.every(3000, () => {
+    if (stream) follow(); // a browser never reopens a stream that got an error, such as a proxy's 502
+    if ((use || unanswered) && !editing) return load();
+  });
 }

@@ -11,16 +11,17 @@ import (
 	"github.com/zk/zk"
 )
 
-// The handler works under any prefix, whether or not the caller strips it.
+// The handler works under the pattern of a ServeMux, and under any prefix that the caller strips.
 func TestHandlerWorksUnderAnyPrefix(t *testing.T) {
 	_, m, _ := single(t, zk.Config{})
 	h := &Handler{Member: m}
 	mux := http.NewServeMux()
 	mux.Handle("/zk/", h)
 	mux.Handle("/stripped/zk/", http.StripPrefix("/stripped/zk", h))
+	mux.Handle("/ui/zk/", http.StripPrefix("/ui/zk", h))
 	mux.Handle("GET /all/{tenant}/zk/", h)
 	mux.Handle("example.com/", h)
-	for _, at := range []string{"/zk/", "/stripped/zk/", "/all/some one/zk/", "http://example.com/"} {
+	for _, at := range []string{"/zk/", "/stripped/zk/", "/ui/zk/", "/all/some one/zk/", "http://example.com/"} {
 		at = strings.ReplaceAll(at, " ", "%20")
 		ask(mux, "GET", at+"livez", "", "Host", strings.TrimSuffix(strings.TrimPrefix(at, "http://"), "/")).wants(t, 200, "")
 		ask(mux, "GET", at+"nothing", "", "Host", strings.TrimSuffix(strings.TrimPrefix(at, "http://"), "/")).wants(t, 404, "NoRoute")

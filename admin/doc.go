@@ -2,11 +2,12 @@
 
 // Package admin shows a member to people and programs over HTTP, and lets
 // authorized callers control it. It is one [Handler], which you mount under
-// any prefix:
+// a prefix:
 //
 //	mux.Handle("/zk/", &admin.Handler{Member: m})
 //
-// Below the prefix there are:
+// Some routers and prefixes need [http.StripPrefix]: see [Handler]. Below the prefix
+// there are:
 //
 //   - the console, a page for people;
 //   - livez, readyz and startupz, for Kubernetes;

@@ -18,9 +18,13 @@ import (
 
 // Handler answers HTTP requests about one member. Set Member, and whatever else
 // you want to change, before the first request, and do not change it
-// afterwards. You can mount it with or without http.StripPrefix, and its links
-// work behind a proxy that changes the path. It has nothing to close. Its
-// streams and waits end when [http.Server.Shutdown] is called.
+// afterwards. It has nothing to close. Its streams and waits end when
+// [http.Server.Shutdown] is called.
+//
+// It reads its prefix from the pattern of an [http.ServeMux]. It needs
+// [http.StripPrefix] under gorilla/mux or a nested chi router, and under a prefix
+// that begins like one of its own routes, such as /ui/zk/. Its links work behind a
+// proxy that changes the path.
 //
 // Auth may be called more than once for a request, but only when that begins. So a
 // stream goes on after Auth has begun to refuse its caller.
@@ -302,7 +306,7 @@ func (c *call) match(path string) (allowed string) {
 }
 
 // unmounted removes the prefix that an http.ServeMux has matched from the path.
-// So the handler works without http.StripPrefix.
+// So the handler works there without http.StripPrefix.
 func unmounted(pattern, path string) string {
 	_, at, _ := strings.Cut(pattern, "/") // a method and a host may come first
 	left := path

@@ -10,5 +10,6 @@
 //
 // Use it inside a testing/synctest bubble. An expiry or an election takes
 // almost no real time there, and a goroutine that is left behind fails the test
-// by itself. It also works outside a bubble.
+// by itself. But one real socket stops a bubble's clock, so for code that has one,
+// call [Open] outside a bubble.
 package zktest

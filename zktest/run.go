@@ -16,6 +16,9 @@ import (
 // reach a job that is due hours later, call Cluster.Advance and do not sleep.
 // ctx ends after a simulated hour, not counting what Advance skips.
 //
+// One real socket, as of httptest or a database, stops the simulated clock, and the
+// test hangs. Test such code with [Open], which runs in real time outside a bubble.
+//
 // When fn has returned, Run closes all members, and anything that is still
 // running fails the test. The members log to the test's output, unless cfg has
 // a Logger. In fn do not call t.Run, t.Parallel and t.Deadline, as in every

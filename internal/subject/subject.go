@@ -47,6 +47,36 @@ func IDs(der []byte) (ids []string) {
 // only that one, and so do their users' scripts. The result is "" if id names no subject.
 func Usual(id string) string { return format(read(id), spellings[0]) }
 
+// IsGo reports whether id is a subject as some version of Go spells it. Only such
+// an entry of an ACL makes a member hide the other spellings.
+func IsGo(id string) bool {
+	rdns := read(id)
+	return id != "" && (id == format(rdns, attribute.go126) || id == format(rdns, attribute.go127))
+}
+
+// Java returns an identity as ZooKeeper spells it, or "" if id names no subject. Java's
+// spelling may hold the type of a string, which Go's has lost, so this assumes OpenSSL's.
+func Java(id string) string {
+	return format(read(id), func(a attribute) string {
+		if a.isText {
+			a.value.Tag = asn1.TagUTF8String
+			if isASCII(a.text) {
+				a.value.Tag = cmp.Or(stringTypes[a.oid], a.value.Tag)
+			}
+			a.value.FullBytes = encodeValue(a.value.Tag, a.text)
+		}
+		return a.java25()
+	})
+}
+
+// stringTypes has the attributes that Java prints in hex, and that are no UTF8String.
+var stringTypes = map[string]int{
+	"1.2.840.113549.1.9.1":     asn1.TagIA5String,       // emailAddress
+	"2.5.4.5":                  asn1.TagPrintableString, // serialNumber
+	"2.5.4.46":                 asn1.TagPrintableString, // dnQualifier
+	"1.3.6.1.4.1.311.60.2.1.3": asn1.TagPrintableString, // jurisdictionC
+}
+
 func format(rdns [][]attribute, spell func(attribute) string) string {
 	var parts []string
 	for _, rdn := range slices.Backward(rdns) {

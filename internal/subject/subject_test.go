@@ -71,6 +71,24 @@ func TestSubjectHasTheSpellingsOfJavaAndGo(t *testing.T) {
 	}
 }
 
+func TestJavasSpellingFollowsFromGos(t *testing.T) {
+	usual := []string{"plain", "all common names", "emailAddress", "DC", "UID", "serialNumber and postalCode", "private type", "equals and hash"}
+	for _, s := range printedSubjects(t) {
+		if !slices.Contains(usual, s.Name) {
+			continue
+		}
+		want := s.Identities["java17"]
+		for _, id := range []string{s.Identities["go126"], s.Identities["go127"]} {
+			if got := Java(id); got != want || !IsGo(id) {
+				t.Errorf("%s: %q is %q for Java, and IsGo is %v; want %q and true", s.Name, id, got, IsGo(id), want)
+			}
+		}
+		if IsGo(want) != (want == s.Identities["go126"]) {
+			t.Errorf("%s: IsGo(%q) is %v", s.Name, want, IsGo(want))
+		}
+	}
+}
+
 func TestEmptyOrMalformedSubjectHasNoIdentity(t *testing.T) {
 	for what, text := range map[string]string{
 		"no certificate":       "",
@@ -100,6 +118,9 @@ func FuzzIdentityNamesOneSubject(f *testing.F) {
 			}
 			if got := Usual(id); got != ids[0] {
 				t.Errorf("%q is usually %q, want %q", id, got, ids[0])
+			}
+			if got := meaning(read(Java(id))); got != want {
+				t.Errorf("%q is %q for Java, which reads as %s; want %s", id, Java(id), got, want)
 			}
 		}
 		Usual(string(der)) // An ACL may have any text.

@@ -172,8 +172,7 @@ func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	if err := p.read(ctx, slices.Collect(maps.Keys(withParents))); err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
-	list := p.sorted()
-	todo, err := m.target().plan(ctx, list, exactCounters(list))
+	todo, err := m.planRecords(ctx, p.sorted())
 	if err != nil {
 		return err
 	}

@@ -209,7 +209,7 @@ func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error)
 			m.known[r.Path] = true
 		}
 	}
-	todo, err := m.target().plan(ctx, list, exactCounters(list))
+	todo, err := m.planRecords(ctx, list)
 	if err == nil && m.Prune {
 		err = m.target().planPrune(ctx, todo, m.Root)
 	}

@@ -199,7 +199,9 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 			p.skips[zkpath.Parent(r.Path)]--
 		default:
 			p.skips[r.Path] -= old.Creates
-			p.planUpdate(old, r)
+			if err := t.planUpdate(ctx, p, old, r); err != nil {
+				return nil, err
+			}
 		}
 	}
 	maps.DeleteFunc(p.skips, func(_ string, n int64) bool { return n <= 0 })
@@ -224,17 +226,22 @@ func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backu
 }
 
 // planUpdate plans the changes to an existing znode.
-func (p *Plan) planUpdate(old, r *Record) {
+func (t Target) planUpdate(ctx context.Context, p *Plan, old, r *Record) error {
 	if differs := !bytes.Equal(old.Data, r.Data); differs && !r.KeepData {
 		p.overwrites++
 		p.add(setData, r, 0)
 	} else if (old.Data == nil) != (r.Data == nil) && !r.KeepData && r.Path != "/" {
 		p.add(setData, r, 0) // servers differ in whether the root starts null or empty
 	}
-	if len(r.ACL) > 0 && !slices.Equal(distinct(old.ACL), distinct(r.ACL)) {
-		p.overwrites++
-		p.setACLs = append(p.setACLs, r.Path)
+	if len(r.ACL) == 0 {
+		return nil
 	}
+	if same, err := t.hasACL(ctx, old.ACL, r.ACL); same || err != nil {
+		return err
+	}
+	p.overwrites++
+	p.setACLs = append(p.setACLs, r.Path)
+	return nil
 }
 
 // distinct drops repeated entries, as a server does with the ACL of a request.

@@ -27,6 +27,7 @@ type Client struct {
 	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
 	Chroot         string        // of the session, or ""
 	CountsUp       bool          // the server has refused to set a sequence counter
+	Member         *bool         // the answer of IsMember, once it is known
 	MaxFrame       int           // the size of the longest request; 0 means MaxRequest
 
 	Notef func(format string, args ...any) // warns the user; may be nil
@@ -41,6 +42,29 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()
 	return fn(ctx)
+}
+
+// IsMember reports whether the server is a member of zk, and not Apache ZooKeeper or a
+// release too old to tell apart. The first call sends an operation that only members
+// can decode, for a znode that does not exist. It is not safe for concurrent use.
+func (c *Client) IsMember(ctx context.Context) (bool, error) {
+	if c.Member == nil {
+		err := c.WithTimeout(ctx, func(ctx context.Context) error {
+			_, err := c.Do(ctx, wire.OpAdvanceSequence("/zkctl-"+UUID(), 0))
+			return err
+		})
+		switch zk.CodeOf(err) {
+		case zk.ErrMarshalling:
+			c.Member = new(false)
+		case zk.ErrNoNode, zk.ErrUnimplemented:
+			c.Member = new(true)
+		case zk.ErrNotReadOnly: // both kinds say so, and a member without a quorum must still be copied whole
+			return true, nil
+		default:
+			return false, err
+		}
+	}
+	return *c.Member, nil
 }
 
 // CheckPath rejects a path that the server would reject. Servers differ in their

@@ -94,23 +94,52 @@ func (c *contender) deleteOps() []zk.Op {
 
 // remove deletes these incarnations of the znodes, and applies extra in the
 // same transaction if it can. It returns nil if they are already gone.
+//
+// If one of them is gone, or their paths are too long for one transaction, the
+// others go in several. The znode at c.path goes first, so no lock is free while
+// Held.Guard still passes.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
-	own := c.deleteOps()
-	_, err := c.s.Txn(ctx, append(own, extra...)...)
-	txn, ok := errors.AsType[*zk.TxnError](err)
-	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || len(extra) > 0 && overLimit(err) {
-		_, err = c.s.Unguarded().Txn(ctx, own...) // extra failed, but the znodes must still go
-	}
-	if !errors.Is(err, zk.ErrGuard) {
-		return err
-	}
-	err = nil
-	if len(c.more) > 0 { // one znode is gone, so delete the others one by one
-		for _, z := range c.znodes() {
-			err = errors.Join(err, z.remove(ctx))
+	if len(extra) > 0 {
+		own := c.deleteOps()
+		_, err := c.s.Txn(ctx, append(own, extra...)...)
+		switch txn, ok := errors.AsType[*zk.TxnError](err); {
+		case ok && txn.Index >= len(own), errors.Is(err, zk.ErrRolledBack), overLimit(err):
+			// extra failed, but the znodes must still go
+		case !errors.Is(err, zk.ErrGuard):
+			return err
+		case len(c.more) == 0:
+			return nil
 		}
 	}
+	s := c.s.Unguarded()
+	split := func(err error) bool { return guardFailed(err) || tooLarge(err) }
+	return writeInHalves(c.znodes(), split, func(znodes []contender) error {
+		err := deleteTogether(ctx, s, znodes)
+		if len(znodes) == 1 && guardFailed(err) {
+			return nil
+		}
+		return err
+	})
+}
+
+// deleteTogether deletes these incarnations of the znodes in one transaction.
+func deleteTogether(ctx context.Context, s *zk.Session, znodes []contender) error {
+	var guards, deletes []zk.Op
+	for _, z := range znodes {
+		guards, deletes = append(guards, z.guard()), append(deletes, zk.OpDelete(z.path, zk.AnyVersion))
+	}
+	_, err := s.Txn(ctx, append(guards, deletes...)...)
+	// MaxTxnOps does not count the guards of a session, so this takes no more
+	// operations than the creation. But it hides why a guard has failed.
+	if tooLarge(err) {
+		_, err = s.Guarded(nil, guards...).Txn(ctx, deletes...)
+	}
 	return err
+}
+
+// guardFailed reports whether a guard of a transaction, or of its session, has failed.
+func guardFailed(err error) bool {
+	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrRolledBack)
 }
 
 // removeDetached is remove without a deadline. It returns at the latest when

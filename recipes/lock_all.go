@@ -26,10 +26,11 @@ import (
 // transaction. The token is valid for every path: on each, the next holder's is
 // higher.
 //
-// Cost: one write to acquire and one to release, however many paths there are,
-// and one wake-up on each path. While it waits it has a goroutine for each
-// path. Errors are those of [Lock.Acquire]. On any error, nothing is left in any
-// wait queue.
+// Cost: one write to acquire, one to release, and one wake-up on each path. The
+// release takes a few more if the znodes' paths add up to about 500 KiB. While it waits
+// it has a goroutine for each path. Errors are those of [Lock.Acquire], and
+// [zk.ErrTooLarge] if the paths do not fit into one transaction. On any error,
+// nothing is left in any wait queue.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")

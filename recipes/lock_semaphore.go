@@ -81,7 +81,8 @@ func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.Acqui
 // AcquireN waits for n units, and takes them in one step: it never holds only a
 // part of them. They are released together. n must be at least 1, and at most
 // Limit unless that is shared. With a shared limit, it waits until the limit is
-// high enough, and all later callers wait too.
+// high enough, and all later callers wait too. Each unit is an operation of one
+// transaction, so n near [zk.Config.MaxTxnOps] fails with [zk.ErrTooLarge].
 func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	s, err := m.check(ctx, "acquire", n)
 	if err != nil {

@@ -173,20 +173,24 @@ func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 	if err != nil || records.NumChildren < 2*entries.NumChildren+sweepSlack {
 		return
 	}
-	var orphans []zk.Op
+	var orphans [][]zk.Op
 	s.View(ctx, func(v *zk.View) (err error) {
 		orphans, err = q.orphanOps(v)
 		return err
 	})
-	for ops := range slices.Chunk(orphans, 2*sweepSlack) {
-		if _, err := s.Txn(ctx, ops...); err != nil && !isConflict(err) {
+	remove := func(some [][]zk.Op) error {
+		_, err := s.Txn(ctx, slices.Concat(some...)...)
+		return err
+	}
+	for some := range slices.Chunk(orphans, sweepSlack) {
+		if err := writeInHalves(some, tooLarge, remove); err != nil && !isConflict(err) {
 			return
 		}
 	}
 }
 
-// orphanOps returns two operations for each record without a job, which delete it.
-func (q queueStore) orphanOps(v *zk.View) (ops []zk.Op, err error) {
+// orphanOps returns, for each record without a job, the operations that delete it.
+func (q queueStore) orphanOps(v *zk.View) (ops [][]zk.Op, err error) {
 	live := map[string]bool{}
 	for name, err := range v.Children(q.entries()) {
 		if err != nil && !noNode(err) {
@@ -201,7 +205,7 @@ func (q queueStore) orphanOps(v *zk.View) (ops []zk.Op, err error) {
 			return nil, err
 		}
 		if id, ok := strings.CutPrefix(zkpath.Base(z.Path), layout.IDPrefix); ok && !live[id] {
-			ops = append(ops, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
+			ops = append(ops, deleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
 		}
 	}
 	return ops, nil

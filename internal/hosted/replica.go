@@ -18,14 +18,14 @@ import (
 // request that closes or moves it. It is a concrete type, so that reads do not
 // allocate. It is safe for concurrent use.
 type Replica struct {
-	shown          atomic.Int64 // the newest time that Time has returned
-	heard          atomic.Pointer[heardTime]
+	shown          atomic.Int64 // the newest time that Time has returned, or would have
+	heard          atomic.Pointer[knownTime]
 	reads, scanned atomic.Int64
 	detaching      sync.Mutex // one reader at a time takes a directory's listing; only under mu
 
 	mu       sync.RWMutex // guards the fields below
 	st       *state.State
-	stamped  time.Time // when st.Now was last raised
+	stamped  knownTime // st.Now, as of the last entry or snapshot
 	sessions map[state.SessionID]*Session
 	checks   checkpoints
 	turns    turns
@@ -148,29 +148,45 @@ func (r *Replica) Skipped(z state.Zxid) bool {
 func (r *Replica) Now() int64 {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.st.Now + time.Since(r.stamped).Milliseconds()
+	return r.st.Now + time.Since(r.stamped.at).Milliseconds()
 }
 
-// heardTime is the leader's time in milliseconds, and when it arrived.
-type heardTime struct {
+// knownTime is a time of the ensemble in milliseconds, and when this member learned it.
+// The time is 0 if there was none to learn.
+type knownTime struct {
 	now int64
 	at  time.Time
 }
 
-// HeardTime implements ensemble.Machine.
-func (r *Replica) HeardTime(now int64) { r.heard.Store(&heardTime{now, time.Now()}) }
-
-// Time is Now for programs. It never goes back, and does not lag by the time that
-// an entry takes to be applied.
-func (r *Replica) Time() time.Time {
-	now, shown := r.Now(), r.shown.Load()
-	if h := r.heard.Load(); h != nil {
-		now = max(now, h.now+time.Since(h.at).Milliseconds())
+// continued advances the time by the local clock. It is 0 if k is nil or has no time.
+func (k *knownTime) continued() int64 {
+	if k == nil || k.now == 0 {
+		return 0
 	}
+	return k.now + time.Since(k.at).Milliseconds()
+}
+
+// HeardTime implements ensemble.Machine.
+func (r *Replica) HeardTime(now int64) {
+	r.show(r.heard.Load().continued())
+	r.heard.Store(&knownTime{now, time.Now()})
+}
+
+// Time is Now for programs. It does not lag by the time that an entry takes to be
+// applied. It never goes back, even from a time that nobody has asked for: after an
+// outage, the next poll may tell no time, and the next entry may be from before it.
+// So a knownTime is shown before it is replaced.
+func (r *Replica) Time() time.Time {
+	return time.UnixMilli(r.show(max(r.Now(), r.heard.Load().continued())))
+}
+
+// show raises the time for programs to now, and returns that time.
+func (r *Replica) show(now int64) int64 {
+	shown := r.shown.Load()
 	for now > shown && !r.shown.CompareAndSwap(shown, now) {
 		shown = r.shown.Load()
 	}
-	return time.UnixMilli(max(now, shown))
+	return max(now, shown)
 }
 
 // Checkpoint returns the digest after the last batch.
@@ -258,14 +274,20 @@ func (l Locked) State() *state.State { return l.r.st }
 
 // Stamped notes that the state got a timestamp at the local time at.
 func (l Locked) Stamped(at time.Time) {
-	l.r.stamped = at
+	l.restamp(at)
 	l.r.turns.stamped(l.r.st.Now, at)
+}
+
+func (l Locked) restamp(at time.Time) {
+	l.r.show(l.r.stamped.continued())
+	l.r.stamped = knownTime{l.r.st.Now, at}
 }
 
 // Replace installs the state of a snapshot, and returns the one before.
 func (l Locked) Replace(st *state.State) (old *state.State) {
 	old = l.r.st
-	l.r.st, l.r.stamped, l.r.checks = st, time.Now(), checkpoints{}
+	l.r.st, l.r.checks = st, checkpoints{}
+	l.restamp(time.Now())
 	return old
 }
 

@@ -205,7 +205,7 @@ func (l Locked) callWaiters(q *waitQueue) {
 	}
 	var wait time.Duration
 	if len(q.local) > 0 {
-		now := st.Now + local.Sub(l.r.stamped).Milliseconds()
+		now := st.Now + local.Sub(l.r.stamped.at).Milliseconds()
 		jobs, due := st.Claimable(q.path, now, maxTurns)
 		wait = q.call(st, jobs, local)
 		if due != 0 {

@@ -70,7 +70,7 @@ type Link struct {
 	zxid    state.Zxid // of the last reply
 	now     int64      // the ensemble's time in the last reply
 	heard   time.Time  // when that arrived
-	shown   int64      // the newest time that Now has returned
+	shown   int64      // the newest time that Now has returned, or would have
 	stale   bool       // what the last renewal said of its member
 
 	newestEvent state.Zxid
@@ -359,7 +359,12 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 	cn.timer.Reset(l.interval() - time.Since(sent))
 }
 
+// noteLocked takes what a reply tells of the ensemble. Its time may be old, if
+// the reply was held up, or if its member has been through an outage or a restart.
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {
+	if l.now != 0 {
+		l.advanceLocked()
+	}
 	l.zxid, l.now, l.heard = max(l.zxid, zxid), now, time.Now()
 }
 
@@ -394,13 +399,15 @@ func (l *Link) Close(ctx context.Context) (over bool) {
 }
 
 // Now returns the ensemble's time of the last reply, continued by the monotonic
-// clock. It never goes back.
+// clock. It never goes back, even from a time that nobody has asked for.
 func (l *Link) Now() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.shown = max(l.shown, l.now+time.Since(l.heard).Milliseconds())
+	l.advanceLocked()
 	return time.UnixMilli(l.shown)
 }
+
+func (l *Link) advanceLocked() { l.shown = max(l.shown, l.now+time.Since(l.heard).Milliseconds()) }
 
 // Connection returns the address of the member that hosts the session. Without
 // one it returns why.

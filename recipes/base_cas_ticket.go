@@ -14,7 +14,9 @@ import (
 
 // casTicket makes concurrent compare-and-set loops on the same data fair.
 // Without it, the member nearest to the leader wins nearly always. It is only a
-// hint: the compare-and-set provides the safety.
+// hint: the compare-and-set provides the safety. Writers that have waited for
+// writerTimeout compete again. In a strict order, callers that soon give up would
+// each be gone just before their turn.
 type casTicket struct {
 	group    *writerGroup // the group whose writeMu the call holds; nil without contention
 	readAt   time.Time    // when the call last read the data
@@ -89,7 +91,12 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	m := t.group
 	if m.place != nil {
-		return waited, nil
+		// In a wait queue that takes longer than writerTimeout, many have stopped
+		// waiting. Without a pause, each write would fail all their attempts.
+		if conflicts > maxConflicts {
+			err = conflictBackoff.Wait(ctx, conflicts)
+		}
+		return waited, err
 	}
 	if conflicts < maxConflicts && !hasWaiters(ctx, s, dir) {
 		return waited, nil

@@ -4,6 +4,8 @@ package recipes_test
 
 import (
 	"context"
+	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
@@ -152,4 +155,131 @@ func TestUpdateSurvivesDeletedQueueZnode(t *testing.T) {
 			t.Errorf("got %q, %v, want 6", data, err)
 		}
 	})
+}
+
+// clientSessions opens the sessions of n clients. Then a message takes about
+// message, and an fsync twice as long.
+func clientSessions(t *testing.T, ctx context.Context, c *zktest.Cluster, n int, message time.Duration) []*zk.Session {
+	t.Helper()
+	holdClients(c)
+	sessions := make([]*zk.Session, n)
+	for i := range sessions {
+		sessions[i] = rig.RemoteSession(t, ctx, c, fmt.Sprint("client-", i), i%c.Len())
+	}
+	c.Network().Latency(message*8/10, message*12/10)
+	c.ClientNetwork().Latency(message*8/10, message*12/10)
+	for i := range c.Len() {
+		c.SlowDisk(i, 2*message)
+	}
+	return sessions
+}
+
+// queueCrashedWriters puts n writers that never write into the wait queue of path.
+func queueCrashedWriters(t *testing.T, ctx context.Context, c *zktest.Cluster, path string, n int) {
+	t.Helper()
+	dead := session(t, ctx, c.Member(0))
+	for range n {
+		_, err := dead.Create(ctx, path+"-lock/_c_00000000-0000-4000-8000-000000000000-lock-", nil, zk.Ephemeral|zk.Sequential|zk.Parents)
+		must(t, err)
+	}
+}
+
+// countDownTogether has each session count /app/ready down once, and returns the cost.
+func countDownTogether(t *testing.T, ctx context.Context, c *zktest.Cluster, sessions []*zk.Session) (writesEach float64, took time.Duration) {
+	t.Helper()
+	writes := func() (sum int64) {
+		for i := range c.Len() {
+			sum += c.Member(i).Stats().Writes
+		}
+		return sum
+	}
+	before, began := writes(), time.Now()
+	var all sync.WaitGroup
+	for _, s := range sessions {
+		all.Go(func() {
+			if _, err := recipes.NewLatch(s, "/app/ready", len(sessions)).CountDown(ctx); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	return float64(writes()-before) / float64(len(sessions)), time.Since(began)
+}
+
+// Writers that all stop waiting at once do not all try again after each write (CNT-L1).
+func TestWritersThatStopWaitingBackOff(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		sessions := make([]*zk.Session, 60)
+		for i := range sessions {
+			sessions[i] = session(t, ctx, c.Member(0))
+		}
+		holdClients(c)
+		c.SlowDisk(0, 20*time.Millisecond) // so that the wait queue takes more than a second
+		queueCrashedWriters(t, ctx, c, "/app/ready", 1)
+		if each, _ := countDownTogether(t, ctx, c, sessions); each > 21 { // 30 without a pause
+			t.Errorf("a count costs %.1f writes, want at most 21", each)
+		}
+	})
+}
+
+// Writers do not wait a second for each one that has crashed ahead of them (CNT-L1).
+func TestCrashedWritersDelayOthersOnce(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		sessions := clientSessions(t, ctx, c, 30, time.Millisecond)
+		queueCrashedWriters(t, ctx, c, "/app/ready", 6)
+		if _, took := countDownTogether(t, ctx, c, sessions); took > 3*time.Second {
+			t.Errorf("the counts took %v, want at most 3s", took)
+		}
+	})
+}
+
+// addFor has each session add to one counter again and again, and returns how many
+// calls have succeeded. A call gives up after patience.
+func addFor(ctx context.Context, sessions []*zk.Session, length, patience time.Duration) int64 {
+	ctx, cancel := context.WithTimeout(ctx, length)
+	defer cancel()
+	var added atomic.Int64
+	var all sync.WaitGroup
+	for _, s := range sessions {
+		all.Go(func() {
+			counter := recipes.NewCounter(s, "/app/counter")
+			for time.Sleep(rand.N(time.Second)); ctx.Err() == nil; {
+				call, cancel := context.WithTimeout(ctx, patience)
+				if _, _, err := counter.Add(call, 1); err == nil {
+					added.Add(1)
+				}
+				cancel()
+			}
+		})
+	}
+	all.Wait()
+	return added.Load()
+}
+
+// In a strict order, each caller would give up just before its turn (CNT-L1).
+func TestImpatientWritersMakeProgress(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		sessions := clientSessions(t, ctx, c, 30, 10*time.Millisecond)
+		few := addFor(ctx, sessions[:5], 5*time.Second, 1500*time.Millisecond)
+		many := addFor(ctx, sessions, 5*time.Second, 1500*time.Millisecond)
+		if 3*many < 2*few {
+			t.Errorf("%d clients made %d additions, and 5 made %d; want at least two thirds of that", len(sessions), many, few)
+		}
+	})
+}
+
+// It prints the table of docs/performance.md.
+func TestManyClientsChangeOneZnode(t *testing.T) {
+	testsize.LongOnly(t, "it has hundreds of clients")
+	for _, n := range []int{25, 100, 250} {
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				each, took := countDownTogether(t, ctx, c, clientSessions(t, ctx, c, n, time.Millisecond))
+				t.Logf("%d clients: %.0f counts a second, %.1f writes each, %v for all", n, float64(n)/took.Seconds(), each, took.Round(100*time.Millisecond))
+				if each > 25 {
+					t.Errorf("a count costs %.1f writes, want at most 25", each)
+				}
+			})
+		})
+	}
 }

@@ -28,8 +28,9 @@ import (
 // same time are one write. So share a Counter among the goroutines of a
 // process, and only processes compete. Set and [Counter.CompareAndSwap] are one write
 // each. A CompareAndSwap that does not swap is one round trip. A conflict costs
-// one more write. Watch is one local watch, of data and children, which
-// [zk.Stats] counts as two.
+// one more write. Processes write one after another, and if that takes them more
+// than a second, their turns are not fair. Watch is one local watch, of data and
+// children, which [zk.Stats] counts as two.
 //
 // Every change takes effect once, whatever happens to leaders meanwhile. If the
 // context of a call is canceled, the change may have taken effect:

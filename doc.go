@@ -51,8 +51,10 @@
 // [Session.WatchValue] and [Session.WatchChildren] yield the newest state after
 // each change. [Session.Watch] sends events on a channel, before a read can show
 // the change. It leaves out an event that has the type and path of the previous
-// one, while that is unread. If it must drop others, it sends an [EventOverflow]. A
-// [Feed] streams whole transactions with their data, and resumes from a cursor.
+// one, while that is unread. If it must drop others, it sends an [EventOverflow].
+// But a member that catches up from a snapshot does not report a znode that came
+// and went meanwhile. A [Feed] streams whole transactions with their data, and
+// resumes from a cursor.
 //
 // # Know that a session is alive
 //

@@ -129,7 +129,9 @@ func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan E
 // ExistsW is [Session.Exists] with a one-shot watch, which it sets whether or not the
 // znode exists. The channel yields one event when the znode is created, changed
 // or deleted. On a Remote it may be [EventOverflow], if the znode may have come
-// and gone while there was no connection. Otherwise it works as [Session.GetW].
+// and gone while there was no connection. A member that catches up from a
+// snapshot does not report a znode that came and went meanwhile. Otherwise it
+// works as [Session.GetW].
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r, events := s.oneShot()
 	st, ok, err := s.exists(ctx, path, nil, r)
@@ -166,6 +168,11 @@ type Watch struct {
 // Watch reports what happens to path, which need not exist. It ends with ctx,
 // with Close, or with the session. At most [Config.WatchBuffer] events wait for a
 // slow consumer, which then gets an [EventOverflow].
+//
+// A member that has fallen far behind catches up from a snapshot, and reports
+// only how the tree differs. A znode that came and went meanwhile gets no event,
+// and no EventOverflow. A watch on its parent gets an [EventChildren], if the parent
+// has stayed. A [Feed] reports every gap.
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
 	events := make(eventChan, s.lease.Limits.WatchBuffer+watch.Reserve)
 	r, from, err := s.watch(ctx, path, kind, events)
@@ -213,7 +220,7 @@ func (s *Session) watch(
 // without one if the caller has ended the watch.
 func (w *Watch) Events() <-chan Event { return w.events }
 
-// From returns the zxid after which the watch reports every matching change.
+// From returns the zxid after which the watch reports changes.
 func (w *Watch) From() Zxid { return w.from }
 
 // Err returns why Events was closed: ctx's error, the session's, or [ErrClosed]

@@ -253,11 +253,11 @@ func (c *Cache) Zxid() zk.Zxid {
 }
 
 // Changes first yields everything in the cache as Added, and then every change.
-// If the consumer is slow, several changes of a znode become one, but none is
-// lost. Of the changes of one moment, those that are Removed come first,
-// children before their parents. Then come the others, parents first. It ends
-// with ctx, when the cache is closed, or with the error that has stopped the
-// cache.
+// If the consumer is slow, or the member catches up from a snapshot, several
+// changes of a znode become one. A znode that came and went may then not show.
+// Of the changes of one moment, those that are Removed come first, children before
+// their parents. Then come the others, parents first. It ends with ctx, when the
+// cache is closed, or with the error that has stopped the cache.
 func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		var last *cacheSnapshot

@@ -1120,3 +1120,47 @@ func TestInstalledSnapshotFiresItsDifferences(t *testing.T) {
 		}
 	})
 }
+
+// Two trees do not show which children came and went between them. So a snapshot
+// fires no watch on a missing znode, which would stop a service that waits for a flag (WT-34).
+func TestInstalledSnapshotIsSilentAboutMissingZnodes(t *testing.T) {
+	for name, ops := range map[string][]zk.Op{
+		"one sibling came and another went": {rig.OpCreate("/app/new"), rig.OpDelete("/app/old")},
+		"a sibling came and went":           {rig.OpCreate("/app/new"), rig.OpDelete("/app/new")},
+		"the znode came and went":           {rig.OpCreate("/app/stop"), rig.OpDelete("/app/stop")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				l := rig.Leader(t, ctx, c)
+				f := (l + 1) % 3
+				s, o := rig.Session(t, ctx, c.Member(f)), rig.Session(t, ctx, c.Member(l))
+				rig.DoAll(t, ctx, s, rig.OpCreate("/app"), rig.OpCreate("/app/old"))
+				flag, err := s.Watch(ctx, "/app/stop", zk.WatchNode)
+				must(t, err)
+				_, _, once, err := s.ExistsW(ctx, "/app/stop")
+				must(t, err)
+				parent, err := s.Watch(ctx, "/app", zk.WatchChildSet)
+				must(t, err)
+				c.Isolate(f)
+				rig.Create(t, ctx, o, "/other", zk.Persistent) // is in flight to it when the rest is written
+				synctest.Wait()
+				rig.DoAll(t, ctx, o, ops...)
+				for range 200 { // more than the log keeps
+					rig.DoAll(t, ctx, o, rig.OpSet("/other"))
+				}
+				for _, i := range []int{l, (l + 2) % 3} {
+					must(t, c.Member(i).WaitZxid(ctx, o.LastZxid()))
+					must(t, c.Member(i).Compact(ctx))
+				}
+				c.Heal()
+				must(t, s.Sync(ctx))
+				if got := drainEvents(flag.Events()) + drainEvents(once); got != "" {
+					t.Errorf("the watches on /app/stop heard %q, want nothing", got)
+				}
+				if got := drainEvents(parent.Events()); got != "4:/app" {
+					t.Errorf("the watch on /app heard %q, want a change of its children", got)
+				}
+			})
+		})
+	}
+}

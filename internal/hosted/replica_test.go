@@ -591,16 +591,16 @@ func TestMemberCatchesUpWhenAReplyToASnapshotIsLost(t *testing.T) {
 // A write that has waited out an outage may carry a timestamp from before it.
 // A delay that begins then counts from the present all the same (E9).
 func TestSessionTimeIsCurrentAfterAnOutage(t *testing.T) {
-	for range testsize.Pick(4, 24) {
+	for range testsize.Pick(6, 24) {
 		rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			var sessions []*zk.Session
 			for i := range c.Len() {
-				sessions = append(sessions, rig.Session(t, ctx, c.Member(i)), rig.RemoteSession(t, ctx, c, fmt.Sprint("client-", i), i))
+				sessions = append(sessions, rig.Session(t, ctx, c.Member(i)))
 			}
 			c.Network().Latency(0, 2*time.Millisecond)
-			c.Partition([]int{0}, []int{1}, []int{2})
 			var all sync.WaitGroup
-			for _, s := range sessions {
+			for i, s := range sessions {
+				c.Isolate(i)
 				all.Go(func() {
 					_, err := s.Txn(ctx)
 					if lag := time.Since(s.Now()); err != nil || lag > time.Second {

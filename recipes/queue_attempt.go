@@ -130,7 +130,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
-	if left == 0 {
+	if left == 0 || retry.Timeout > 0 && retry.Failed == nil { // The latter is deleted if it times out and gives up.
 		a.throttle.lastAttempts.Add(1)
 		defer a.throttle.lastAttempts.Add(-1)
 	}

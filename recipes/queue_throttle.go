@@ -39,8 +39,9 @@ const (
 // run. If many run and none ends, the throttle guesses that they wait, and raises the
 // ceiling by a step. Its patience is the time before such a guess. A wrong guess adds to
 // the load, so the patience grows once that may do harm: the delay nears what the session
-// bears, a job has timed out or has no attempt to spare, or another Work has jobs, whose
-// timeouts it would not see.
+// bears, a job has timed out, or another Work has jobs, whose timeouts it would not see.
+// It also grows beside a job's last attempt. Any attempt counts as that if the job has a
+// Timeout and no dead-letter queue.
 //
 // In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
 // a test, and the reasons are in D74.
@@ -52,7 +53,7 @@ type throttle struct {
 	scheduler    scheduler
 	log          *slog.Logger
 	wake         chan struct{} // asks run for a sample
-	lastAttempts atomic.Int64  // running jobs that a timeout might turn into dead letters
+	lastAttempts atomic.Int64  // running jobs that a timeout might delete, or that have no attempt to spare
 
 	mu    sync.Mutex // guards the fields below
 	limit int        // of jobs

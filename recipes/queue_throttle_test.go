@@ -735,3 +735,97 @@ func (h *busyHost) randomRound(r *rand.Rand) {
 		}
 	}
 }
+
+// Q-L8. Such a job would be deleted.
+func TestJobsThatGiveUpWithoutDeadLetterQueueAreNotRisked(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		h.retry.Timeout, h.late = 30*time.Second, errors.Join(recipes.ErrGiveUp, context.DeadlineExceeded)
+		defer h.work(40)()
+		for range 40 {
+			h.put(1, cpuJob{CPU: 3500 * time.Millisecond})
+			time.Sleep(250 * time.Millisecond)
+		}
+		time.Sleep(90 * time.Second)
+		h.want("timed out", &h.timedOut, 0, 0)
+		h.want("done", &h.done, 40, 40)
+	})
+}
+
+// workBesideReports runs 50 workers for jobs with a Timeout, in a pool or in a Queue without Failed.
+// A "report" computes until the test ends, and do runs every other kind.
+func (h *busyHost) workBesideReports(pool *jobs.Pool, timeout time.Duration, do func(context.Context) error) (put func(kind string), stop func()) {
+	working, cancel := context.WithCancel(context.WithValue(h.ctx, recipes.SchedulerKey{}, h))
+	run := func(ctx context.Context, kind string) error {
+		if kind != "report" {
+			return do(ctx)
+		}
+		h.computing.Add(1)
+		<-working.Done()
+		return nil
+	}
+	queue, kind := recipes.NewQueue[string](h.s, "/q"), jobs.Kind[string]{Name: "job", Times: 3, Timeout: timeout}
+	put = func(name string) { must(h.t, queue.Put(h.ctx, name)) }
+	work := func(int) error {
+		return queue.Work(working, 50, recipes.Retry[string]{Timeout: timeout},
+			func(ctx context.Context, m *recipes.Message[string]) error { return run(ctx, m.Value) })
+	}
+	if pool != nil {
+		kind.Handle(pool, func(ctx context.Context, job *jobs.Job[string]) error { return run(ctx, job.Args) })
+		put = func(name string) { must(h.t, pool.Queue.Put(h.ctx, kind.Payload(name))) }
+		work = func(int) error { return pool.Work(working, 50) }
+	}
+	ended := started(1, work)
+	return put, func() { cancel(); <-ended }
+}
+
+// Q-L8
+func TestShortJobsOfAPoolPassLongOnesWithATimeout(t *testing.T) {
+	onBusyHost(t, "plain", func(h *busyHost) {
+		put, stop := h.workBesideReports(jobs.NewPool(h.s, "/pool"), time.Hour, func(context.Context) error {
+			h.short.Add(1)
+			return nil
+		})
+		defer stop()
+		for _, kind := range append(slices.Repeat([]string{"report"}, 16), slices.Repeat([]string{"mail"}, 20)...) {
+			put(kind)
+			time.Sleep(250 * time.Millisecond)
+		}
+		h.wantWithin(5*time.Second, "done beside the long ones", &h.short, 20)
+		h.want("computing", &h.computing, 16, 16)
+	})
+}
+
+// Q-S9. The payments only wait, so the reports are not why they time out.
+func TestJobThatGivesUpBesideComputingOnesRunsOnce(t *testing.T) {
+	for _, pooled := range []bool{false, true} {
+		t.Run(fmt.Sprint("pool ", pooled), func(t *testing.T) {
+			onBusyHost(t, "plain", func(h *busyHost) {
+				var pool *jobs.Pool
+				if pooled {
+					pool = jobs.NewPool(h.s, "/pool")
+				}
+				var sent atomic.Int64
+				put, stop := h.workBesideReports(pool, 15*time.Second, func(ctx context.Context) error {
+					sent.Add(1)
+					<-ctx.Done()
+					return errors.Join(recipes.ErrGiveUp, ctx.Err())
+				})
+				defer stop()
+				for _, kind := range append(slices.Repeat([]string{"payment"}, 3), slices.Repeat([]string{"report"}, 20)...) {
+					put(kind)
+					time.Sleep(250 * time.Millisecond)
+				}
+				time.Sleep(15 * time.Second)
+				h.want("computing", &h.computing, 9, 20) // more than the throttle's share
+				h.computing.Store(0)                     // Now it would let in a payment that has gone back.
+				time.Sleep(10 * time.Second)
+				h.want("sent", &sent, 3, 3)
+				if pooled {
+					if n, err := pool.Failed.Len(h.ctx); n != 3 || err != nil {
+						h.t.Errorf("got %d dead letters and %v, want 3", n, err)
+					}
+				}
+			})
+		})
+	}
+}

@@ -34,7 +34,8 @@ type Retry[T any] struct {
 
 	// Timeout is the deadline of each attempt's context; 0 means none. Work still
 	// waits for the function, and goes by its error. One that takes 5 s more is
-	// logged, and counted by StuckJobs.
+	// logged, and counted by StuckJobs. Without Failed, a Timeout makes the throttle
+	// more careful, so short jobs may wait behind long ones that compute.
 	Timeout time.Duration
 	// Grace is how long running jobs have to finish once Work is stopping. Their
 	// contexts are canceled only then. No job starts meanwhile. If all instances stop,

@@ -114,7 +114,7 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 	if err == nil {
 		r.noteSuccess()
 	} else {
-		failing = r.noteError(len(p.fit) > 1 && len(p.recent) == 1 && p.recent[i] != nil)
+		failing = r.noteError(p.amongFew(i))
 	}
 	if p.byIncarnation[i] != nil {
 		p.results[i] = r
@@ -123,6 +123,12 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 		}
 	}
 	return failing
+}
+
+// amongFew reports whether i has recent errors while at most a fifth of the instances have, or
+// i alone. The others can take the calls of a fifth, but those of a third may overload them.
+func (p *instancePool[T]) amongFew(i incarnation) bool {
+	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
 
 // endOutage gives all instances a new chance. Otherwise a dead one would keep its share

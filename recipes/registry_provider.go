@@ -297,7 +297,8 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // makes Pick skip it only if
 //
 //   - its last 5 calls have failed,
-//   - 14 of its last 64 calls have failed, or 4 while no other instance has had an error within Window,
+//   - 14 of its last 64 calls have failed,
+//   - 4 of those have, while it alone has had errors within Window, or at most a fifth of the instances,
 //   - its last 2 calls have failed, and none has succeeded for 2 s, or
 //   - Threshold is 1.
 //

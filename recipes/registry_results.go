@@ -14,8 +14,8 @@ const (
 	failingInARow = 5
 	failingOf64   = 14
 
-	// aloneOf64 is enough if no other instance has errors. Those of chance are spread over all.
-	aloneOf64 = 4
+	// amongFewOf64 is enough if few instances have errors. Those of chance are spread over all.
+	amongFewOf64 = 4
 
 	// silentAfter keeps errors that come slowly, such as timeouts, from having to
 	// reach failingInARow.
@@ -30,11 +30,11 @@ type results struct {
 
 func (r *results) noteSuccess() { r.failed, r.succeeded = r.failed<<1, time.Now() }
 
-// noteError reports whether the instance is failing. One without any success is. alone
-// says that there are other instances, and that none has had an error within Window.
-func (r *results) noteError(alone bool) (failing bool) {
+// noteError reports whether the instance is failing. One without any success is. amongFew
+// says that there are other instances, and that few have had an error within Window.
+func (r *results) noteError(amongFew bool) (failing bool) {
 	r.failed = r.failed<<1 | 1
 	inARow, of64 := bits.TrailingZeros64(^r.failed), bits.OnesCount64(r.failed)
-	return r.succeeded.IsZero() || inARow >= failingInARow || of64 >= failingOf64 || alone && of64 >= aloneOf64 ||
-		inARow > 1 && time.Since(r.succeeded) >= silentAfter
+	return r.succeeded.IsZero() || inARow >= failingInARow || of64 >= failingOf64 ||
+		amongFew && of64 >= amongFewOf64 || inARow > 1 && time.Since(r.succeeded) >= silentAfter
 }

@@ -225,3 +225,41 @@ func TestNewPayloadTypeIsIgnoredOrLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+// REG-L6. To skip more than a fifth could overload the rest.
+func TestFewErrorsEjectAtMostAFifthOfTheInstances(t *testing.T) {
+	for _, row := range []struct {
+		instances, bad int
+		skipped        bool
+	}{{10, 2, true}, {15, 3, true}, {9, 2, false}, {10, 3, false}, {6, 2, false}, {12, 4, false}, {12, 6, false}} {
+		t.Run(fmt.Sprint(row.bad, " of ", row.instances), func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				x, calls, bad := newCaller(t, ctx, c, row.instances), map[string]int{}, map[string]bool{}
+				for i := range row.bad {
+					bad[fmt.Sprint(i)] = true
+				}
+				x.call(100*row.instances, 0, func(id string) bool {
+					calls[id]++
+					return bad[id] && calls[id]%10 == 0
+				})
+				for id, n := range calls {
+					if skipped := bad[id] && row.skipped; skipped && n != 40 || !skipped && n < 100 {
+						t.Errorf("instance %s got %d calls, want 40 if it is skipped, and else at least 100", id, n)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A batch that skips the items that fail must lose only those of the outage.
+func TestDoFailsNoCallAfterAnOutage(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		x := newCaller(t, ctx, c, 3)
+		x.call(30, 20*time.Millisecond, noCallFails)
+		x.call(25, 200*time.Millisecond, everyCallFails)
+		if got := x.call(30, 0, noCallFails); len(got) != 3 {
+			t.Errorf("the calls went to %v, want all three", got)
+		}
+	})
+}

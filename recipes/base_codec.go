@@ -26,6 +26,10 @@ type Codec[T any] interface {
 // JSON is the default codec, for everything that encoding/json can store. It
 // ignores fields that it does not know, so a program may be older than the
 // stored data. It has no state, and is safe for concurrent use.
+//
+// It keeps only the exported fields of a struct, and stores one that has none as {}.
+// If such a struct is not zero, the recipe warns, once in a process for the type. It
+// does not check a struct that is a field of another.
 type JSON[T any] struct{}
 
 // Encode is json.Marshal, with its errors.

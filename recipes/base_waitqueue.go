@@ -164,17 +164,20 @@ func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error
 }
 
 // layoutMix warns, once, that a wait queue has contenders of both Curator's and
-// kazoo's layout.
+// kazoo's layout, or of both a Lock and an RWLock. A scan only takes note of them,
+// because it may run under the lock of the member's state.
 type layoutMix struct {
 	what   string
 	path   string
 	layout Layout
 	found  atomic.Bool
 	once   sync.Once
+
+	otherLock atomic.Bool // a Lock has passed a contender of an RWLock, or the reverse
 }
 
 // contends is Kind.Contends for several kinds. It also records a contender of
-// another layout than ours.
+// another layout than ours, and one of the other lock that it passes.
 func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 	for _, k := range kinds {
 		if l, ok := contenderLayout(k, name); ok {
@@ -184,10 +187,23 @@ func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 			return true
 		}
 	}
+	// A Lock's name comes this far only in an RWLock, and a writer's only in a Lock.
+	if layout.Lock.Contends(name) || layout.Write.Contends(name) ||
+		kinds[0] == layout.Lock && layout.Read.Contends(name) {
+		m.otherLock.Store(true)
+	}
 	return false
 }
 
+func (m *layoutMix) warnIfOtherLock(log *slog.Logger) {
+	if m.otherLock.Load() && mixedLocks.first(m.path) {
+		log.Warn("a Lock and an RWLock use the same path, and do not exclude each other", "path", m.path,
+			"advice", "give the RWLock a new path, and acquire both until no instance uses the Lock alone")
+	}
+}
+
 func (m *layoutMix) warnIfMixed(log *slog.Logger) {
+	m.warnIfOtherLock(log)
 	if m.found.Load() {
 		m.once.Do(func() {
 			log.Warn("contenders use different layouts, "+

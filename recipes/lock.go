@@ -21,7 +21,8 @@ import (
 // the first contender and reaped after the last. Programs that use Curator's
 // InterProcessMutex, go-zookeeper's Lock, or kazoo's Lock on the same path take
 // part. With kazoo, set Layout: Kazoo here, or extra_lock_patterns=["-lock-"]
-// there. Curator and kazoo must not share a path with each other.
+// there. Curator and kazoo must not share a path with each other, and neither
+// must a Lock and an [RWLock].
 //
 // Cost: one write to acquire and one to release. Reads are local on a member;
 // on a client each is a round trip. A waiter has two watches and is woken once.
@@ -174,6 +175,7 @@ func (l *Lock) TryAcquire(ctx context.Context) (*Held, error) {
 		return nil, err
 	}
 	c, err := l.waitQueue().tryJoin(ctx, s, l.Path, l.createOp(s))
+	l.mixed.warnIfOtherLock(s.Logger())
 	if err != nil {
 		return nil, err
 	}

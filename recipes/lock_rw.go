@@ -38,8 +38,11 @@ import (
 // that would wait for each other forever. Release the read lock, acquire the
 // write lock, and read again, since another writer may have come in between.
 // Like Lock, it is not reentrant: if you call Lock while you hold a read lock,
-// you wait for yourself. A Lock and an RWLock on the same path do not see each
-// other.
+// you wait for yourself.
+//
+// A Lock and an RWLock on the same path do not exclude each other. If one passes
+// a contender of the other, it warns, once for the path. Only if both have Layout
+// Kazoo does a Lock count as a writer, and even then it does not wait for readers.
 type RWLock struct {
 	_ noCopy
 
@@ -126,6 +129,7 @@ func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, erro
 		return nil, err
 	}
 	c, err := l.waitQueue(k).tryJoin(ctx, s, l.Path, l.createOp(s, k))
+	l.mixed.warnIfOtherLock(s.Logger())
 	if err != nil {
 		return nil, err
 	}

@@ -157,7 +157,7 @@ func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, 
 	if err != nil {
 		return item, false, nil
 	}
-	data, err = to.encode(value)
+	data, err = to.Encode(value)
 	return data, true, err
 }
 

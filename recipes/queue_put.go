@@ -111,17 +111,27 @@ func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.
 	encoded := make([][]byte, len(items))
 	for i, item := range items {
 		var err error
-		if encoded[i], err = q.encode(item); err != nil {
+		if encoded[i], err = q.Encode(item); err != nil {
 			return nil, err
 		}
 	}
 	return q.store().createOps(prefix, missing, encoded...), nil
 }
 
-func (q *Queue[T]) encode(item T) ([]byte, error) {
-	data, err := q.codec().Encode(item)
+// Encode returns what the queue's codec makes of item, with the warning of [JSON]. It is for
+// code that stores a job elsewhere first, as an outbox does, and needs no session and no
+// quorum. Errors: the codec's.
+func (q *Queue[T]) Encode(item T) ([]byte, error) {
+	codec := q.codec()
+	data, err := codec.Encode(item)
 	if err != nil {
 		return nil, fmt.Errorf("recipes: encoding an item for %s: %w", q.Path, err)
+	}
+	switch codec := codec.(type) {
+	case JSON[T]:
+		warnIfEmptyJSON(q.Session, q.Path, item, data)
+	case interface{ JSONArgs(job T) any }: // that of package jobs
+		warnIfEmptyJSON(q.Session, q.Path, codec.JSONArgs(item), data)
 	}
 	return data, nil
 }

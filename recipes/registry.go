@@ -194,7 +194,7 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	if err := zk.ValidPath(k.path); err != nil {
 		return nil, err
 	}
-	data, err := r.codec().Encode(in)
+	data, err := r.encode(in)
 	if err != nil {
 		return nil, err
 	}
@@ -222,6 +222,18 @@ func (r *Registry[T]) codec() Codec[Instance[T]] {
 		return r.Codec
 	}
 	return curatorInstances[T]{}
+}
+
+func (r *Registry[T]) encode(in Instance[T]) ([]byte, error) {
+	data, err := r.codec().Encode(in)
+	if err != nil {
+		return nil, err
+	}
+	switch r.Codec.(type) {
+	case nil, JSON[Instance[T]]:
+		warnIfEmptyJSON(r.Session, r.Base, in.Payload, data)
+	}
+	return data, nil
 }
 
 // Instance returns the instance as it was last registered or updated.
@@ -258,7 +270,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if in.Name != was.Name || in.ID != was.ID || in.Type != was.Type || !in.Registered.Equal(was.Registered) {
 		return badArgument("update", k.path, "the update is for a different instance")
 	}
-	data, err := k.registry.codec().Encode(in)
+	data, err := k.registry.encode(in)
 	if err != nil {
 		return err
 	}

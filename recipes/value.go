@@ -132,6 +132,12 @@ func (v *Value[T]) encode(x T) ([]byte, error) {
 	return data, err
 }
 
+func (v *Value[T]) warnIfEmpty(x T, data []byte) {
+	if _, ok := v.codec().(JSON[T]); ok {
+		warnIfEmptyJSON(v.Session, v.Path, x, data)
+	}
+}
+
 // decode returns the value of z if it is valid.
 func (v *Value[T]) decode(z zk.Znode) (T, error) {
 	x, err := v.decodeUnchecked(z)
@@ -185,6 +191,7 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	if err != nil {
 		return err
 	}
+	defer v.warnIfEmpty(x, data) // The write may first open the session, whose logger gets the warning.
 	return putOn(ctx, v.Session, "set value", v.Path, data)
 }
 
@@ -197,6 +204,7 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	if err != nil {
 		return err
 	}
+	defer v.warnIfEmpty(x, data)
 	return onSession(ctx, v.Session, "set value", v.Path, func(s *zk.Session) error {
 		_, err := replace(ctx, s, zk.Znode{Path: v.Path, Stat: at}, data)
 		if isConflict(err) {
@@ -248,10 +256,14 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 			return nil, false, err
 		}
 		data, err := v.encode(x)
-		if err == nil && known != nil {
+		if err != nil {
+			return nil, false, err
+		}
+		v.warnIfEmpty(x, data)
+		if known != nil {
 			data = withUnknown(reflect.TypeFor[T](), withoutBOM([]byte(z.Data)), known, data)
 		}
-		return data, err == nil, err
+		return data, true, nil
 	})
 	if err != nil {
 		return *new(T), err

@@ -14,7 +14,8 @@ import (
 )
 
 // Kind is a kind of job whose arguments are a T, which encoding/json must be able to
-// store. It is a plain value. Declare it once, for producers and workers.
+// store. That keeps only exported fields: see recipes.JSON. A Kind is a plain value.
+// Declare it once, for producers and workers.
 type Kind[T any] struct {
 	// Name is stored with each job. It must not be empty, and is unique in a pool.
 	Name string
@@ -91,6 +92,9 @@ func (payloadCodec) Encode(p Payload) ([]byte, error) {
 	}
 	return json.Marshal(p)
 }
+
+// JSONArgs lets recipes.Queue.Encode warn of arguments that are stored as {}.
+func (payloadCodec) JSONArgs(p Payload) any { return p.Args }
 
 func (payloadCodec) Decode(data []byte) (Payload, error) {
 	p, err := recipes.JSON[struct {

@@ -505,6 +505,33 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("got %d runs, want two snoozes and a success", runs.Load())
 		}
 	},
+	"payOnce": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		payments, unclear := recipes.NewQueue[string](m, "/app/payments"), recipes.NewQueue[string](m, "/app/unclear")
+		must(t, payments.PutAll(ctx, "paid", "refused", "cut off"))
+		var sent atomic.Int32
+		for range 2 { // the old instance and the new one
+			running, stop := context.WithTimeout(ctx, 5*time.Second)
+			wants(t, payOnce(running, m, func(ctx context.Context, payment string) error {
+				sent.Add(1)
+				switch payment {
+				case "refused":
+					return errEnough
+				case "cut off":
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			}), context.DeadlineExceeded)
+			stop()
+		}
+		var aside []string
+		for _, job := range listJobs(t, ctx, unclear) {
+			aside = append(aside, job.Value)
+		}
+		left := listJobs(t, ctx, payments)
+		if sent.Load() != 3 || len(left) != 0 || !slices.Equal(aside, []string{"refused", "cut off"}) {
+			t.Errorf("%d payments were sent, %d are left, and %q are unclear, want 3, 0 and the two that failed", sent.Load(), len(left), aside)
+		}
+	},
 	"workKinds, wrapKinds": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		pool, thumbnail := jobs.NewPool(other, "/app/pool"), jobs.Kind[string]{Name: "thumbnail"}
 		_, err := thumbnail.Enqueue(ctx, pool, "cat.jpg", recipes.EnqueueOptions{})
@@ -757,6 +784,32 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		must(t, soon(t, "the service does not go", gone))
 		must(t, other.WaitZxid(ctx, m.Applied()))
 		wants(t, useService(ctx, other, nil), recipes.ErrNoInstance)
+	},
+	"useOptionalService": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		services := recipes.NewRegistry[struct{}](m, "/services")
+		here, err := services.Offer(ctx, "hints", "10.0.0.7:9000", struct{}{})
+		must(t, err)
+		defer here.Close()
+		hints := services.Provider("hints", nil)
+		defer hints.Close()
+		calls := func(result error) (n int) {
+			for range 20 {
+				var want error
+				err := useOptionalService(ctx, hints, func(context.Context, string) error {
+					n, want = n+1, result
+					return result
+				})
+				if !errors.Is(err, want) {
+					t.Errorf("got %v, want %v", err, want)
+				}
+			}
+			return n
+		}
+		got := []int{calls(nil), calls(errEnough), calls(nil)}
+		time.Sleep(30 * time.Second)
+		if got = append(got, calls(nil)); !slices.Equal(got, []int{20, 5, 0, 20}) {
+			t.Errorf("got %v calls before, during, just after and long after an outage, want 20, 5, 0 and 20", got)
+		}
 	},
 	"severalZnodes": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
 		s := given(t, ctx, m, "/app/current", "1")

@@ -400,6 +400,25 @@ func snooze(ctx context.Context, m *zk.Member, send func(context.Context, string
 	})
 }
 
+func payOnce(ctx context.Context, m *zk.Member, pay func(context.Context, string) error) error {
+	payments, unclear := recipes.NewQueue[string](m, "/app/payments"), recipes.NewQueue[string](m, "/app/unclear")
+	retry := recipes.Retry[string]{Times: 1, Failed: unclear, Grace: time.Second} // after a crash, Work moves the job
+	return payments.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
+		err := pay(ctx, job.Value)
+		if err == nil {
+			return nil
+		}
+		log.Print(err)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second) // outlasts the shutdown
+		defer cancel()
+		aside, err := unclear.EnqueueOps(ctx, job.Value, recipes.EnqueueOptions{})
+		if err != nil {
+			return err
+		}
+		return job.AckWith(ctx, aside...)
+	})
+}
+
 func redrive(ctx context.Context, m *zk.Member, show func(name string, attempts int, why string)) error {
 	dead := recipes.NewQueue[string](m, "/app/dead")
 	for job, err := range dead.Jobs(ctx, "") {
@@ -645,6 +664,20 @@ func useService(ctx context.Context, m *zk.Member, call func(addr string) error)
 	return search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error { // picks from local memory
 		return call(in.HostPort()) // an instance that keeps failing is skipped for a while
 	})
+}
+
+func useOptionalService(ctx context.Context, hints *recipes.Provider[struct{}], call func(ctx context.Context, addr string) error) error {
+	in, err := hints.Pick(ctx) // a Provider
+	if errors.Is(err, recipes.ErrNoInstance) {
+		return nil // all instances keep failing, or there is none: go on without hints
+	} else if err != nil {
+		return err
+	}
+	err = call(ctx, in.HostPort())
+	if !recipes.Ended(ctx, err) { // the end of ctx is not the instance's fault
+		hints.NoteResult(in, err)
+	}
+	return err
 }
 
 func severalZnodes(ctx context.Context, m *zk.Member) error {

@@ -29,7 +29,8 @@ type Codec[T any] interface {
 //
 // It keeps only the exported fields of a struct, and stores one that has none as {}.
 // If such a struct is not zero, the recipe warns, once in a process for the type. It
-// does not check a struct that is a field of another.
+// does not check a struct that is a field of another. A call that opens no session,
+// such as [Queue.PutOps], may warn through slog.Default.
 type JSON[T any] struct{}
 
 // Encode is json.Marshal, with its errors.

@@ -4,7 +4,6 @@ package recipes
 
 import (
 	"bytes"
-	"context"
 	"encoding"
 	"encoding/json"
 	"log/slog"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/internal/logging"
 )
 
@@ -46,12 +44,13 @@ func (m *mistake[K]) first(key K) bool {
 }
 
 // warnIfEmptyJSON warns if encoding/json has dropped all data of v. data has the JSON of v in it.
-func warnIfEmptyJSON[T any](src zk.SessionSource, path string, v T, data []byte) {
+// A nil log stands for the default logger.
+func warnIfEmptyJSON[T any](log *slog.Logger, path string, v T, data []byte) {
 	if !bytes.Contains(data, []byte("{}")) {
 		return
 	}
 	if t := droppedStruct(reflect.ValueOf(v)); t != nil && emptyStructs.first(t) {
-		loggerOf(src).Warn("struct has no exported fields, so it is stored as {} and its data is lost",
+		logging.Quiet(log).Warn("struct has no exported fields, so it is stored as {} and its data is lost",
 			"type", t.String(), "path", path, "advice", "export its fields, or give it MarshalJSON and UnmarshalJSON")
 	}
 }
@@ -107,22 +106,4 @@ func hasExportedField(t reflect.Type, outer ...reflect.Type) bool {
 		}
 	}
 	return false
-}
-
-// loggerOf returns the logger of src's session, or the default one if no session is open.
-// It neither waits nor writes, because some callers must work without a quorum.
-func loggerOf(src zk.SessionSource) *slog.Logger {
-	if nilSource(src) {
-		return logging.Quiet(nil)
-	}
-	if t, ok := src.(*Tree); ok { // It refuses a context that is done.
-		return loggerOf(t.src)
-	}
-	done, cancel := context.WithCancel(context.Background())
-	cancel()
-	s, err := src.Session(done)
-	if err != nil {
-		return logging.Quiet(nil)
-	}
-	return s.Logger()
 }

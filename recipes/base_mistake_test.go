@@ -72,7 +72,8 @@ func TestEveryRecipeWarnsOnceOfAnEmptyStruct(t *testing.T) {
 			return failureOf(queue(s).EnqueueOps(ctx, mail, none))
 		},
 		"PutOps": func(ctx context.Context, s zk.SessionSource) error {
-			return errors.Join(failureOf(s.Session(ctx)), failureOf(queue(s).PutOps(mail)))
+			open, err := s.Session(ctx)
+			return errors.Join(err, failureOf(queue(open).PutOps(mail)))
 		},
 		"ShardedQueue": func(ctx context.Context, s zk.SessionSource) error {
 			return recipes.NewShardedQueue[hiddenMail](s, "/q").Put(ctx, mail)
@@ -170,7 +171,7 @@ func TestWarningWithoutASessionOpensNone(t *testing.T) {
 		m := c.Member(0)
 		must(t, session(t, ctx, m).Sync(ctx))
 		before := m.Applied()
-		for i, src := range []zk.SessionSource{nil, (*zk.Member)(nil), m} {
+		for i, src := range []zk.SessionSource{nil, (*zk.Session)(nil), m} {
 			recipes.ForgetMistakes()
 			must(t, failureOf(recipes.NewQueue[hiddenMail](src, "/q").Encode(hiddenMail{"ada"})))
 			if n := standard.times(emptyStructWarning); n != i+1 {

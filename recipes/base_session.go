@@ -85,19 +85,16 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 	if err := checkContext(ctx, op, path); err != nil {
 		return nil, err
 	}
-	if nilSource(src) {
+	switch src {
+	// A nil *zk.Remote returns its own error. Naming that type here would link the
+	// client into every program.
+	case nil, (*zk.Member)(nil), (*zk.Session)(nil), (*Tree)(nil):
 		return nil, badArgument(op, path, "nil session source")
 	}
 	if err := zk.ValidPath(path); err != nil {
 		return nil, err
 	}
 	return src.Session(ctx)
-}
-
-// nilSource leaves out a nil *zk.Remote, which returns its own error. Naming that type
-// here would link the client into every program.
-func nilSource(src zk.SessionSource) bool {
-	return src == nil || src == (*zk.Member)(nil) || src == (*zk.Session)(nil) || src == (*Tree)(nil)
 }
 
 // sessionOver reports whether err says that the session can write no more: it

@@ -115,7 +115,7 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	if err != nil {
 		return false, err
 	}
-	ops, err := q.steps(prefix, q.names().missing(), []T{item})
+	ops, err := q.steps(s.Logger(), prefix, q.names().missing(), []T{item})
 	if err != nil {
 		return false, err
 	}

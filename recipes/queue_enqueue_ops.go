@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/zk/zk"
@@ -73,7 +74,9 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 
 // entryOps returns the operations that create a job's entry, and its prefix.
 func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (prefix string, ops []zk.Op, err error) {
+	var log *slog.Logger
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
+		log = s.Logger()
 		prefix, err = q.entryPrefix(opt, delayStart(s))
 		if err == nil && opt.OrderKey != "" {
 			err = q.claimer.require(ctx, s, "enqueue", q.Path)
@@ -81,7 +84,7 @@ func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (pr
 		return err
 	})
 	if err == nil {
-		ops, err = q.steps(prefix, zk.Parents, []T{item})
+		ops, err = q.steps(log, prefix, zk.Parents, []T{item})
 	}
 	return prefix, ops, err
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -104,14 +105,14 @@ func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	if err != nil {
 		return nil, badArgument("put", q.Path, err.Error())
 	}
-	return q.steps(prefix, zk.Parents, items)
+	return q.steps(q.logger(), prefix, zk.Parents, items)
 }
 
-func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.Op, error) {
+func (q *Queue[T]) steps(log *slog.Logger, prefix string, missing zk.CreateMode, items []T) ([]zk.Op, error) {
 	encoded := make([][]byte, len(items))
 	for i, item := range items {
 		var err error
-		if encoded[i], err = q.Encode(item); err != nil {
+		if encoded[i], err = q.encode(log, item); err != nil {
 			return nil, err
 		}
 	}
@@ -121,7 +122,17 @@ func (q *Queue[T]) steps(prefix string, missing zk.CreateMode, items []T) ([]zk.
 // Encode returns what the queue's codec makes of item, with the warning of [JSON]. It is for
 // code that stores a job elsewhere first, as an outbox does, and needs no session and no
 // quorum. Errors: the codec's.
-func (q *Queue[T]) Encode(item T) ([]byte, error) {
+func (q *Queue[T]) Encode(item T) ([]byte, error) { return q.encode(q.logger(), item) }
+
+// logger is for calls that must not open a session. It is nil unless Session is one already.
+func (q *Queue[T]) logger() *slog.Logger {
+	if s, _ := q.Session.(*zk.Session); s != nil {
+		return s.Logger()
+	}
+	return nil
+}
+
+func (q *Queue[T]) encode(log *slog.Logger, item T) ([]byte, error) {
 	codec := q.codec()
 	data, err := codec.Encode(item)
 	if err != nil {
@@ -129,9 +140,9 @@ func (q *Queue[T]) Encode(item T) ([]byte, error) {
 	}
 	switch codec := codec.(type) {
 	case JSON[T]:
-		warnIfEmptyJSON(q.Session, q.Path, item, data)
+		warnIfEmptyJSON(log, q.Path, item, data)
 	case interface{ JSONArgs(job T) any }: // that of package jobs
-		warnIfEmptyJSON(q.Session, q.Path, codec.JSONArgs(item), data)
+		warnIfEmptyJSON(log, q.Path, codec.JSONArgs(item), data)
 	}
 	return data, nil
 }
@@ -159,7 +170,7 @@ func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, er
 	if err != nil {
 		return nil, badArgument("put", q.Path, err.Error())
 	}
-	return q.steps(prefix, q.names().missing(), items)
+	return q.steps(s.Logger(), prefix, q.names().missing(), items)
 }
 
 // insert runs one transaction of before and of ops, which add n entries. It

@@ -133,6 +133,7 @@ type Registration[T any] struct {
 
 	registry  *Registry[T]
 	path      string
+	log       *slog.Logger
 	publisher publisher
 	updateMu  wait.Mutex // serializes Update
 
@@ -194,7 +195,8 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	if err := zk.ValidPath(k.path); err != nil {
 		return nil, err
 	}
-	data, err := r.encode(in)
+	k.log = s.Logger()
+	data, err := k.encode(in)
 	if err != nil {
 		return nil, err
 	}
@@ -224,14 +226,15 @@ func (r *Registry[T]) codec() Codec[Instance[T]] {
 	return curatorInstances[T]{}
 }
 
-func (r *Registry[T]) encode(in Instance[T]) ([]byte, error) {
+func (k *Registration[T]) encode(in Instance[T]) ([]byte, error) {
+	r := k.registry
 	data, err := r.codec().Encode(in)
 	if err != nil {
 		return nil, err
 	}
 	switch r.Codec.(type) {
 	case nil, JSON[Instance[T]]:
-		warnIfEmptyJSON(r.Session, r.Base, in.Payload, data)
+		warnIfEmptyJSON(k.log, k.path, in.Payload, data)
 	}
 	return data, nil
 }
@@ -270,7 +273,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if in.Name != was.Name || in.ID != was.ID || in.Type != was.Type || !in.Registered.Equal(was.Registered) {
 		return badArgument("update", k.path, "the update is for a different instance")
 	}
-	data, err := k.registry.encode(in)
+	data, err := k.encode(in)
 	if err != nil {
 		return err
 	}

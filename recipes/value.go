@@ -132,9 +132,9 @@ func (v *Value[T]) encode(x T) ([]byte, error) {
 	return data, err
 }
 
-func (v *Value[T]) warnIfEmpty(x T, data []byte) {
+func (v *Value[T]) warnIfEmpty(s *zk.Session, x T, data []byte) {
 	if _, ok := v.codec().(JSON[T]); ok {
-		warnIfEmptyJSON(v.Session, v.Path, x, data)
+		warnIfEmptyJSON(s.Logger(), v.Path, x, data)
 	}
 }
 
@@ -191,8 +191,10 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	if err != nil {
 		return err
 	}
-	defer v.warnIfEmpty(x, data) // The write may first open the session, whose logger gets the warning.
-	return putOn(ctx, v.Session, "set value", v.Path, data)
+	return onSession(ctx, v.Session, "set value", v.Path, func(s *zk.Session) error {
+		v.warnIfEmpty(s, x, data)
+		return put(ctx, s, v.Path, data)
+	})
 }
 
 // SetIf is [Value.Set] if nothing has changed since Get returned at: the znode is the
@@ -204,8 +206,8 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	if err != nil {
 		return err
 	}
-	defer v.warnIfEmpty(x, data)
 	return onSession(ctx, v.Session, "set value", v.Path, func(s *zk.Session) error {
+		v.warnIfEmpty(s, x, data)
 		_, err := replace(ctx, s, zk.Znode{Path: v.Path, Stat: at}, data)
 		if isConflict(err) {
 			return &zk.Error{Op: "set value", Path: v.Path, Code: zk.ErrBadVersion, Err: err}
@@ -237,7 +239,8 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // by its index, if no element has moved, and the list has the same length or a later
 // element has stayed. Any other element is new.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
-	if _, err := session(ctx, v.Session, "update value", v.Path); err != nil {
+	s, err := session(ctx, v.Session, "update value", v.Path)
+	if err != nil {
 		return x, err
 	}
 	if fn == nil {
@@ -259,7 +262,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 		if err != nil {
 			return nil, false, err
 		}
-		v.warnIfEmpty(x, data)
+		v.warnIfEmpty(s, x, data)
 		if known != nil {
 			data = withUnknown(reflect.TypeFor[T](), withoutBOM([]byte(z.Data)), known, data)
 		}

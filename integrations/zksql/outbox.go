@@ -107,7 +107,7 @@ const curatorFrame = 10
 // committed, a relay enqueues it as recipes.Queue.Enqueue would. Enqueue does not
 // talk to the ensemble, so it works without a quorum.
 //
-// It uses q's Path, Codec, Layout and MaxItems, and its Session only to log. The relay's
+// It uses q's Path, Codec, Layout and MaxItems, but needs no Session. The relay's
 // session writes the job, with its own prefix and ACL. Delay counts from this call,
 // by the database's clock. A duplicate by Key or ID is dropped when it is relayed,
 // and Window begins then. So after an outage, jobs with one Key are duplicates even

@@ -57,8 +57,9 @@ type DoubleBarrier struct {
 }
 
 // maxAbandoned bounds the guards against abandoned znodes in one transaction.
-// With more, Enter first waits until they are gone.
-const maxAbandoned = 256
+// With more, Enter first waits until they are gone. It is low, so that they fit
+// into a small MaxTxnOps.
+const maxAbandoned = 8
 
 // NewDoubleBarrier returns a double barrier of size members at path.
 func NewDoubleBarrier(s zk.SessionSource, path string, size int) *DoubleBarrier {

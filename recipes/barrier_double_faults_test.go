@@ -279,3 +279,20 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 		})
 	}
 }
+
+// Each call that gave up costs a later Enter a guard, and those must fit into a transaction.
+func TestDoubleBarrierEntersAfterManyCanceledCalls(t *testing.T) {
+	bubble(t, 1, zktest.Config{Base: zk.Config{MaxTxnOps: 16}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		b := recipes.NewDoubleBarrier(session(t, ctx, c.Member(0)), "/db", 1)
+		c.StallDisk(0, time.Second)
+		for range 20 {
+			brief, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+			_, err := b.Enter(brief)
+			cancel()
+			wants(t, err, context.DeadlineExceeded)
+		}
+		m, err := b.Enter(ctx)
+		must(t, err)
+		must(t, m.Leave(ctx))
+	})
+}

@@ -722,7 +722,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		for _, m := range []*zk.Member{m, other, m} {
 			there.Add(1)
 			all.Go(func() {
-				if err := together(ctx, m, func(context.Context) error {
+				if err := together(ctx, m, "1", func(context.Context) error {
 					if there.Load() != 3 {
 						t.Error("began before all were there")
 					}
@@ -752,7 +752,7 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		var all sync.WaitGroup
 		for _, m := range []*zk.Member{m, other, m} {
 			all.Go(func() {
-				if err := whenAllAreReady(ctx, m); err != nil {
+				if err := whenAllAreReady(ctx, m, "1"); err != nil {
 					t.Error(err)
 				}
 			})

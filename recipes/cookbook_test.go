@@ -591,8 +591,8 @@ func shardedQueue(ctx context.Context, m *zk.Member, work func(job string) error
 	return msg.Ack(ctx)
 }
 
-func together(ctx context.Context, m *zk.Member, compute func(context.Context) error) error {
-	crew := recipes.NewDoubleBarrier(m, "/app/round", 3)
+func together(ctx context.Context, m *zk.Member, run string, compute func(context.Context) error) error {
+	crew := recipes.NewDoubleBarrier(m, "/app/round/"+run, 3)
 	return crew.Do(ctx, compute) // starts when three have entered, returns when all are done
 }
 
@@ -601,8 +601,8 @@ func duringMaintenance(ctx context.Context, m *zk.Member, maintain func(context.
 	return gate.Do(ctx, maintain) // elsewhere: gate.Wait(ctx)
 }
 
-func whenAllAreReady(ctx context.Context, m *zk.Member) error {
-	ready := recipes.NewLatch(m, "/app/ready", 3)
+func whenAllAreReady(ctx context.Context, m *zk.Member, run string) error {
+	ready := recipes.NewLatch(m, "/app/ready/"+run, 3)
 	if _, err := ready.CountDown(ctx); err != nil { // this part is ready
 		return err
 	}

@@ -338,8 +338,10 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 //
 // A user without SharedLimit creates PATH as a container, which is reaped with its
 // limit. If PATH may be one, and nobody has set it yet, SetLimit adds the child
-// PATH/keep in one more write. If that is refused, it logs a warning. The limit then
-// stays until you delete PATH with its children.
+// PATH/keep in one more write. The limit then stays until you delete PATH with
+// [zk.Session.DeleteTree]. If that write is refused, SetLimit logs a warning. A container
+// that was set before gets no child, and is still reaped. That is so if Curator has
+// made it, and a user has filled in the limit.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:

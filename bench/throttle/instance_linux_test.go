@@ -66,8 +66,9 @@ func (in instance) run() error {
 	time.Sleep(time.Second)
 	s := &service{began: time.Now(), children: make(chan struct{}, l.Workers)}
 	s.report = report{map[string]float64{}, map[string]float64{}}
+	retry := recipes.Retry[job]{Timeout: l.Timeout, Failed: recipes.NewQueue[job](m, "/failed")}
 	for _, q := range queues {
-		go q.Work(ctx, l.Workers, recipes.Retry[job]{Timeout: l.Timeout}, func(ctx context.Context, m *recipes.Message[job]) error {
+		go q.Work(ctx, l.Workers, retry, func(ctx context.Context, m *recipes.Message[job]) error {
 			err := s.do(ctx, q, m.Value)
 			s.count(m, err)
 			return err

@@ -559,10 +559,9 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 }
 
 // AwaitClients is for protocol servers. One that shuts down calls it before it ends the
-// connections of [Member.ServeSession]. It returns at once, unless a barrier or a latch of
-// package recipes has opened for this member within the last second, so that clients may still
-// be passing it. It then waits until they have all hung up, at most for the rest of that second
-// and for half of ctx's time.
+// connections of [Member.ServeSession]. It returns at once, except in the second that
+// [Member.Shutdown] gives others to pass a barrier or a latch. It then waits until all clients
+// have hung up, at most for the rest of that second and for half of ctx's time.
 func (m *Member) AwaitClients(ctx context.Context) {
 	if ctx == nil {
 		return

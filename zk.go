@@ -298,10 +298,10 @@ func (m *Member) Close() error {
 // package recipes is stopping on another member. So give ctx more time than their Grace.
 // For jobs that run and have not been told to stop, it stays for a second.
 //
-// For a second after a barrier or a latch of that package has opened for this member, others
-// may still be passing it. For the rest of that second, and at most half of ctx's time, the member
-// serves its Go clients until they hang up. If its stop would end the quorum, it also stays until
-// the other members are stopping too.
+// Others get a second to pass a barrier or a latch of package recipes that has opened for this
+// member, or a latch that it has counted down. For the rest of that second, and at most half of
+// ctx's time, the member serves its Go clients until they hang up. If its stop would end the
+// quorum, it also stays that long, or until the other members are stopping too.
 //
 // With Config.Voters it also hands its vote to the members that stay, and waits
 // up to 30 s for a leader to do that. Only the last three members with a Dir

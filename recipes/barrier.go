@@ -28,7 +28,7 @@ import (
 // passed Wait.
 //
 // If your program exits after a lift or a Wait, end it with [zk.Member.Shutdown],
-// which lets the other waiters pass first.
+// which gives the other waiters a second to pass.
 type Barrier struct {
 	_ noCopy
 

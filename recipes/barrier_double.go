@@ -25,7 +25,7 @@ import (
 // session expires, and that time begins again at each start of the ensemble. So after an
 // interrupted run, a round can begin with a dead member in place of a live one, which then
 // waits for ever. If the program exits after a round, end it with [zk.Member.Shutdown],
-// which lets the others leave first.
+// which gives the others a second to leave.
 //
 // Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
 // for the round that is in progress. The data of ready says who is in the
@@ -372,8 +372,8 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRo
 // that error. The member has still left, and does not hold up the others. After
 // ctx's error, call Leave again to keep waiting for the others. If the session has
 // ended, such a later call fails with [ErrLost] and the session's error. Once Leave
-// has returned nil, or after Release, the error is [ErrReleased]. If there are several
-// calls at the same time, one leaves, and the others wait for it.
+// has returned nil, or if Release came before the first call, the error is [ErrReleased].
+// If there are several calls at the same time, one leaves, and the others wait for it.
 func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")

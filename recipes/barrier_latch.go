@@ -30,7 +30,7 @@ import (
 //
 // Give each run of your program its own path, or the counts of an earlier run open
 // the latch too soon. If the program exits after the latch, end it with
-// [zk.Member.Shutdown], which lets the other waiters pass first.
+// [zk.Member.Shutdown], which gives the other waiters a second to pass.
 type Latch struct {
 	_ noCopy
 

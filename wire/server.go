@@ -256,8 +256,8 @@ func (s *Server) stopError() error {
 // if there are requests without an answer. It does not close sessions, because
 // clients take them to another member.
 //
-// If a barrier or a latch has just opened for the member, Shutdown first goes on
-// serving for up to a second, so that Go clients pass too: see [zk.Member.AwaitClients].
+// If Go clients may be about to pass a barrier or a latch, Shutdown first goes on
+// serving for up to a second: see [zk.Member.AwaitClients].
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	if s.Member != nil {

@@ -60,7 +60,7 @@ const (
 		Member.Digests Member.Done Member.Ephemerals Member.Err Member.ExpectMember Member.Health Member.ID Member.Joined Member.KillSession Member.Leader Member.Leave Member.Listed Member.Live Member.Members Member.OfferClientAddr
 		Member.SetMember Member.Ready Member.RecoverQuorum Member.RemoveMember Member.Restore Member.Role Member.RoleInfo Member.Roles Member.SessionTimeouts Member.Sessions
 		Member.SetClientAddr Member.Shutdown Member.SlowMembers Member.Stats Member.TransferLeadership Member.View Member.WaitZxid Member.Warnings Member.Watches
-		Member.Lag Member.LogWriteHistogram Member.WriteHistogram Member.WriteTimes Member.ServeSession`
+		Member.Lag Member.LogWriteHistogram Member.WriteHistogram Member.WriteTimes Member.ServeSession Member.AwaitClients`
 
 	// These describe the session itself. Its ephemerals are its own.
 	itself = `Session.Close Session.ClusterID Session.Context Session.Deadline Session.Done Session.Err Session.FullPath Session.ID Session.LastZxid Session.Listener

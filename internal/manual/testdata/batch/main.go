@@ -9,7 +9,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,22 +28,26 @@ func finish(ctx context.Context, m *zk.Member, server *wire.Server, run string, 
 	err := recipes.NewDoubleBarrier(m, "/app/round/"+run, 3).Do(ctx, work) // returns when all three are done
 	grace, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	err = errors.Join(err, server.Shutdown(grace)) // if you serve clients
+	err = errors.Join(err, server.Shutdown(grace)) // the port first, if you have one
 	return errors.Join(err, m.Shutdown(grace))
 }
 
 func drain(ctx context.Context, m *zk.Member, run string, send func(context.Context, *recipes.Message[string]) error) error {
 	mail := recipes.NewQueue[string](m, "/app/mail")
-	filled := recipes.NewLatch(m, "/app/filled/"+run, 1) // the producer counts down after its last job
+	filled := recipes.NewLatch(m, "/app/filled/"+run, 1) // the producer counts down at its end, also if it fails
 	empty := errors.New("the queue is empty")
 	working, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	go func() {
 		err := filled.Wait(working)
-		for left := 1; left > 0 && err == nil; left, err = mail.Len(working) {
+		for err == nil {
 			time.Sleep(100 * time.Millisecond)
+			var left int
+			if left, err = mail.Len(working); err == nil && left == 0 {
+				err = empty
+			}
 		}
-		stop(cmp.Or(err, empty))
+		stop(err)
 	}()
 	if err := mail.Work(working, 8, recipes.Retry[string]{}, send); !errors.Is(err, empty) {
 		return err
@@ -52,14 +55,12 @@ func drain(ctx context.Context, m *zk.Member, run string, send func(context.Cont
 	return nil
 }
 
-func produce(ctx context.Context, m *zk.Member, run string, jobs int) error {
-	for i := range jobs {
-		if err := recipes.NewQueue[string](m, "/app/mail").Put(ctx, fmt.Sprint(run, i)); err != nil {
-			return err
-		}
+func produce(ctx context.Context, m *zk.Member, run string, jobs int) (err error) {
+	for i := 0; i < jobs && err == nil; i++ {
+		err = recipes.NewQueue[string](m, "/app/mail").Put(ctx, fmt.Sprint(run, i))
 	}
-	_, err := recipes.NewLatch(m, "/app/filled/"+run, 1).CountDown(ctx)
-	return err
+	_, counted := recipes.NewLatch(m, "/app/filled/"+run, 1).CountDown(ctx)
+	return errors.Join(err, counted)
 }
 
 func check(err error) {
@@ -80,7 +81,9 @@ func main() {
 	go server.Serve(listener)
 	check(finish(ctx, m, server, run, func(ctx context.Context) error {
 		if jobs > 0 {
-			check(produce(ctx, m, run, jobs))
+			if err := produce(ctx, m, run, jobs); err != nil {
+				return err
+			}
 		}
 		return drain(ctx, m, run, func(_ context.Context, job *recipes.Message[string]) error {
 			fmt.Println(job.Value)

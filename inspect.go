@@ -5,12 +5,12 @@ package zk
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
@@ -71,7 +71,8 @@ type LoggedRequest struct {
 // directory's lock, so the member may be running, and the directory may be
 // read-only. It calls each, unless that is nil, for the requests in the log, in
 // order. An error of each ends Inspect. You see what users have stored,
-// whatever access control lists say. Only a backup may come from a pipe.
+// whatever access control lists say. A pipe must have a backup, or the error
+// is [ErrBadArguments].
 //
 // If something is damaged, the error says what, and the Inspection has whatever
 // could be read. Errors: [ErrNoNode] if there is nothing to inspect,
@@ -96,8 +97,8 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 	_, noVotes := os.Stat(filepath.Join(path, boltName))
 	switch {
 	case !info.IsDir() && !info.Mode().IsRegular():
-		if err = in.backup(ctx, path); err != nil {
-			err = fmt.Errorf("only a backup can be read from a pipe: %w", err)
+		if err = in.backup(ctx, path); errors.Is(err, backup.ErrForeign) {
+			return in, reject("inspect", path, ErrBadArguments, "this is a pipe, and has no backup: save it to a file")
 		}
 		return in, inspectError(path, err)
 	case raftstore.IsSegment(path), info.IsDir() && noVotes != nil:

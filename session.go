@@ -321,8 +321,7 @@ func (s *Session) Err() error { return s.lease.Err() }
 // A Remote takes it from its member's last reply. It never goes back on one
 // member, or in one session of a Remote. So after a time without a leader, or
 // if the leader slows its timestamps down, it can be ahead of them. It then
-// stands still until they have caught up. It goes on during an outage, and a
-// write from before the outage does not set it back.
+// stands still until they have caught up. It goes on during an outage.
 func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
 // LastZxid returns the zxid of the last request that the session's member has

@@ -36,6 +36,7 @@ type writerGroup struct {
 	place   *contender // nil if the group is not queued
 	first   time.Time  // when it became first in the wait queue
 	changed time.Time  // when the last of its calls has changed the data; zero before the first
+	cutIn   bool       // it has stopped waiting, so it is not really first
 
 	// Guarded by writerGroups.
 	calls     int
@@ -93,7 +94,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	if m.place != nil {
 		// In a wait queue that takes longer than writerTimeout, many have stopped
 		// waiting. Without a pause, each write would fail all their attempts.
-		if conflicts > maxConflicts {
+		if m.cutIn && conflicts > maxConflicts {
 			err = conflictBackoff.Wait(ctx, conflicts)
 		}
 		return waited, err
@@ -109,6 +110,7 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 		others := waitQueue{blocks: layout.Lock.Contends, timeout: writerTimeout}
 		if err = c.awaitCondition(ctx, func(watching context.Context) (bool, wakeup, error) {
 			blocked, w, err := others.watchPredecessor(watching, c)
+			m.cutIn = w.overdue
 			return !blocked, w, err
 		}); err == nil {
 			m.place, m.first = c, time.Now()

@@ -283,3 +283,23 @@ func TestManyClientsChangeOneZnode(t *testing.T) {
 		})
 	}
 }
+
+// The first writer of a wait queue holds up all others, so it does not pause after
+// conflicts with one that never queues (CNT-L1).
+func TestFirstWriterDoesNotBackOff(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		v, other := recipes.NewValue[int](session(t, ctx, c.Member(0)), "/v"), recipes.NewValue[int](c.Member(0), "/v")
+		must(t, other.Set(ctx, 0))
+		began, attempts := time.Now(), 0
+		_, err := v.Update(ctx, func(n int) (int, error) {
+			if attempts++; attempts < 20 {
+				must(t, other.Set(ctx, attempts))
+			}
+			return n + 1, nil
+		})
+		if took := time.Since(began); err != nil || took > 200*time.Millisecond {
+			t.Errorf("%d attempts took %v, with %v; want at most 200ms", attempts, took, err)
+		}
+	})
+}

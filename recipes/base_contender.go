@@ -100,15 +100,8 @@ func (c *contender) deleteOps() []zk.Op {
 // Held.Guard still passes.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	if len(extra) > 0 {
-		own := c.deleteOps()
-		_, err := c.s.Txn(ctx, append(own, extra...)...)
-		switch txn, ok := errors.AsType[*zk.TxnError](err); {
-		case ok && txn.Index >= len(own), errors.Is(err, zk.ErrRolledBack), overLimit(err):
-			// extra failed, but the znodes must still go
-		case !errors.Is(err, zk.ErrGuard):
+		if done, err := c.removeWith(ctx, extra); done {
 			return err
-		case len(c.more) == 0:
-			return nil
 		}
 	}
 	s := c.s.Unguarded()
@@ -120,6 +113,20 @@ func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 		}
 		return err
 	})
+}
+
+// removeWith tries to delete the znodes together with extra. It is not done if some must still go.
+func (c *contender) removeWith(ctx context.Context, extra []zk.Op) (done bool, err error) {
+	own := c.deleteOps()
+	_, err = c.s.Txn(ctx, append(own, extra...)...)
+	txn, ok := errors.AsType[*zk.TxnError](err)
+	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || overLimit(err) { // extra has failed
+		return false, nil
+	}
+	if errors.Is(err, zk.ErrGuard) { // one znode is gone
+		return len(c.more) == 0, nil
+	}
+	return true, err
 }
 
 // deleteTogether deletes these incarnations of the znodes in one transaction.
@@ -186,6 +193,7 @@ type wakeup struct {
 	changed [2]<-chan zk.Event // unused entries are nil
 	after   time.Duration      // 0: no timer
 	deleted func()             // called if changed[0] reports a deletion; may be nil
+	overdue bool               // there is nothing to wait for only because those ahead have timed out
 }
 
 // awaitCondition calls check until it reports done, and again whenever c's

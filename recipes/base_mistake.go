@@ -51,7 +51,8 @@ func warnIfEmptyJSON[T any](log *slog.Logger, path string, v T, data []byte) {
 	}
 	if t := droppedStruct(reflect.ValueOf(v)); t != nil && emptyStructs.first(t) {
 		logging.Quiet(log).Warn("struct has no exported fields, so it is stored as {} and its data is lost",
-			"type", t.String(), "path", path, "advice", "export its fields, or give it MarshalJSON and UnmarshalJSON")
+			"type", t.String(), "path", path,
+			"advice", "export its fields, give it MarshalJSON and UnmarshalJSON, or store a pointer if that has them")
 	}
 }
 

@@ -52,7 +52,7 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 		if l.timeout > 0 {
 			w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime)
 			if w.after <= 0 {
-				return false, wakeup{}, nil // the nearest contender has timed out, and so have all before it
+				return false, wakeup{overdue: true}, nil // and so are all before the nearest contender
 			}
 		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
 			return false, wakeup{}, strayError(nearest.Path)

@@ -62,7 +62,7 @@ func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
 	if resp.Body == nil || resp.Body == http.NoBody || resp.StatusCode == http.StatusSwitchingProtocols {
 		cancel(nil) // net/http has finished, or handed the connection over
 	} else {
-		resp.Body = cancelingBody{resp.Body, cancel}
+		resp.Body = &cancelingBody{resp.Body, cancel} // a pointer, because callers may compare bodies
 	}
 	return resp, nil
 }
@@ -87,7 +87,7 @@ type cancelingBody struct {
 	cancel context.CancelCauseFunc
 }
 
-func (b cancelingBody) Read(p []byte) (int, error) {
+func (b *cancelingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err != nil {
 		b.cancel(nil)
@@ -95,7 +95,7 @@ func (b cancelingBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b cancelingBody) Close() error {
+func (b *cancelingBody) Close() error {
 	defer b.cancel(nil)
 	return b.ReadCloser.Close()
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -89,6 +90,9 @@ func TestBodyEndsTheContextOfItsRequestButNotOfItsResponse(t *testing.T) {
 			must(t, err)
 			if row.method == "GET" && base.last.Err() != nil {
 				t.Errorf("%s: the request's context has ended before its body", name)
+			}
+			if !reflect.ValueOf(resp.Body).Comparable() {
+				t.Errorf("%s: the body is a %T, so middleware that compares it would panic", name, resp.Body)
 			}
 			row.finish(resp.Body)
 			if base.last.Err() == nil {

@@ -128,6 +128,9 @@ func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
 	return parseBackup(bytes.TrimRight(text, " \t\n"))
 }
 
+// ErrForeign is the cause of the error for a file of an unknown kind.
+var ErrForeign = errors.New("this is not a backup written by zkctl or a member")
+
 // describeForeign says what a file is that begins like no backup.
 func describeForeign(in *bufio.Reader) error {
 	switch head, err := in.Peek(4); {
@@ -138,7 +141,7 @@ func describeForeign(in *bufio.Reader) error {
 	case string(head) == "ZKSN":
 		return damaged("this is a snapshot of Apache ZooKeeper, which zkctl migrate --from-dir takes")
 	}
-	return damaged("this is not a backup written by zkctl or a member")
+	return damaged("%w", ErrForeign)
 }
 
 // parseBackup reads zkctl's kind of backup.

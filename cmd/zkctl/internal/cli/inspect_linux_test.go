@@ -42,6 +42,21 @@ func TestInspectReadsPipe(t *testing.T) {
 	}
 }
 
+func TestLogFromPipeIsNotCalledDamaged(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	m, err := zk.Open(t.Context(), zk.Config{Dir: data})
+	must(t, err)
+	must(t, errors.Join(m.Ready(t.Context()), m.Close()))
+	for _, args := range [][]string{{"inspect", "/dev/stdin"}, {"inspect", "--log", "/dev/stdin"}} {
+		cmd := commandIn(t, t.TempDir(), args...)
+		cmd.Stdin = strings.NewReader(read(t, filepath.Join(data, "log", "1.segment")))
+		if r := testproc.Run(t, cmd); r.Code == 0 || !strings.Contains(r.Stderr, "is a pipe") || strings.Contains(r.Stderr, "damaged") {
+			t.Errorf("%q: got %+v, want an error that names the pipe", args, r)
+		}
+	}
+}
+
 // zk.Inspect opens a named pipe once, and does not wait for it beyond its context.
 func TestLibraryInspectsNamedPipe(t *testing.T) {
 	withServer(t)

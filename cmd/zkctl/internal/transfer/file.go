@@ -68,7 +68,11 @@ func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
 	if err := cmp.Or(err, f.Close()); err != nil {
 		return zk.Inspection{}, err
 	}
-	return inspectFile(ctx, f.Name(), name)
+	in, err := inspectFile(ctx, f.Name(), name)
+	if errors.Is(err, backup.ErrForeign) { // a log is known by its file's name
+		err = exit.Usagef("%s is a pipe, and has no backup or snapshot: save a log to a file with its own name", name)
+	}
+	return in, err
 }
 
 // inspectFile inspects what is at path, and calls it name in errors.

@@ -52,18 +52,18 @@ func Main(args []string) int {
 		return report(os.Stderr, supervisor.Main(args[1], args[2:]))
 	}
 	a := newApp(interrupt.Catch(), interrupt.Release, os.Stdin, os.Stdout, os.Stderr)
-	defer a.conn.close()
-	return report(a.out.err, untilSignal(a.execute, args))
+	code := report(a.out.err, untilSignal(a.execute, args))
+	a.conn.close()
+	if code == exit.Interrupted && a.shell.reading {
+		interrupt.Raise()
+	}
+	return code
 }
 
 // untilSignal runs a command. If a signal comes that the command does not
 // accept, it has failed, whatever it returns: its work may be incomplete.
 func untilSignal(execute func(context.Context, []string) error, args []string) error {
-	ctx := interrupt.Context()
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	err := execute(ctx, args)
+	err := execute(interrupt.Context(), args)
 	return cmp.Or(interrupt.Err(), err)
 }
 

@@ -148,7 +148,7 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 	zkctl(t, "", "create", "/a", "on").want(t, 0, "/a\n")
 	for i, args := range []string{
 		"", "set /a -", "set /a @/dev/stdin", "create /b @fifo", "queue enqueue /a -", "restore -", "import fifo",
-		"-f fifo", "digest", "inspect fifo", "inspect --log fifo", "recover fifo new", "--auth @fifo ls /",
+		"digest", "-f fifo", "inspect fifo", "inspect --log fifo", "recover fifo new", "--auth @fifo ls /",
 		"--ca fifo status", "reconfig --file fifo", "migrate --from-config fifo", "serve --config fifo",
 	} {
 		t.Run(args, func(t *testing.T) {
@@ -159,13 +159,48 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 			p := testproc.Start(t, cmd)
 			io.WriteString(pipe, "delete /a") // the start of a line, which must not run
 			eventually(t, "it reads", func() bool { return unread(t, pipe) == 0 })
-			if code := p.Stop(t, []os.Signal{os.Interrupt, sigterm}[i%2]); code != exit.Interrupted {
+			if code := p.Stop(t, []os.Signal{sigterm, os.Interrupt}[i%2]); code != exit.Interrupted {
 				t.Errorf("exit code %d, want %d", code, exit.Interrupted)
 			}
 			wantFiles(t, dir, 1)
 		})
 	}
 	zkctl(t, "", "get", "/a").want(t, 0, "on\n")
+}
+
+// bash goes on with its own script, unless the program has died of the interrupt.
+func TestInterruptBetweenCommandsKillsAfterCleanup(t *testing.T) {
+	withServer(t)
+	dir := t.TempDir()
+	pipe := namedPipe(t, dir)
+	cmd := commandIn(t, dir)
+	cmd.Stdin = pipe
+	p := testproc.Start(t, cmd)
+	io.WriteString(pipe, "create -e /a\n")
+	p.Line(t)
+	io.WriteString(pipe, "create /b")
+	eventually(t, "it reads", func() bool { return unread(t, pipe) == 0 })
+	p.Stop(t, os.Interrupt)
+	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGINT {
+		t.Errorf("it has ended with %v, want SIGINT", cmd.ProcessState)
+	}
+	zkctl(t, "", "ls", "/").want(t, 0, "zookeeper\n")
+}
+
+// The check would reach the last line, and reject it.
+func TestSignalEndsCheckOfScript(t *testing.T) {
+	t.Parallel()
+	dir := dirWith(t, "script", strings.Repeat("get /a\n", 500_000)+"nonsense\n")
+	script, err := os.Open(filepath.Join(dir, "script"))
+	must(t, err)
+	defer script.Close()
+	cmd := commandIn(t, dir)
+	cmd.Stdin = script
+	p := testproc.Start(t, cmd)
+	eventually(t, "it has read the script", func() bool { return unread(t, script) == 0 })
+	if code := p.Stop(t, sigterm); code != exit.Interrupted {
+		t.Errorf("exit code %d, want %d", code, exit.Interrupted)
+	}
 }
 
 func TestSignalEndsWaitForFullPipe(t *testing.T) {
@@ -289,7 +324,6 @@ func TestShellOutlivesInterruptsAndCleansUp(t *testing.T) {
 			p := startOnPty(t, commandIn(t, dir))
 			p.awaitPrompt()
 			p.enters("create -e /on-duty", "\n/on-duty\r\n")
-			p.enters("restore -", "cannot be used")
 			p.types("backup fifo\r", "")
 			eventually(t, "the backup has begun", func() bool { return unread(t, pipe) > 0 })
 			p.types(ctrlC, "zk> ")

@@ -50,24 +50,13 @@ func (i *input) confirm(question string) error {
 	return exit.Usagef("not done")
 }
 
-var errHasCommands = exit.Usagef("- cannot be used: commands are being read from the standard input")
-
-// checkFile rejects the FILE - in an interactive shell. Its terminal has no end
-// of file, and a read that an interrupt has abandoned would swallow a key.
-func (i *input) checkFile(name string) error {
-	if name == "-" && i.ask != nil {
-		return errHasCommands
-	}
-	return nil
-}
-
 // parseData returns the bytes that a DATA argument stands for.
 func (i *input) parseData(text string) ([]byte, error) {
 	switch {
 	case i.literal:
 	case text == "-":
 		if i.hasCommands {
-			return nil, errHasCommands
+			return nil, exit.Usagef("- cannot be used: commands are being read from the standard input")
 		}
 		return io.ReadAll(interrupt.Reader(i.in))
 	case strings.HasPrefix(text, "@"):

@@ -142,9 +142,6 @@ func (g *jobCommands) restoreCommand() *cobra.Command {
 			"  zkctl restore --delete last-night.gz /app",
 		Args: arguments(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := g.stdin.checkFile(args[0]); err != nil {
-				return err
-			}
 			b, err := transfer.ReadBackup(args[0], g.stdin.in)
 			if err != nil {
 				return err
@@ -179,9 +176,6 @@ func (g *jobCommands) importCommand() *cobra.Command {
 			"  zkctl import --to /copy app.json",
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := g.stdin.checkFile(args[0]); err != nil {
-				return err
-			}
 			list, err := transfer.ReadExport(args[0], g.stdin.in)
 			if err != nil {
 				return err

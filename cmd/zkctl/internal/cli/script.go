@@ -4,6 +4,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -22,13 +23,14 @@ const maxLine = 4 << 20
 // fails. It checks all lines of a file before it runs the first. It runs the
 // lines of a pipe as they come, because the writer may wait for each result.
 func (s *shell) runScript(ctx context.Context) error {
+	s.reading = true
 	text, stream, err := s.openScript()
 	if err != nil {
 		return err
 	}
 	if stream == nil {
 		err := s.forEachCommand(strings.NewReader(text), func(_ int, words []string, _ bool) error {
-			return s.check(ctx, words)
+			return cmp.Or(interrupt.Err(), s.check(ctx, words))
 		})
 		if err != nil {
 			return fmt.Errorf("%w; no command was run", err)
@@ -39,7 +41,12 @@ func (s *shell) runScript(ctx context.Context) error {
 		if differs {
 			s.out.Notef("line %d: %s", line, differsNote)
 		}
-		return untilSignal(s.execute, words)
+		if err := interrupt.Context().Err(); err != nil {
+			return err
+		}
+		err := untilSignal(s.execute, words)
+		s.reading = err == nil
+		return err
 	})
 }
 
@@ -55,7 +62,7 @@ func (s *shell) openScript() (text string, stream io.Reader, err error) {
 		text, err = textfile.Decode(s.file, b)
 		return text, nil, err
 	}
-	in := bufio.NewReader(interrupt.Reader(s.stdin.in))
+	in := bufio.NewReader(interrupt.TextReader(s.stdin.in))
 	first, _ := in.Peek(2)
 	isUTF16 := string(first) == "\xff\xfe" || string(first) == "\xfe\xff"
 	if !isUTF16 && !isRegularFile(s.stdin.in) {

@@ -35,6 +35,7 @@ type shell struct {
 	file    string // --file
 	syntax  string // --syntax
 	running bool
+	reading bool // it runs a script, and no command has failed, so a signal has come between two
 	history []string
 }
 

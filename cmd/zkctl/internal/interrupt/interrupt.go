@@ -8,6 +8,7 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+	"time"
 )
 
 var (
@@ -30,6 +31,20 @@ func Catch() context.Context {
 
 // Release lets the next SIGINT kill the process.
 func Release() { signal.Reset(os.Interrupt) }
+
+// Raise lets a SIGINT that nobody has accepted kill the process, where the system
+// can do that. Only then does bash end its own script too.
+func Raise() {
+	mu.Lock()
+	defer mu.Unlock()
+	if command.Err() == nil || life.Err() != nil {
+		return
+	}
+	Release()
+	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(os.Interrupt) == nil {
+		time.Sleep(grace) // another thread may get the signal
+	}
+}
 
 // Context returns the context for a command. It ends at the next signal, or has
 // ended if no command may start.

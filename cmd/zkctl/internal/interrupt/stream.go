@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/zk/zk/internal/wait"
 )
 
 // grace is how long a call may take if it still matters after a signal.
@@ -66,6 +68,30 @@ func (r reader) Read(p []byte) (int, error) {
 	own := make([]byte, min(len(p), maxChunk)) // an abandoned read must not have p
 	n, err := await(finishing, func() (int, error) { return r.from.Read(own) })
 	return copy(p, own[:n]), err
+}
+
+// signalLag is how much later than the end of a pipe zkctl may learn of the signal
+// that has killed its writer.
+const signalLag = 50 * time.Millisecond
+
+// TextReader is Reader for what a script acts on at once. If the data ends in the
+// middle of a line, it first makes sure that no signal has cut it off.
+func TextReader(r io.Reader) io.Reader { return &textReader{from: Reader(r)} }
+
+type textReader struct {
+	from    io.Reader
+	midLine bool
+}
+
+func (r *textReader) Read(p []byte) (int, error) {
+	n, err := r.from.Read(p)
+	if n > 0 {
+		r.midLine = p[n-1] != '\n'
+	}
+	if ctx := Context(); err == io.EOF && r.midLine && !wait.Sleep(ctx, signalLag) {
+		return n, ctx.Err()
+	}
+	return n, err
 }
 
 // Writer returns a writer that fails at a signal. The write that it abandons may
@@ -128,5 +154,5 @@ func ReadFile(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(Reader(f))
+	return io.ReadAll(TextReader(f))
 }

@@ -61,3 +61,15 @@ func TestAcceptedSIGTERMLeavesTimeToFinish(t *testing.T) {
 		}
 	})
 }
+
+// The pipe ends a moment before the signal that has killed its writer arrives.
+func TestTextThatASignalHasCutOffIsNotWhole(t *testing.T) {
+	for text, want := range map[string]error{"delete /a": context.Canceled, "delete /a/b\n": nil} {
+		synctest.Test(t, func(t *testing.T) {
+			defer time.AfterFunc(time.Millisecond, fakeSIGTERM(t)).Stop()
+			if _, err := io.ReadAll(TextReader(strings.NewReader(text))); !errors.Is(err, want) {
+				t.Errorf("%q: got %v, want %v", text, err, want)
+			}
+		})
+	}
+}

@@ -54,7 +54,7 @@ func Main(args []string) int {
 	a := newApp(interrupt.Catch(), interrupt.Release, os.Stdin, os.Stdout, os.Stderr)
 	code := report(a.out.err, untilSignal(a.execute, args))
 	a.conn.close()
-	if code == exit.Interrupted && a.shell.reading {
+	if a.shell.reading { // even after a success: the interrupt may have ended the script's pipe
 		interrupt.Raise()
 	}
 	return code

@@ -58,7 +58,7 @@ func (i *input) parseData(text string) ([]byte, error) {
 		if i.hasCommands {
 			return nil, exit.Usagef("- cannot be used: commands are being read from the standard input")
 		}
-		return io.ReadAll(interrupt.Reader(i.in))
+		return io.ReadAll(interrupt.TextReader(i.in))
 	case strings.HasPrefix(text, "@"):
 		b, err := interrupt.ReadFile(text[1:])
 		if err != nil {

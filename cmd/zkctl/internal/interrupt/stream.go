@@ -74,7 +74,7 @@ func (r reader) Read(p []byte) (int, error) {
 // that has killed its writer.
 const signalLag = 50 * time.Millisecond
 
-// TextReader is Reader for what a script acts on at once. If the data ends in the
+// TextReader is Reader for data that has no mark at its end. If that comes in the
 // middle of a line, it first makes sure that no signal has cut it off.
 func TextReader(r io.Reader) io.Reader { return &textReader{from: Reader(r)} }
 

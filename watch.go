@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/watchqueue"
 )
 
 // EventType says what happened to a znode.
@@ -75,6 +76,15 @@ func (c eventChan) Send(ev watch.Event) { c <- publicEvent(ev) }
 func (c eventChan) Len() int            { return len(c) }
 func (c eventChan) Cap() int            { return cap(c) }
 func (c eventChan) Close()              { close(c) }
+
+// eventQueue is the queue of a recipes.Cache as a watch.Channel.
+type eventQueue struct {
+	*watchqueue.Queue[Event]
+	room int
+}
+
+func (q eventQueue) Send(ev watch.Event) { q.Put(publicEvent(ev)) }
+func (q eventQueue) Cap() int            { return q.room + watch.Reserve }
 
 // WatchKind says which events a persistent watch receives.
 type WatchKind uint8
@@ -174,8 +184,15 @@ type Watch struct {
 // and no EventOverflow. A watch on its parent gets an [EventChildren], if the parent
 // has stayed. A [Feed] reports every gap.
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
-	events := make(eventChan, s.lease.Limits.WatchBuffer+watch.Reserve)
-	r, from, err := s.watch(ctx, path, kind, events)
+	var events eventChan
+	var sink watch.Channel
+	if q := watchqueue.FromContext[Event](ctx); q != nil {
+		sink = eventQueue{q, watchqueue.Room(s.lease.Limits.WatchBuffer)}
+	} else {
+		events = make(eventChan, s.lease.Limits.WatchBuffer+watch.Reserve)
+		sink = events
+	}
+	r, from, err := s.watch(ctx, path, kind, sink)
 	if err != nil {
 		return nil, err
 	}

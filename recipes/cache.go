@@ -13,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/watchqueue"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -24,11 +25,15 @@ import (
 //
 // Cost: no message and no write. It has one local watch, which [zk.Stats] counts
 // as two if Depth is 1. It takes one local read for each change; a client reads
-// up to 256 changed znodes in one round trip. It reads everything again at the
-// start, after a change of session, and if changes come faster than it can
-// follow. The copy shares its data with this member's tree, and takes some 250
-// bytes more for each znode. A consumer of Changes that does not keep up keeps
-// one old version of the copy alive.
+// up to 256 changed znodes in one round trip. The copy shares its data with this
+// member's tree, and takes some 250 bytes more for each znode. A consumer of
+// Changes that does not keep up keeps one old version of the copy alive.
+//
+// It reads everything again after a change of session, and if changes come faster
+// than it can follow. Its watch has room for a burst of 4,096 events by default: 32
+// times [zk.Config.WatchBuffer], up to 65,536, but never less than WatchBuffer. A
+// client also reads everything again when it reconnects, if it has missed a change
+// or there are more than 1,024 znodes below Root. With Depth 1 those do not count.
 //
 // The copy is a moment behind the member, also for the caller's own writes:
 // compare Zxid. Stale says when it may be further behind.
@@ -357,19 +362,20 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	if c.Depth == 1 {
 		kind = zk.WatchNode
 	}
-	w, err := s.Watch(ctx, c.Root, kind|zk.WatchAccess)
+	events := watchqueue.New[zk.Event]()
+	w, err := s.Watch(watchqueue.NewContext(ctx, events), c.Root, kind|zk.WatchAccess)
 	if err != nil {
 		return err
 	}
 	defer w.Close()
 	defer c.fresh.stop()
-	todo := &subtree.Backlog{Events: w.Events(), Whole: true}
+	todo := &subtree.Backlog{Events: events, Whole: true}
 	for attempt := 0; ; {
 		todo.Drain()
 		c.fresh.lacks(todo.Since)
-		late := &subtree.Backlog{Events: w.Events()}
+		late := &subtree.Backlog{Events: events}
 		err := s.View(ctx, func(v *zk.View) error {
-			// The channel now has every event up to v. The late paths are read
+			// The queue now has every event up to v. The late paths are read
 			// in this round and again in the next: the watch coalesces events,
 			// so a path may have changed again after v without a second event.
 			late.Drain()
@@ -394,9 +400,7 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 			return w.Err()
 		}
 		attempt, todo = 0, late
-		if !todo.Pending() {
-			todo.Wait()
-		}
+		todo.Wait()
 	}
 }
 

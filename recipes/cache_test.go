@@ -276,9 +276,9 @@ func scribble(ctx context.Context, s *zk.Session, r *rand.Rand) error {
 // A cache always equals the tree at its zxid. Consumers that apply its changes
 // reach the same state, however slow they are.
 func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
-	for _, buffer := range []int{8, 128} { // with a small buffer the watch overflows all the time
+	for _, buffer := range []int{1, 128} { // with a small buffer each burst overflows the watch
 		t.Run(fmt.Sprint("buffer=", buffer), func(t *testing.T) {
-			testsize.LongUnless(t, buffer == 8)
+			testsize.LongUnless(t, buffer == 1)
 			bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: buffer}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(0, time.Millisecond)
 				at := follower(t, ctx, c)
@@ -337,6 +337,15 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 						}
 					})
 				}
+				var flicker []zk.Op
+				for range 100 {
+					flicker = append(flicker, zk.OpCreate("/r/a/burst", nil, zk.Parents), zk.OpDelete("/r/a/burst", zk.AnyVersion))
+				}
+				for range 10 {
+					time.Sleep(20 * time.Millisecond)
+					_, err := s.Txn(ctx, flicker...)
+					must(t, err)
+				}
 				writers.Wait()
 				must(t, c.Quiesce(ctx))
 				time.Sleep(100 * time.Millisecond) // the last state is compared too
@@ -354,6 +363,9 @@ func TestCacheMatchesTreeAtItsZxid(t *testing.T) {
 				all.Wait()
 				for _, mir := range mirrors {
 					wants(t, mir.err, zk.ErrClosed)
+				}
+				if buffer == 1 && resets == 0 {
+					t.Error("no cache was reset, want overflows")
 				}
 				t.Logf("%d resets, %d zxids compared", resets, len(history))
 				synctest.Wait()

@@ -48,8 +48,8 @@ type Func func(Event)
 // Send calls f.
 func (f Func) Send(ev Event) { f(ev) }
 
-// Channel is a Sink that is a buffered channel. It is an interface because the
-// channel's element type belongs to package zk.
+// Channel is a Sink that is a buffered channel, or a queue in its place. It is an
+// interface because the element type belongs to package zk.
 type Channel interface {
 	Sink
 	Len() int

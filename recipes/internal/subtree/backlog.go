@@ -6,15 +6,16 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/watchqueue"
 	"github.com/zk/zk/internal/zkpath"
 )
 
 // Backlog collects the paths that must be read again.
 type Backlog struct {
-	Events <-chan zk.Event // for Wait and Drain
-	Whole  bool            // read the whole tree again
-	Ended  bool            // the watch has ended
-	Since  time.Time       // when the first event was recorded
+	Events *watchqueue.Queue[zk.Event] // for Wait and Drain
+	Whole  bool                        // read the whole tree again
+	Ended  bool                        // the watch has ended
+	Since  time.Time                   // when the first event was recorded
 
 	paths  map[string]struct{}
 	access map[string]struct{} // the roots of subtrees that an ACL has opened or closed
@@ -24,33 +25,29 @@ type Backlog struct {
 // more.
 const maxBacklog = 1 << 16
 
-// Pending reports whether there is anything to do.
-func (b *Backlog) Pending() bool { return b.Whole || b.Ended || len(b.paths)+len(b.access) > 0 }
-
-// Wait records at least one event.
+// Wait records events until there is something to do.
 func (b *Backlog) Wait() {
-	ev, ok := <-b.Events
-	b.record(ev, ok)
+	for !b.Whole && !b.Ended && len(b.paths)+len(b.access) == 0 {
+		<-b.Events.Ready()
+		b.Drain()
+	}
 }
 
 // Drain records the pending events without blocking.
 func (b *Backlog) Drain() {
-	for !b.Ended {
-		select {
-		case ev, ok := <-b.Events:
-			b.record(ev, ok)
-		default:
-			return
-		}
+	events, closed := b.Events.Take()
+	for _, ev := range events {
+		b.record(ev)
 	}
+	b.Ended = b.Ended || closed
 }
 
-func (b *Backlog) record(ev zk.Event, ok bool) {
+func (b *Backlog) record(ev zk.Event) {
 	if b.Since.IsZero() {
 		b.Since = time.Now()
 	}
 	switch {
-	case !ok || ev.Type == zk.EventSession:
+	case ev.Type == zk.EventSession:
 		b.Ended = true
 	case ev.Type == zk.EventOverflow:
 		b.Whole = true

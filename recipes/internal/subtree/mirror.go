@@ -284,7 +284,7 @@ func (w *mirrorWatch) locked(fn func()) {
 
 func (w *mirrorWatch) record(ev zk.Event) {
 	w.locked(func() {
-		w.todo.record(ev, true)
+		w.todo.record(ev)
 		w.heard.Add(1)
 	})
 }

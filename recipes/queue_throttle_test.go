@@ -301,7 +301,7 @@ func TestJobsWithOneAttemptAreNotRisked(t *testing.T) {
 		defer h.work(40)()
 		for range 60 {
 			h.put(1, cpuJob{CPU: 2 * time.Second})
-			time.Sleep(timeSlice)
+			time.Sleep(250 * time.Millisecond) // Within one lap, chance would decide how many start before it ends.
 		}
 		time.Sleep(2 * time.Minute)
 		h.want("done", &h.done, 60, 60)

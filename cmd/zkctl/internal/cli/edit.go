@@ -26,7 +26,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 		Args: arguments(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := context.WithoutCancel(cmd.Context()) // the editor handles interrupts
-			defer interrupt.Accept()
+			defer interrupt.AcceptForChild(!g.conn.shared)
 			c, err := g.conn.Session(ctx)
 			if err != nil {
 				return err

@@ -16,6 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/lock"
 	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
@@ -80,6 +81,13 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 
 // runLocked runs a job with the lock of package recipes, if the servers allow.
 func (g *jobCommands) runLocked(ctx context.Context, job lock.Job) error {
+	var started bool
+	job.OnStart = func() { started = true }
+	defer func() { // after the release, which must not wait
+		if started {
+			interrupt.AcceptForChild(!g.conn.shared)
+		}
+	}()
 	s, err := g.conn.recipeSession(ctx)
 	if err == nil {
 		return job.Run(ctx, s)

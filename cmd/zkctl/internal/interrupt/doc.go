@@ -5,7 +5,8 @@
 // command then returns as after any error, so that it cleans up, and zkctl
 // closes its session and restores the terminal.
 //
-// A command that gets a signal has failed, unless it calls [Accept].
+// A command that gets a signal has failed, unless it calls [Accept] or
+// [AcceptForChild].
 //
 // Signals come to the whole process, so the package has one state for all
 // callers. Its functions are safe for concurrent use.

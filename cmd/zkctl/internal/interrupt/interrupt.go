@@ -9,14 +9,20 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/zk/zk/internal/wait"
 )
+
+// signalLag is how much later zkctl may notice a signal than the end of another
+// process that has got it too.
+const signalLag = 50 * time.Millisecond
 
 var (
 	mu       sync.Mutex             // guards the following
 	life     = context.Background() // ends at SIGTERM
 	command  = life                 // also ends at SIGINT
 	stop     context.CancelFunc     // of command
-	accepted bool                   // a command has accepted the SIGTERM
+	accepted bool                   // no signal is a failure any more, and no command follows
 )
 
 // Catch handles the signals for the rest of the process. It returns a context
@@ -54,9 +60,9 @@ func Context() context.Context {
 	return command
 }
 
-// Accept says that the signals so far are no failure: they are how the caller is
-// meant to end, or they were for its child. After SIGINT the next command gets
-// a new context. After SIGTERM there is no next command.
+// Accept says that the signals so far are no failure, because the caller is meant
+// to end at one. After SIGINT the next command gets a new context. After SIGTERM
+// there is no next command.
 func Accept() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -65,6 +71,19 @@ func Accept() {
 		defer stop() // only after the new context listens, or a signal in between would kill the process
 		command, stop = signal.NotifyContext(life, os.Interrupt)
 	}
+}
+
+// AcceptForChild is Accept for a command whose child has ended, and may have handled
+// a signal that zkctl has yet to notice. Unless the command is the last, it waits for that.
+func AcceptForChild(last bool) {
+	if !last {
+		wait.Sleep(Context(), signalLag)
+		Accept()
+		return
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	accepted = true
 }
 
 // Err returns context.Canceled if a signal has come that nobody has accepted.

@@ -50,8 +50,8 @@ func await[T any](patient func() bool, call func() (T, error)) (none T, err erro
 	return none, ctx.Err()
 }
 
-// finishing reports whether a command has accepted a SIGTERM. It may still print
-// its result, and its script may be at its end.
+// finishing reports whether the last command has accepted the signals. It may still
+// print its result, and its script may be at its end.
 func finishing() bool {
 	mu.Lock()
 	defer mu.Unlock()
@@ -69,10 +69,6 @@ func (r reader) Read(p []byte) (int, error) {
 	n, err := await(finishing, func() (int, error) { return r.from.Read(own) })
 	return copy(p, own[:n]), err
 }
-
-// signalLag is how much later than the end of a pipe zkctl may learn of the signal
-// that has killed its writer.
-const signalLag = 50 * time.Millisecond
 
 // TextReader is Reader for data that has no mark at its end. If that comes in the
 // middle of a line, it first makes sure that no signal has cut it off.

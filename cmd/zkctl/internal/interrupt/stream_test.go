@@ -73,3 +73,19 @@ func TestTextThatASignalHasCutOffIsNotWhole(t *testing.T) {
 		})
 	}
 }
+
+// A child handles a signal and exits, a moment before zkctl notices that signal.
+func TestLateSignalOfAChildIsNoFailure(t *testing.T) {
+	for _, last := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			time.AfterFunc(time.Millisecond, fakeSIGTERM(t))
+			began := time.Now()
+			AcceptForChild(last)
+			took := time.Since(began)
+			<-Context().Done()
+			if err := Err(); err != nil || last && took != 0 {
+				t.Errorf("last %t: got %v after %v, want no failure, and no wait for the last", last, err, took)
+			}
+		})
+	}
+}

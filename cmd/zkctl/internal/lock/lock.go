@@ -14,7 +14,6 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 	"github.com/zk/zk/cmd/zkctl/internal/supervisor"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/recipes"
@@ -26,6 +25,7 @@ type Job struct {
 	Try     bool          // do not wait for another holder
 	Wait    time.Duration // bounds the wait, if it is positive
 	Command supervisor.Command
+	OnStart func() // called before the command starts
 }
 
 var errHeld = exit.WithCode(errors.New("another client holds the lock"), zk.ErrNodeExists)
@@ -187,8 +187,8 @@ func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervis
 func (j Job) supervise(
 	ctx context.Context, token zk.Zxid, first supervisor.Lease, renew func(context.Context, chan<- supervisor.Lease),
 ) error {
-	// The command handles a signal itself, so that is no failure, and must not end the renewals.
-	defer interrupt.Accept()
+	j.OnStart()
+	// The command handles an interrupt itself, so that must not end the renewals.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	leases := make(chan supervisor.Lease)
 	var renewing sync.WaitGroup

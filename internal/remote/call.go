@@ -265,7 +265,7 @@ func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {
 	q := Request{Kind: KindWrite, Ops: ops, N: int64(guards)}
-	size := len(q.Append(nil)) + headerBytes
+	size := q.length() + headerBytes
 	for {
 		c, err := l.startWrite(ctx, &q, size)
 		if err != nil {

@@ -3,9 +3,7 @@
 package remote
 
 import (
-	"bufio"
 	"net"
-	"slices"
 	"sync"
 	"time"
 
@@ -37,9 +35,8 @@ type Conn struct {
 	pacer   pacer
 	written sync.Cond // a write has returned
 	ahead   []byte    // frames that go before queued
-	queued  []byte
+	queued  buffer
 	total   uint64 // bytes that were ever queued
-	spare   []byte
 	writing bool
 	failed  bool
 }
@@ -47,7 +44,7 @@ type Conn struct {
 // NewConn returns a Conn without a timeout, which sends messages whole and in order.
 func NewConn(nc net.Conn) *Conn {
 	meter, nc := socket.MeterOf(nc), socket.Guard(nc)
-	c := &Conn{nc: nc, meter: meter, reader: reader{in: bufio.NewReaderSize(nc, idleBuffer), began: time.Now()}}
+	c := &Conn{nc: nc, meter: meter, reader: reader{began: time.Now()}}
 	c.written.L, c.longest = &c.mu, MaxRequest
 	return c
 }
@@ -68,7 +65,7 @@ func (c *Conn) setRequestLimit(n int) {
 
 // fullLocked reports whether so many bytes are unsent that requests wait and
 // SendEvent overflows. One large value is not enough for that.
-func (c *Conn) fullLocked() bool { return len(c.queued) > 2*c.longest }
+func (c *Conn) fullLocked() bool { return len(c.queued.b) > 2*c.longest }
 
 // Pace lets SendAhead overtake, and holds other messages back so that they delay
 // it by little of the session's timeout. Only the reader may call it, and it
@@ -105,7 +102,7 @@ func (c *Conn) SendAhead(m Message) {
 func (c *Conn) Drained() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.queued) == 0
+	return len(c.queued.b) == 0
 }
 
 // SendEvent is Send for an event of a persistent watch. If the client does not
@@ -115,7 +112,7 @@ func (c *Conn) Drained() bool {
 func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.total-uint64(len(c.queued)) < *marked {
+	if c.total-uint64(len(c.queued.b)) < *marked {
 		return
 	}
 	full := c.fullLocked()
@@ -135,7 +132,7 @@ func (c *Conn) Reply(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.queueLocked(m)
-	if c.writing || c.in.Buffered() > 0 || c.paced && len(c.queued) > minFlight {
+	if c.writing || len(c.in.b) > 0 || c.paced && len(c.queued.b) > minFlight {
 		c.startLocked()
 		return
 	}
@@ -199,16 +196,17 @@ func (c *Conn) Flush() {
 
 func (c *Conn) queueLocked(m Message) {
 	if !c.failed {
-		before := len(c.queued)
-		c.queued = appendFrame(c.queued, frameMessage, m)
-		c.total += uint64(len(c.queued) - before)
+		before := len(c.queued.b)
+		c.queued.reserve(sizeOf(m))
+		c.queued.b = appendFrame(c.queued.b, frameMessage, m)
+		c.total += uint64(len(c.queued.b) - before)
 		c.meter.MessageSent()
 	}
 }
 
 // startLocked has what is queued written in the background.
 func (c *Conn) startLocked() {
-	if !c.writing && len(c.ahead)+len(c.queued) > 0 {
+	if !c.writing && len(c.ahead)+len(c.queued.b) > 0 {
 		c.writing = true
 		go func() {
 			c.mu.Lock()
@@ -220,13 +218,14 @@ func (c *Conn) startLocked() {
 
 // writeLocked writes until nothing more may be sent. It releases the lock meanwhile.
 func (c *Conn) writeLocked() {
-	for b := c.takeLocked(); len(b) > 0; b = c.takeLocked() {
+	for out := c.takeLocked(); len(out.b) > 0; out = c.takeLocked() {
 		timeout := c.timeout
 		c.mu.Unlock()
 		if timeout > 0 {
 			c.nc.SetWriteDeadline(time.Now().Add(timeout))
 		}
-		_, err := c.nc.Write(b)
+		_, err := c.nc.Write(out.b)
+		out.release()
 		if err != nil {
 			c.Abort()
 		}
@@ -234,7 +233,6 @@ func (c *Conn) writeLocked() {
 		if err != nil {
 			c.failLocked()
 		}
-		c.spare = emptied(b)
 		c.written.Broadcast()
 	}
 	c.writing = false
@@ -242,27 +240,20 @@ func (c *Conn) writeLocked() {
 }
 
 // takeLocked removes the frames that may be sent now from the queues.
-func (c *Conn) takeLocked() []byte {
-	b, rest := c.pacer.take(append(c.spare, c.ahead...), c.queued)
-	if len(rest) == 0 {
-		rest = emptied(c.queued)
-	} else if cap(rest) <= idleBuffer { // it may be the end of a large array, which must not be kept
-		rest = slices.Clone(rest)
+func (c *Conn) takeLocked() (out buffer) {
+	out.reserve(len(c.ahead) + c.pacer.room(len(c.queued.b)))
+	out.b, c.queued.b = c.pacer.take(append(out.b, c.ahead...), c.queued.b)
+	if len(c.queued.b) == 0 {
+		c.queued.release()
 	}
-	c.ahead, c.queued = emptied(c.ahead), rest
-	return b
-}
-
-// emptied returns b to be used again, unless it is too large to keep.
-func emptied(b []byte) []byte {
-	if cap(b) > idleBuffer {
-		return nil
+	if c.ahead = c.ahead[:0]; cap(c.ahead) > idleBuffer {
+		c.ahead = nil
 	}
-	return b[:0]
+	return out
 }
 
 func (c *Conn) failLocked() {
-	c.failed, c.ahead, c.queued = true, nil, nil
+	c.failed, c.ahead, c.queued = true, nil, buffer{}
 	c.written.Broadcast()
 }
 

@@ -3,11 +3,9 @@
 package remote
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"io"
 	"net"
 	"sync/atomic"
 	"time"
@@ -17,12 +15,16 @@ import (
 // request.
 const maxHeld = 2 * maxFlight
 
+// busyBuffer is the room that a connection borrows for the rest of a frame, and
+// for what has arrived behind it.
+const busyBuffer = 64 << 10
+
 // reader is the part of a Conn that belongs to the goroutine that reads.
 type reader struct {
-	in        *bufio.Reader
-	long      bytes.Buffer // the parts of a message so far
-	owed      int          // bytes to acknowledge
-	held      [][]byte     // requests that wait until the client takes its replies
+	in        buffer   // has arrived, and was not taken yet
+	long      buffer   // the parts of a message so far
+	owed      int      // bytes to acknowledge
+	held      [][]byte // requests that wait until the client takes its replies
 	heldBytes int
 
 	began       time.Time
@@ -34,7 +36,7 @@ type reader struct {
 func (c *Conn) Silence() time.Duration { return time.Since(c.began) - time.Duration(c.heard.Load()) }
 
 // Receiving reports whether a message has arrived in part.
-func (c *Conn) Receiving() bool { return c.long.Len() > 0 }
+func (c *Conn) Receiving() bool { return len(c.long.b) > 0 }
 
 // Read returns the next message, which is valid until the next call.
 func (c *Conn) Read(limit int) ([]byte, error) {
@@ -75,6 +77,9 @@ func (c *Conn) NextRequest() ([]byte, error) {
 
 // readFrame reads one frame, and returns the message that it completes, if any.
 func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) {
+	if !c.Receiving() {
+		c.long.release()
+	}
 	c.armFor(headBytes)
 	if c.interrupted.Load() { // after the deadline is set, because Interrupt does it the other way round
 		return 0, nil, net.ErrClosed
@@ -93,7 +98,7 @@ func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) 
 		c.resume(n)
 		return kind, nil, nil
 	case frameAhead:
-		message, err = c.readBody(new(bytes.Buffer), n, limit, true)
+		message, err = c.readBody(new(buffer), n, limit, true)
 		return kind, message, err
 	case frameMessage, framePart:
 		message, err = c.readBody(&c.long, n, limit, kind == frameMessage)
@@ -104,35 +109,49 @@ func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) 
 
 // readBody adds n bytes to the parts of a message. After the last it returns
 // the message, and empties parts.
-func (c *Conn) readBody(parts *bytes.Buffer, n, limit int, last bool) ([]byte, error) {
-	if size := parts.Len() + n; size > limit {
+func (c *Conn) readBody(parts *buffer, n, limit int, last bool) ([]byte, error) {
+	if size := len(parts.b) + n; size > limit {
 		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrMalformed, size, limit)
 	}
 	c.armFor(n)
-	if last && parts.Len() == 0 && n <= idleBuffer {
-		return c.take(n)
+	b, err := c.take(n)
+	if err != nil || last && len(parts.b) == 0 {
+		return b, err
 	}
-	// The buffer grows as bytes arrive, so a false length costs little memory.
-	parts.Grow(min(n, 64<<10) + bytes.MinRead)
-	if _, err := io.CopyN(parts, c.in, int64(n)); err != nil || !last {
-		return nil, err
+	parts.reserve(n)
+	if parts.b = append(parts.b, b...); !last {
+		return nil, nil
 	}
-	message := parts.Bytes()
-	*parts = bytes.Buffer{}
-	return message, nil
+	b, parts.b = parts.b, nil
+	return b, nil
 }
 
 // armFor sets the deadline if reading n bytes may block.
 func (c *Conn) armFor(n int) {
-	if c.timeout > 0 && c.in.Buffered() < n {
+	if c.timeout > 0 && len(c.in.b) < n {
 		c.nc.SetReadDeadline(time.Now().Add(c.timeout))
 	}
 }
 
+// take returns the next n bytes, which are valid until the next call.
 func (c *Conn) take(n int) ([]byte, error) {
-	b, err := c.in.Peek(n)
-	c.in.Discard(len(b))
-	return b, err
+	for in := &c.in; len(in.b) < n; {
+		switch missing := n - len(in.b); {
+		case len(in.b) == 0 && n <= headBytes: // the next frame may be long in coming
+			in.release()
+			in.reserve(idleBuffer)
+		case cap(in.b)-len(in.b) < min(missing, busyBuffer):
+			// The buffer grows as bytes arrive, so a false length costs little memory.
+			in.reserve(max(min(missing, 3*len(in.b)), busyBuffer-len(in.b), min(missing, busyBuffer)))
+		}
+		got, err := c.nc.Read(in.b[len(in.b):cap(in.b)])
+		if in.b = in.b[:len(in.b)+got]; err != nil && len(in.b) < n {
+			return nil, err
+		}
+	}
+	b := c.in.b[:n:n]
+	c.in.b = c.in.b[n:]
+	return b, nil
 }
 
 // Interrupt makes Read fail from now on. Sending still works.

@@ -34,6 +34,14 @@ func requestLimit(l session.Limits) int {
 // Message is anything that a Conn sends.
 type Message interface{ Append(b []byte) []byte }
 
+// sizeOf returns about how many bytes a message's frame takes. Too few only cost a copy.
+func sizeOf(m Message) int {
+	if m, ok := m.(interface{ size() int }); ok {
+		return m.size()
+	}
+	return headerBytes
+}
+
 // ErrVersion means that a Hello is in a version that this release does not know.
 var ErrVersion = errors.New("the client speaks a newer protocol than this member")
 
@@ -250,6 +258,22 @@ func (q *Request) Append(b []byte) []byte {
 	return state.AppendOps(codec.AppendString(codec.AppendString(b, q.Path), q.After), q.Ops)
 }
 
+func (q *Request) size() int {
+	size := headerBytes + len(q.Path) + len(q.After)
+	for i := range q.Ops {
+		size += len(q.Ops[i].Path) + len(q.Ops[i].Data) + 16
+	}
+	return size
+}
+
+// length returns exactly how many bytes Append adds.
+func (q *Request) length() int {
+	var scratch buffer
+	defer scratch.release()
+	scratch.reserve(q.size())
+	return len(q.Append(scratch.b))
+}
+
 // ReadRequest decodes a Request.
 func ReadRequest(b []byte) (q Request, err error) {
 	r := codec.NewReader(b)
@@ -320,15 +344,23 @@ func (p *Reply) Append(b []byte) []byte {
 }
 
 // Fits reports whether a reply of Names or Changes stays within MaxReply.
-func (p *Reply) Fits() bool {
-	size := 1 << 10 // for the other fields
+func (p *Reply) Fits() bool { return p.size() <= MaxReply }
+
+func (p *Reply) size() int {
+	size := 256 // for the other fields
 	for _, name := range p.Names {
 		size += len(name) + 3
 	}
 	for i := range p.Changes {
 		size += len(p.Changes[i].Path) + len(p.Changes[i].Data) + 128
 	}
-	return size <= MaxReply
+	for i := range p.Nodes {
+		size += p.Nodes[i].Size()
+	}
+	for i := range p.Outcome.Steps {
+		size += len(p.Outcome.Steps[i].Path) + stepBytes
+	}
+	return size
 }
 
 func readReply(r *codec.Reader) *Reply {

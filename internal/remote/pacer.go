@@ -5,7 +5,6 @@ package remote
 import (
 	"encoding/binary"
 	"math"
-	"slices"
 	"time"
 )
 
@@ -74,6 +73,19 @@ func (p *pacer) acknowledged(n int) {
 	}
 }
 
+// room returns the most bytes that take appends, if n are queued. It may go beyond
+// the limit by one part, and adds a few heads.
+func (p *pacer) room(n int) int {
+	if p.delay == 0 || n == 0 {
+		return n
+	}
+	limit := p.limit()
+	if p.flight >= limit {
+		return 0
+	}
+	return min(n, limit-p.flight+limit/4) + 16*headBytes
+}
+
 // take appends to out what may be sent now of queued, which has whole messages.
 // It cuts long ones into parts, and returns the rest.
 func (p *pacer) take(out, queued []byte) (_, rest []byte) {
@@ -81,7 +93,6 @@ func (p *pacer) take(out, queued []byte) (_, rest []byte) {
 		return append(out, queued...), nil
 	}
 	limit := p.limit()
-	out = slices.Grow(out, max(min(len(queued), limit-p.flight), 0)+16*headBytes)
 	part := limit / 4 // so that acknowledgements come in while more is on its way
 	for len(queued) > 0 && p.flight < limit {
 		n := int(binary.BigEndian.Uint32(queued))

@@ -142,7 +142,8 @@ func (c *Conn) take(n int) ([]byte, error) {
 			in.reserve(idleBuffer)
 		case cap(in.b)-len(in.b) < min(missing, busyBuffer):
 			// The buffer grows as bytes arrive, so a false length costs little memory.
-			in.reserve(max(min(missing, 3*len(in.b)), busyBuffer-len(in.b), min(missing, busyBuffer)))
+			step := min(missing, max(3*len(in.b), busyBuffer))
+			in.reserve(max(step, busyBuffer-len(in.b)))
 		}
 		got, err := c.nc.Read(in.b[len(in.b):cap(in.b)])
 		if in.b = in.b[:len(in.b)+got]; err != nil && len(in.b) < n {

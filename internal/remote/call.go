@@ -36,6 +36,8 @@ type call struct {
 	err    error
 	conn   *connection // on which it was last sent
 	sent   bool
+	left   bool                       // its caller waits no more
+	woken  *Conn                      // that expects its caller
 	weight int                        // of a write, in the window
 	late   func(state.Outcome, error) // of a write whose caller has left
 }
@@ -124,9 +126,7 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		l.watches[c.ID] = w
 	}
 	l.mu.Unlock()
-	select {
-	case <-c.done:
-	case <-ctx.Done():
+	if !l.await(ctx, c) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.calls[c.ID] != nil {
@@ -135,6 +135,23 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 		}
 	}
 	return c, c.err
+}
+
+// await waits until c is complete, and reports false if ctx is canceled first. In
+// both cases no request waits for this caller afterwards.
+func (l *Link) await(ctx context.Context, c *call) (done bool) {
+	select {
+	case <-c.done:
+		done = true
+	case <-ctx.Done():
+		l.mu.Lock()
+		c.left = true
+		l.mu.Unlock()
+	}
+	if c.woken != nil {
+		c.woken.arrive()
+	}
+	return done
 }
 
 // gaveUpLocked returns the cause for a call whose ctx has ended, with the reason
@@ -271,9 +288,7 @@ func (l *Link) Write(
 		if err != nil {
 			return state.Outcome{}, err
 		}
-		select {
-		case <-c.done:
-		case <-ctx.Done():
+		if !l.await(ctx, c) {
 			return l.leaveWrite(ctx, c, late)
 		}
 		if !c.overtaken() {

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// idleBuffer is what a connection keeps for each purpose. It is small, because
-	// a member has thousands of idle ones.
+	// idleBuffer is the size of the buffer with which a connection waits for bytes.
+	// It is small, because a member has thousands of idle connections.
 	idleBuffer = 1 << 10
 
 	// maxAhead is how many bytes may wait to overtake. Only a client that reads
@@ -39,6 +39,7 @@ type Conn struct {
 	total   uint64 // bytes that were ever queued
 	writing bool
 	failed  bool
+	gatherer
 }
 
 // NewConn returns a Conn without a timeout, which sends messages whole and in order.
@@ -81,11 +82,11 @@ func (c *Conn) Send(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.queueLocked(m)
-	c.startLocked()
+	c.gatherLocked()
 }
 
-// SendAhead is Send for a renewal or its reply. After Pace it goes before all
-// that is queued.
+// SendAhead is Send for a renewal or its reply. It waits for no other message, and
+// after Pace it goes before all that is queued.
 func (c *Conn) SendAhead(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -151,7 +152,7 @@ func (c *Conn) acknowledge() {
 		c.ahead = appendHead(c.ahead, frameAck, c.owed)
 	}
 	c.owed = 0
-	c.startLocked()
+	c.gatherLocked()
 }
 
 // resume sends more, now that the other end has taken n bytes.
@@ -206,6 +207,7 @@ func (c *Conn) queueLocked(m Message) {
 
 // startLocked has what is queued written in the background.
 func (c *Conn) startLocked() {
+	c.gatherer.stop()
 	if !c.writing && len(c.ahead)+len(c.queued.b) > 0 {
 		c.writing = true
 		go func() {

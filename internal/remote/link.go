@@ -334,6 +334,10 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	}
 	if c != nil {
 		l.failures = 0
+		if !c.left {
+			c.woken = cn.Conn
+			cn.expect()
+		}
 		l.completeLocked(c, p, nil)
 	}
 	l.mu.Unlock()

@@ -248,7 +248,7 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	if err != nil {
 		return nil, Stat{}, z, public(err)
 	}
-	return copyData(&n), publicStat(&n.Stat), z, nil
+	return n.Copy(), publicStat(&n.Stat), z, nil
 }
 
 // Stat is [Listener.Read] for exists: it sets the watch whether or not the znode exists. A
@@ -376,7 +376,7 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 		case q.Children:
 			return ReadResult{Names: q.Names, Stat: publicStat(&q.Node.Stat)}
 		}
-		return ReadResult{Data: copyData(&q.Node), Stat: publicStat(&q.Node.Stat), Uncounted: q.Uncounted}
+		return ReadResult{Data: q.Node.Copy(), Stat: publicStat(&q.Node.Stat), Uncounted: q.Uncounted}
 	}), z, nil
 }
 

@@ -45,14 +45,6 @@ func publicZnode(prefix string, n *session.Node) Znode {
 	return Znode{state.TrimPrefix(prefix, n.Path), n.Data, publicStat(&n.Stat)}
 }
 
-// copyData returns a znode's data as Get does.
-func copyData(n *session.Node) []byte {
-	if n.Null {
-		return nil
-	}
-	return []byte(n.Data)
-}
-
 // Zxid is an int64 that orders every write of the ensemble. It is the
 // replicated state's own counter, and every write request takes one, even if it
 // fails. It never repeats and never goes back, not even when a backup is
@@ -222,11 +214,11 @@ func (s *Session) get(ctx context.Context, path string, opts []ReadOption, r *wa
 	if err := s.beginRead(ctx, &at, opts); err != nil {
 		return nil, Stat{}, err
 	}
-	n, _, err := s.lease.Backend.Get(ctx, at, r)
+	data, st, err := s.lease.Backend.GetCopy(ctx, at, r)
 	if err != nil {
 		return nil, Stat{}, public(err)
 	}
-	return copyData(&n), publicStat(&n.Stat), nil
+	return data, publicStat(&st), nil
 }
 
 // GetString is [Session.Get] without the copy.

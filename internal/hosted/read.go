@@ -76,6 +76,12 @@ func (s *Session) Get(
 	return node, z, err
 }
 
+// GetCopy implements session.Backend.
+func (s *Session) GetCopy(ctx context.Context, at session.Target, r *watch.Receiver) ([]byte, state.Stat, error) {
+	n, _, err := s.Get(ctx, at, r)
+	return n.Copy(), n.Stat, err
+}
+
 // Exists implements session.Backend.
 func (s *Session) Exists(
 	ctx context.Context, at session.Target, r *watch.Receiver,

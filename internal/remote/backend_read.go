@@ -52,6 +52,15 @@ func (s *Session) Get(ctx context.Context, at session.Target, r *watch.Receiver)
 	return nodeOf(&p.Nodes[0]), 0, nil
 }
 
+// GetCopy implements session.Backend.
+func (s *Session) GetCopy(ctx context.Context, at session.Target, r *watch.Receiver) ([]byte, state.Stat, error) {
+	p, err := s.callOne(ctx, at, Request{Kind: KindGet, Watch: WatchOnceData, asBytes: true}, r)
+	if err != nil {
+		return nil, state.Stat{}, err
+	}
+	return p.bytes, p.Nodes[0].Stat, nil
+}
+
 // Exists implements session.Backend.
 func (s *Session) Exists(
 	ctx context.Context, at session.Target, r *watch.Receiver,

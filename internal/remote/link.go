@@ -284,7 +284,7 @@ func (l *Link) read(cn *connection) error {
 			}
 			return err
 		}
-		m, err := ReadResponse(b)
+		m, err := ReadResponse(b, l.asBytes)
 		if err != nil {
 			return err
 		}
@@ -305,6 +305,14 @@ func (l *Link) read(cn *connection) error {
 			return nil
 		}
 	}
+}
+
+// asBytes reports whether the caller of a request wants its data as bytes.
+func (l *Link) asBytes(id uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := l.calls[id]
+	return c != nil && c.asBytes
 }
 
 // handleReply reports whether the connection is still of use.

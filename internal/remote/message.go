@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"time"
@@ -249,6 +250,8 @@ type Request struct {
 	Since       state.Zxid // the client has all events up to here
 	Acked       uint64     // the client has the outcomes of all writes up to here
 	Ops         []state.Op
+
+	asBytes bool // is not sent; see Reply.bytes
 }
 
 // Append implements Message.
@@ -321,6 +324,10 @@ type Reply struct {
 	Outcome state.Outcome
 	Changes []feed.Change
 	Stale   bool
+
+	// bytes takes the place of the Data of the only node, if the request has asBytes.
+	// A caller that got a string would have to copy it once more. Null data is nil.
+	bytes []byte
 }
 
 // Append implements Message.
@@ -363,7 +370,7 @@ func (p *Reply) size() int {
 	return size
 }
 
-func readReply(r *codec.Reader) *Reply {
+func readReply(r *codec.Reader, asBytes func(id uint64) bool) *Reply {
 	p := &Reply{
 		ID: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Code: state.Code(r.Int32()),
 		N: r.Varint(), Reason: r.String(), More: r.Bool(),
@@ -371,7 +378,13 @@ func readReply(r *codec.Reader) *Reply {
 	}
 	p.Nodes = make([]Node, r.Count(15))
 	for i := range p.Nodes {
-		p.Nodes[i] = Node{r.String(), r.String(), r.Bool(), r.Bool(), state.ReadStat(r)}
+		path, data := r.String(), r.Bytes()
+		p.Nodes[i] = Node{path, "", r.Bool(), r.Bool(), state.ReadStat(r)}
+		if n := &p.Nodes[i]; len(p.Nodes) > 1 || n.Null || !asBytes(p.ID) {
+			n.Data = string(data)
+		} else {
+			p.bytes = bytes.Clone(data)
+		}
 	}
 	p.Stale, p.Changes = r.Bool(), make([]feed.Change, r.Count(15))
 	for i := range p.Changes {
@@ -404,11 +417,12 @@ type End struct{}
 // Append implements Message.
 func (End) Append(b []byte) []byte { return append(b, tagEnd) }
 
-// ReadResponse decodes a *Reply, an *Event or an End.
-func ReadResponse(b []byte) (m Message, err error) {
+// ReadResponse decodes a *Reply, an *Event or an End, which does not refer to b.
+// asBytes returns that field of the request with an ID.
+func ReadResponse(b []byte, asBytes func(id uint64) bool) (m Message, err error) {
 	switch r := codec.NewReader(b); r.Byte() {
 	case tagReply:
-		m = readReply(&r)
+		m = readReply(&r, asBytes)
 		return m, done(&r)
 	case tagEvent:
 		m = &Event{

@@ -60,7 +60,7 @@ func TestFormatsOfMessages(t *testing.T) {
 		Ops: []state.Op{{Kind: state.Set, Path: "/q", Data: "d", Version: 6}},
 	})
 
-	responses := samplesOf(t, f, func(m *Message, b []byte) []byte { return (*m).Append(b) }, ReadResponse)
+	responses := samplesOf(t, f, func(m *Message, b []byte) []byte { return (*m).Append(b) }, readAsSent)
 	responses.Pin("end", End{})
 	responses.Pin("event", &Event{Watch: 3, Type: watch.EventChildren, Path: "/p", Zxid: 5})
 	stat := state.Stat{

@@ -86,8 +86,13 @@ func FuzzRequest(f *testing.F) {
 	})
 }
 
+// readAsSent decodes a response into the fields from which it was encoded.
+func readAsSent(b []byte) (Message, error) {
+	return ReadResponse(b, func(uint64) bool { return false })
+}
+
 func FuzzResponse(f *testing.F) {
-	fuzzDecoder(f, ReadResponse, End{}, &Event{Watch: 1, Type: watch.EventDeleted, Path: "/p", Zxid: 2}, &Reply{
+	fuzzDecoder(f, readAsSent, End{}, &Event{Watch: 1, Type: watch.EventDeleted, Path: "/p", Zxid: 2}, &Reply{
 		ID: 1, Zxid: 2, Now: 3, Code: state.ErrNoNode, Reason: "r", N: 4, More: true, Stale: true,
 		Nodes: []Node{{"/p", "d", true, false, stat}}, Names: []string{"n"}, ACL: []state.ACL{{Perm: 1, Scheme: "s", ID: "i"}},
 		Outcome: state.Outcome{Zxid: 5, Steps: []state.Result{{Path: "/q", Stat: stat}}},

@@ -31,6 +31,9 @@ type Backend interface {
 	Exists(ctx context.Context, at Target, r *watch.Receiver) (st state.Stat, ok bool, z state.Zxid, err error)
 	Children(ctx context.Context, at Target, r *watch.Receiver) ([]string, state.Stat, state.Zxid, error)
 
+	// GetCopy is Get for a caller that may change the data, which is nil if it is null.
+	GetCopy(ctx context.Context, at Target, r *watch.Receiver) ([]byte, state.Stat, error)
+
 	GetACL(ctx context.Context, at Target) ([]state.ACL, state.Stat, state.Zxid, error)
 
 	// These two read the page of children that follows after, by name and by
@@ -143,6 +146,14 @@ type Node struct {
 	Path, Data string
 	Null       bool
 	Stat       state.Stat
+}
+
+// Copy returns a copy of the data, or nil if it is null.
+func (n *Node) Copy() []byte {
+	if n.Null {
+		return nil
+	}
+	return []byte(n.Data)
 }
 
 // FirstPage is the size of a scan's first page. It is small, because many

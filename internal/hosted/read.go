@@ -5,6 +5,7 @@ package hosted
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/zk/zk/internal/session"
@@ -134,12 +135,13 @@ type lister struct {
 
 // begin fixes the listing. The caller holds the read lock.
 func (l *lister) begin(n *state.Znode) {
+	l.dir = n.Path()
 	if n.NumChildren() <= stepSize {
 		l.names = make([]string, 0, n.NumChildren())
 		l.step(&n.Content)
 		return
 	}
-	l.dir, l.rest = n.Path(), l.replica.detachChildren(n)
+	l.rest = l.replica.detachChildren(n)
 }
 
 // step adds the next names. The caller holds the read lock.
@@ -148,8 +150,9 @@ func (l *lister) step(c *state.Content) {
 	if len(l.names) > 0 {
 		after = l.names[len(l.names)-1]
 	}
+	start := len(strings.TrimSuffix(l.dir, "/")) + 1 // a search for the slash would load each path from memory
 	state.ChildrenAfter(c, l.dir, after, func(n *state.Znode) bool {
-		l.names = append(l.names, zkpath.Base(n.Path()))
+		l.names = append(l.names, n.Path()[start:])
 		return len(l.names) < end
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/zk/zk/internal/codec"
@@ -457,10 +458,20 @@ func appendStrings(b []byte, list []string) []byte {
 	return b
 }
 
+// readStrings lets short strings share an allocation. It is small, because a caller
+// that keeps one string keeps all of it.
 func readStrings(r *codec.Reader) []string {
+	const blockBytes = 256
 	list := make([]string, r.Count(1))
+	var block strings.Builder
 	for i := range list {
-		list[i] = r.String()
+		b := r.Bytes()
+		if block.Cap()-block.Len() < len(b) {
+			block.Reset()
+			block.Grow(max(len(b), min(len(b)+r.Len(), blockBytes)))
+		}
+		block.Write(b)
+		list[i] = block.String()[block.Len()-len(b):]
 	}
 	return list
 }

@@ -4,6 +4,7 @@ package zkproto
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/zk/zk"
 )
@@ -37,7 +38,11 @@ func AppendBuffer(b, p []byte) []byte {
 
 // AppendStrings writes a vector of strings.
 func AppendStrings(b []byte, ss []string) []byte {
-	b = AppendInt(b, int32(len(ss)))
+	size := 4 + StatSize // which often follows
+	for _, s := range ss {
+		size += 4 + len(s)
+	}
+	b = AppendInt(slices.Grow(b, size), int32(len(ss)))
 	for _, s := range ss {
 		b = AppendString(b, s)
 	}

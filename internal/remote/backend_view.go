@@ -4,6 +4,7 @@ package remote
 
 import (
 	"context"
+	"slices"
 
 	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/state"
@@ -93,6 +94,7 @@ type walker struct {
 	view  *sessionView
 	root  session.Target
 	after string // the last path that the member has passed
+	page  []session.Node
 }
 
 func (w *walker) Next() (nodes []session.Node, more bool, err error) {
@@ -100,11 +102,12 @@ func (w *walker) Next() (nodes []session.Node, more bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
+	w.page = slices.Grow(w.page[:0], len(p.Nodes))
 	for i := range p.Nodes {
 		if n := &p.Nodes[i]; !n.PathOnly {
-			nodes = append(nodes, nodeOf(n))
+			w.page = append(w.page, nodeOf(n))
 		}
 		w.after = p.Nodes[i].Path
 	}
-	return nodes, p.More && len(p.Nodes) > 0, nil
+	return w.page, p.More && len(p.Nodes) > 0, nil
 }

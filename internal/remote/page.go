@@ -105,6 +105,7 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 		if last == nil || state.Wide.BadPath(q.After) != "" || !zkpath.Within(q.After, q.Path) {
 			return state.ErrBadArguments
 		}
+		g.Reply.Nodes = make([]Node, 0, MaxPage) // the page before this one was full
 		room := g.walkBelow(v, q.After, last, "")
 		for path := q.After; room && path != q.Path; path = zkpath.Parent(path) {
 			dir, c := v.Get(zkpath.Parent(path))

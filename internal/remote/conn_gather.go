@@ -11,7 +11,7 @@ const (
 	maxGather   = time.Millisecond
 )
 
-// gatherer is the part of a Conn that lets requests share a system call (RS-15).
+// gatherer is the part of a Conn that lets requests share a system call (RS-18).
 // One read often brings many replies, and their callers often send again at once.
 // So a request waits for the callers that have been woken and have not run yet.
 // The Conn's mutex guards it.

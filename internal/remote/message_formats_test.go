@@ -22,8 +22,8 @@ import (
 var _ = []any{
 	Hello{false, "", 0, 0, "", 0, "", nil, 0, 0},
 	Welcome{false, Ensemble{"", 0}, 0, "", 0, "", 0, 0, 0, nil, nil, session.Limits{}, 0, 0, 0},
-	Request{0, 0, "", "", 0, 0, 0, 0, 0, nil},
-	Reply{0, 0, 0, 0, "", 0, false, []Node{{"", "", false, false, state.Stat{}}}, nil, nil, state.Outcome{}, nil, false},
+	Request{0, 0, "", "", 0, 0, 0, 0, 0, nil, false},
+	Reply{0, 0, 0, 0, "", 0, false, []Node{{"", "", false, false, state.Stat{}}}, nil, nil, state.Outcome{}, nil, false, nil},
 	Event{0, 0, "", 0},
 }
 

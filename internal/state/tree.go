@@ -346,8 +346,8 @@ func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 		btreeOf(c.children()).Ascend(fn)
 		return
 	}
-	pivot := Named(zkpath.Join(dir, name))
-	btreeOf(c.children()).AscendGreaterOrEqual(pivot, func(n *Znode) bool { return n.Path() == pivot.Path() || fn(n) })
+	// No path lies between a path and the same with a zero byte added.
+	btreeOf(c.children()).AscendGreaterOrEqual(Named(zkpath.Join(dir, name+"\x00")), fn)
 }
 
 // ChildBefore returns the child of c that precedes name.

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// idleBuffer is the size of the buffer with which a connection waits for bytes.
-	// It is small, because a member has thousands of idle connections.
+	// idleBuffer is what an idle connection keeps to read into. It is small, because
+	// a member has thousands of them.
 	idleBuffer = 1 << 10
 
 	// maxAhead is how many bytes may wait to overtake. Only a client that reads

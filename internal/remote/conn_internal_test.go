@@ -65,7 +65,7 @@ func TestWhatWaitsForWokenCallers(t *testing.T) {
 	}
 }
 
-// After a burst, both ends of a connection have nothing but a small buffer to wait with.
+// With the first renewal after a burst, each end of a connection has only a small buffer left.
 func TestIdleConnectionKeepsOneSmallBuffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
@@ -79,8 +79,12 @@ func TestIdleConnectionKeepsOneSmallBuffer(t *testing.T) {
 				}
 			})
 		}
-		for i := range cap(arrived) {
+		for i := range cap(arrived) - len(conns) {
 			conns[i%2].Send(&Request{Path: strings.Repeat("x", i*i*10)})
+		}
+		synctest.Wait()
+		for _, c := range conns {
+			c.SendAhead(&Request{Kind: KindRenew})
 		}
 		synctest.Wait()
 		if len(arrived) != cap(arrived) {

@@ -15,13 +15,13 @@ import (
 // request.
 const maxHeld = 2 * maxFlight
 
-// busyBuffer is the room that a connection borrows for the rest of a frame, and
-// for what has arrived behind it.
+// busyBuffer is the room that a busy connection borrows, to read many frames at once.
 const busyBuffer = 64 << 10
 
 // reader is the part of a Conn that belongs to the goroutine that reads.
 type reader struct {
 	in        buffer   // has arrived, and was not taken yet
+	burst     int      // bytes that have arrived since in was last empty, up to busyBuffer
 	long      buffer   // the parts of a message so far
 	owed      int      // bytes to acknowledge
 	held      [][]byte // requests that wait until the client takes its replies
@@ -137,16 +137,19 @@ func (c *Conn) armFor(n int) {
 func (c *Conn) take(n int) ([]byte, error) {
 	for in := &c.in; len(in.b) < n; {
 		switch missing := n - len(in.b); {
-		case len(in.b) == 0 && n <= headBytes: // the next frame may be long in coming
+		case len(in.b) == 0 && n <= headBytes:
+			// It expects as much as came the last time. So a renewal makes the buffer small again.
 			in.release()
-			in.reserve(idleBuffer)
+			in.reserve(min(c.burst+1, busyBuffer))
+			c.burst = 0
 		case cap(in.b)-len(in.b) < min(missing, busyBuffer):
 			// The buffer grows as bytes arrive, so a false length costs little memory.
 			step := min(missing, max(3*len(in.b), busyBuffer))
 			in.reserve(max(step, busyBuffer-len(in.b)))
 		}
 		got, err := c.nc.Read(in.b[len(in.b):cap(in.b)])
-		if in.b = in.b[:len(in.b)+got]; err != nil && len(in.b) < n {
+		in.b, c.burst = in.b[:len(in.b)+got], min(c.burst+got, busyBuffer)
+		if err != nil && len(in.b) < n {
 			return nil, err
 		}
 	}

@@ -31,7 +31,7 @@ import (
 
 var soakRounds = flag.Int("soak.rounds", 60, "rounds of TestSoak, each of which sets the clocks ahead by two months")
 
-// holdData are the uses whose znodes the program has to delete, as spec/operations.md says.
+// holdData are the uses whose znodes the program has to delete, as docs/rare-cases.md says.
 var holdData = []string{
 	"Migrate", "NewBarrier", "NewCounter", "NewCron", "NewLatch", "NewModel", "NewQueue", "NewShardedQueue", "NewTree", "NewTwoPhase",
 }

@@ -51,7 +51,7 @@ func TestRecoverServesFromOneMember(t *testing.T) {
 	}
 }
 
-// These are the steps of "Clocks that were ahead" in docs/internals/spec/operations.md.
+// These are the steps of "Clocks that were ahead" in docs/rare-cases.md.
 func TestWayBackFromATimeInTheFuture(t *testing.T) {
 	testsize.SkipByDefault(t, "it runs several servers in real time")
 	t.Parallel()

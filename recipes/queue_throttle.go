@@ -27,7 +27,8 @@ const (
 )
 
 // throttle keeps the computing jobs of one Work few. More would finish no sooner, and the
-// session's heartbeats wait for a processor behind them all.
+// session's heartbeats wait for a processor behind them all. A session bears a mean wait
+// of a fifteenth of its timeout.
 //
 // It measures two things. The delay is how long a goroutine waits for a processor, and a
 // lap is one sample of it. The load is the number of goroutines that have or want a
@@ -35,16 +36,14 @@ const (
 // Otherwise the load may reach a ceiling: the host's own load, and a share for the jobs.
 // Above the ceiling the throttle holds back, which cuts the limit by the excess.
 //
-// Go does not tell whose goroutines compute. So the host's load shows only while few jobs
-// run. If many run and none ends, the throttle guesses that they wait, and raises the
-// ceiling by a step. Its patience is the time before such a guess. A wrong guess adds to
-// the load, so the patience grows once that may do harm: the delay nears what the session
-// bears, a job has timed out, or another Work has jobs, whose timeouts it would not see.
-// It also grows beside a job's last attempt. Any attempt counts as that if the job has a
-// Timeout and no dead-letter queue.
+// Go does not tell whose goroutines compute, and the delay alone varies too much: going by
+// it would starve waiting jobs on a busy host. So the throttle estimates the host's load,
+// which shows only while few jobs run. If many run and none ends, it guesses that they wait,
+// and raises the ceiling by a step. Otherwise parents would wait for their children for ever.
+// Its patience is the time before such a guess.
 //
 // In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
-// a test, and the reasons are in D74.
+// a test. D74 has the order of the aims, and says why the rules are frozen.
 type throttle struct {
 	loops, share int
 	step         int           // how many jobs the limit rises by, and may run beside the older ones
@@ -192,6 +191,7 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	}
 	t.load = min(count, t.load+1+(count-t.load)/4)         // Goroutines that only wake up cause spikes.
 	running := min(t.jobs, int(t.scheduler.Jobs().Load())) // The others are being acknowledged.
+	// This fades slowly, so that it outlasts a burst of the host.
 	t.waitingJobs = max(running-count, t.waitingJobs*15/16)
 	t.learn(now)
 	room := t.loops
@@ -237,7 +237,8 @@ func (t *throttle) learn(now time.Time) {
 	if t.load < last.load {
 		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
-	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share) // Jobs must not fill the host's gaps.
+	// Jobs must not fill the host's gaps. They take only a margin of each, though long ones add up over several.
+	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share)
 	// The jobs of other calls of Work count as the host's up to one share, or the calls would outbid each other.
 	host := t.load - max(t.jobs, processJobs-t.share)
 	due, patience := t.patience(processJobs)
@@ -256,7 +257,14 @@ func (t *throttle) learn(now time.Time) {
 }
 
 // patience returns how long to hold back before a guess, and the patience after that guess.
-// While jobs end, or once more may do harm, it quadruples if the load has risen with the jobs.
+//
+// While no job ends, it guesses quickly, so that short jobs pass long ones that compute. In return,
+// the host's writes take up to three times as long beside jobs of several seconds.
+//
+// A wrong guess adds to the load. So the patience quadruples if the load has risen with the jobs, while
+// jobs end or once more may do harm: the delay nears what the session bears, a job has timed out, or
+// another Work has jobs, whose timeouts it would not see. A job's last attempt is at risk too. Any
+// attempt counts as that if the job has a Timeout and no dead-letter queue.
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
 	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.lastAttempts.Load() == 0
@@ -274,6 +282,7 @@ func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 
 // timedOut notes that a job has missed a deadline. The first time that too many jobs compute then,
 // the throttle takes back its guesses. It reports whether the job began before that, and so is not to blame.
+// That happens only once, so a job that hangs still becomes a dead letter.
 func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

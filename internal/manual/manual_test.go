@@ -57,6 +57,7 @@ var elsewhere = map[string]string{
 	"docs/kubernetes.md yaml":                  "TestKubernetesPageShowsTheFiles",
 	"README.md sh":                             "TestInstallInstructionsWork; the others are what CI runs",
 	"docs/internals/contributing.md sh":        "they are what CI runs",
+	"docs/internals/testing.md sh":             "they repeat other tests",
 
 	"registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))": "TestCollectorMatchesMetricsPage of internal/e2e",
 	"go install github.com/zk/zk/cmd/zkctl@latest":      "TestInstallInstructionsWork",

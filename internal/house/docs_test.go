@@ -20,6 +20,8 @@ var (
 	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 	docFence = regexp.MustCompile("(?ms)^```.*?^```$")
 	heading  = regexp.MustCompile(`(?m)^#{1,6} +(.*)$`)
+	codeLine = regexp.MustCompile(`(?m)^Code: .*(?:\n.+)*`) // to the end of its paragraph
+	codeSpan = regexp.MustCompile("`([^`]+)`")
 )
 
 // docs are the Markdown files of the repository.
@@ -106,7 +108,7 @@ func TestDocsNamedInCodeExist(t *testing.T) {
 	}
 }
 
-// A test that the specification names exists.
+// A test that a page names exists.
 func TestDocsNameTestsThatExist(t *testing.T) {
 	m := source(t)
 	var code strings.Builder
@@ -117,9 +119,38 @@ func TestDocsNameTestsThatExist(t *testing.T) {
 	}
 	named := regexp.MustCompile("`(Test[A-Z]\\w+)`")
 	for _, name := range docs(m) {
+		if testkit.IsDownload(m.root) && !under(path.Dir(name), "docs/internals/spec") {
+			continue // it may name the tests of a nested module, which a download lacks
+		}
 		for _, test := range named.FindAllStringSubmatch(m.read(t, name), -1) {
-			if under(path.Dir(name), "docs/internals/spec") && !strings.Contains(code.String(), "func "+test[1]+"(") {
+			if !strings.Contains(code.String(), "func "+test[1]+"(") {
 				t.Errorf("%s names %s, want a test that exists", name, test[1])
+			}
+		}
+	}
+}
+
+// The files and folders in a "Code:" line exist. A name without a slash is in the folder of the name before it.
+func TestDocsNameFilesThatExist(t *testing.T) {
+	m := source(t)
+	if testkit.IsDownload(m.root) {
+		t.Skip("SKIPPED: a download lacks the files of the nested modules")
+	}
+	if !codeLine.MatchString(m.read(t, designFile)) {
+		t.Errorf("%s has no line that matches %s, want some for this test to check", designFile, codeLine)
+	}
+	for _, name := range docs(m) {
+		for _, line := range codeLine.FindAllString(m.read(t, name), -1) {
+			before := "."
+			for _, span := range codeSpan.FindAllStringSubmatch(line, -1) {
+				file := span[1]
+				if !strings.Contains(file, "/") {
+					file = path.Join(path.Dir(before), file)
+				}
+				if _, err := os.Stat(filepath.Join(m.root, filepath.FromSlash(file))); err != nil {
+					t.Errorf("%s names %s after Code:, want a file or a folder that exists", name, file)
+				}
+				before = file
 			}
 		}
 	}

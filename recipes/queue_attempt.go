@@ -152,7 +152,7 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
-	case errors.Is(failure, ErrGiveUp), left == 0: // The load may be the host's, and a repeat unsafe.
+	case errors.Is(failure, ErrGiveUp), left == 0: // Not forgiven: the load may be the host's, and a repeat unsafe.
 		return a.fail(ctx, failure, m.attempts)
 	case forgiven:
 		return a.release(0, true)

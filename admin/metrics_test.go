@@ -3,7 +3,6 @@
 package admin
 
 import (
-	"context"
 	"encoding/json"
 	"os"
 	"regexp"
@@ -11,10 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
@@ -91,25 +88,8 @@ func TestMetricsDescribeMemberAndPeers(t *testing.T) {
 
 // Every metric that the alert rules and the dashboard use exists.
 func TestRulesAndDashboardUseExistingMetrics(t *testing.T) {
-	ctx, c := t.Context(), (*zktest.Cluster)(nil)
-	c, err := zktest.Open(ctx, 2, quiet)
-	must(t, err)
-	defer c.Close()
-	l, err := c.Leader(ctx)
-	must(t, err)
-	must(t, recipes.NewQueue[int](c.Member(l), "/queue").Put(ctx, 1))
-	some, stop := context.WithCancel(ctx)
-	defer stop()
-	recipes.NewCron(c.Member(l), "/cron", recipes.Every(time.Second)).Run(some, func(context.Context, *recipes.Tick) error { stop(); return nil })
-	working, stopWork := context.WithCancel(ctx)
-	defer stopWork()
-	recipes.NewQueue[int](c.Member(l), "/queue").Work(working, 1, recipes.Retry[int]{}, func(ctx context.Context, _ *recipes.Message[int]) error {
-		defer stopWork()
-		return recipes.NewLock(c.Member(l), "/lock").Do(ctx, func(context.Context, *recipes.Held) error { return nil })
-	})
-	must(t, recipes.NewQueue[int](c.Member(l), "/queue").Put(ctx, 2))
-	known := map[string]bool{"zk_member_slow": true, "zk_stuck_jobs": true} // only while one is, so they have their own tests
-	for name := range series(t, ask(&Handler{Member: c.Member(l)}, "GET", "/metrics", "").body) {
+	known := map[string]bool{}
+	for name := range series(t, scrapeEveryMetric(t)) {
 		name, _, _ = strings.Cut(name, "{")
 		known[name] = true
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
@@ -28,7 +29,7 @@ type recipe struct {
 	Limit   int         `json:"limit,omitempty"` // of a semaphore or a queue; it hides that of queueJSON
 
 	queueJSON
-	Schedule *scheduleJSON `json:"schedule,omitempty"`
+	Schedule *jobjson.Schedule `json:"schedule,omitempty"`
 }
 
 // The kinds of recipes.
@@ -201,7 +202,7 @@ func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 		f.readQueue(ctx, r)
 	case kindSchedule:
 		if st, err := recipes.NewCron(f.s, p.path, nil).Status(ctx); err == nil {
-			r.Schedule = showSchedule(st)
+			r.Schedule = new(jobjson.ScheduleOf(st))
 		}
 	default:
 		return r, f.readWaitQueue(r)

@@ -5,23 +5,9 @@ package admin
 import (
 	"net/http"
 
-	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 )
-
-// scheduleJSON is the status of a scheduled job.
-type scheduleJSON struct {
-	recipes.CronStatus
-	Token     string   `json:"token,omitempty"` // as in tokenJSON; it hides the status's own
-	Fencing   zk.Token `json:"fencingToken,omitempty"`
-	Running   bool     `json:"running"`
-	Paused    bool     `json:"paused"`
-	Requested bool     `json:"requested"`
-}
-
-func showSchedule(st recipes.CronStatus) *scheduleJSON {
-	return &scheduleJSON{st, showToken(st.Token).Token, st.Token, st.Running, st.Paused, st.Requested}
-}
 
 // openSchedule returns the scheduled job that the request is about.
 func openSchedule(c *call) (*recipes.Cron, error) {
@@ -41,7 +27,7 @@ func getSchedule(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.writeJSON(http.StatusOK, showSchedule(st))
+	return c.writeJSON(http.StatusOK, jobjson.ScheduleOf(st))
 }
 
 // patchSchedule pauses or resumes a scheduled job.

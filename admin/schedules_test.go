@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/recipes"
 )
 
 func TestScheduleOverHTTP(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
-		status := func() scheduleJSON {
-			return as[scheduleJSON](t, ask(h, "GET", "/api/v1/schedules/report", "").wants(t, 200, ""))
+		status := func() jobjson.Schedule {
+			return as[jobjson.Schedule](t, ask(h, "GET", "/api/v1/schedules/report", "").wants(t, 200, ""))
 		}
 		runOnce(ctx, s, "/report", errors.New("no disk"))
 		before := status()
@@ -67,7 +68,7 @@ func TestScheduleRequestsAreChecked(t *testing.T) {
 		reader := &Handler{Member: h.Member}
 		ask(reader, "POST", "/api/v1/run/report", "").wants(t, 403, "ReadOnly")
 		ask(reader, "PATCH", "/api/v1/schedules/report", `{"paused": true}`).wants(t, 403, "ReadOnly")
-		if st := as[scheduleJSON](t, ask(reader, "GET", "/api/v1/schedules/report", "").wants(t, 200, "")); st.Paused || st.Requested {
+		if st := as[jobjson.Schedule](t, ask(reader, "GET", "/api/v1/schedules/report", "").wants(t, 200, "")); st.Paused || st.Requested {
 			t.Errorf("a refused request has had an effect: %+v", st)
 		}
 	})

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobjson is a queue's job as the REST API and zkctl show it, and what
-// else they both say about a queue.
+// Package jobjson is a queue's job and a schedule as the REST API and zkctl show
+// them, and what else they both say about a queue.
 package jobjson
 
 import (

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
+	"github.com/zk/zk/internal/jobjson"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/recipes"
@@ -76,12 +77,7 @@ func (g *scheduleCommands) control(name, short string, do func(context.Context, 
 // jsonSchedule is a scheduled job as --output json prints it.
 type jsonSchedule struct {
 	Path string `json:"path"`
-	recipes.CronStatus
-	Token     string   `json:"token,omitempty"`        // as a zxid, in hex
-	Fencing   zk.Token `json:"fencingToken,omitempty"` // the same in decimal, like $ZK_TOKEN
-	Running   bool     `json:"running"`
-	Paused    bool     `json:"paused"`
-	Requested bool     `json:"requested"`
+	jobjson.Schedule
 }
 
 // list has to read the whole subtree, because schedules do not register anywhere.
@@ -99,9 +95,7 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 		if _, bad := errors.AsType[*recipes.DecodeError](err); bad || errors.Is(err, zk.ErrNoAuth) {
 			g.out.Notef("%s", oneLine(err.Error()))
 		} else if err == nil {
-			list = append(list, jsonSchedule{
-				dir, st, zxidText(zk.Zxid(st.Token)), st.Token, st.Running, st.Paused, st.Requested,
-			})
+			list = append(list, jsonSchedule{dir, jobjson.ScheduleOf(st)})
 		} else if !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}
@@ -111,8 +105,9 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 	}
 	return g.out.table("PATH\tSCHEDULE\tZONE\tSTATE\tLAST\tNEXT\tERROR", func(w *tabwriter.Writer) {
 		for _, j := range list {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(j.Path), oneLine(j.Schedule), oneLine(j.Location),
-				scheduleState(j.CronStatus), tickText(j.Last), tickText(j.Next), oneLine(j.Error))
+			st := j.CronStatus
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", oneLine(j.Path), oneLine(st.Schedule), oneLine(st.Location),
+				scheduleState(st), tickText(st.Last), tickText(st.Next), oneLine(st.Error))
 		}
 	})
 }

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package jobjson
+
+import (
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+)
+
+// Schedule is the status of a scheduled job. Its own fields hide those of
+// CronStatus, whose JSON is the form that the ensemble stores.
+type Schedule struct {
+	recipes.CronStatus
+	Token     string   `json:"token,omitempty"`        // as a zxid, in hex
+	Fencing   zk.Token `json:"fencingToken,omitempty"` // the same in decimal, like $ZK_TOKEN
+	Running   bool     `json:"running"`
+	Paused    bool     `json:"paused"`
+	Requested bool     `json:"requested"`
+}
+
+// ScheduleOf converts the status of a scheduled job.
+func ScheduleOf(st recipes.CronStatus) Schedule {
+	s := Schedule{CronStatus: st, Fencing: st.Token, Running: st.Running, Paused: st.Paused, Requested: st.Requested}
+	if st.Token != 0 {
+		s.Token = zk.Zxid(st.Token).String()
+	}
+	return s
+}

@@ -4,7 +4,6 @@ package admin
 
 import (
 	"encoding/json"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -22,10 +21,10 @@ func TestOpenAPIListsEveryRoute(t *testing.T) {
 			Parameters  []struct{ Name, In string }
 		}
 	}](t, ask(&Handler{Member: m}, "GET", "/api/v1/openapi.json", "").wants(t, 200, ""))
-	var documented, served []string
+	documented := map[string]string{} // the access that each route needs
 	for path, methods := range doc.Paths {
 		for method, op := range methods {
-			documented = append(documented, fmt.Sprintf("%s %s %s", strings.ToUpper(method), path, strings.TrimSuffix(strings.TrimPrefix(op.Description, "Access: "), ".")))
+			documented[strings.ToUpper(method)+" "+path] = strings.TrimSuffix(strings.TrimPrefix(op.Description, "Access: "), ".")
 			if strings.Contains(path, "{") && !slices.ContainsFunc(op.Parameters, func(p struct{ Name, In string }) bool {
 				return p.In == "path" && strings.Contains(path, "{"+p.Name+"}")
 			}) {
@@ -36,20 +35,35 @@ func TestOpenAPIListsEveryRoute(t *testing.T) {
 			}
 		}
 	}
+	served := map[string]bool{}
 	for _, r := range routes {
-		if path, ok := strings.CutPrefix(r.path, "api/v1"); ok {
-			name := "{path}"
-			if strings.HasPrefix(path, "/sessions") || strings.HasPrefix(path, "/members") {
-				name = "{id}"
-			}
-			served = append(served, fmt.Sprintf("%s %s %s", r.method, strings.Replace(path, "*", name, 1), r.needs))
+		if !strings.HasPrefix(r.path, "api/v1") {
+			continue
+		}
+		name := openAPIName(r)
+		if served[name] {
+			t.Errorf("routes in handler.go has %s twice", name)
+		} else if access, ok := documented[name]; !ok {
+			t.Errorf("openapi.json lacks %s", name)
+		} else if access != r.needs.String() {
+			t.Errorf("%s needs the access %q in openapi.json, and %q in routes", name, access, r.needs)
+		}
+		served[name] = true
+	}
+	for name := range documented {
+		if !served[name] {
+			t.Errorf("routes in handler.go lacks %s, which openapi.json has", name)
 		}
 	}
-	slices.Sort(documented)
-	slices.Sort(served)
-	if !slices.Equal(documented, served) {
-		t.Errorf("the file has\n%s\nand the handler has\n%s", strings.Join(documented, "\n"), strings.Join(served, "\n"))
+}
+
+// openAPIName returns a route's method and path as openapi.json has them.
+func openAPIName(r route) string {
+	path, argument := strings.TrimPrefix(r.path, "api/v1"), "{path}"
+	if strings.HasPrefix(path, "/sessions") || strings.HasPrefix(path, "/members") {
+		argument = "{id}"
 	}
+	return r.method + " " + strings.Replace(path, "*", argument, 1)
 }
 
 func TestOpenAPIListsEveryParameter(t *testing.T) {
@@ -57,6 +71,10 @@ func TestOpenAPIListsEveryParameter(t *testing.T) {
 		Paths map[string]map[string]struct{ Parameters []struct{ Name, In string } }
 	}
 	must(t, json.Unmarshal(openapi, &api))
+	taken := map[string][]string{}
+	for _, r := range routes {
+		taken[openAPIName(r)] = slices.Sorted(slices.Values(r.parameters()))
+	}
 	for path, methods := range api.Paths {
 		for method, op := range methods {
 			var names []string
@@ -65,10 +83,10 @@ func TestOpenAPIListsEveryParameter(t *testing.T) {
 					names = append(names, p.Name)
 				}
 			}
-			route := strings.ToUpper(method) + " api/v1" + strings.NewReplacer("{path}", "*", "{id}", "*").Replace(path)
+			name := strings.ToUpper(method) + " " + path
 			slices.Sort(names)
-			if !slices.Equal(names, slices.Sorted(slices.Values(parameters[route]))) {
-				t.Errorf("%s: the file has %v, the handler %v", route, names, parameters[route])
+			if !slices.Equal(names, taken[name]) {
+				t.Errorf("%s takes %v in openapi.json, and %v in routes", name, names, taken[name])
 			}
 		}
 	}

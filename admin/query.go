@@ -20,56 +20,43 @@ import (
 // This file reads query parameters and headers. It refuses what it cannot
 // understand.
 
-// booleans lists the boolean parameters by the path of their routes.
-var booleans = map[string][]string{
-	"livez":            {"verbose"},
-	"startupz":         {"verbose"},
-	"joinedz":          {"verbose"},
-	"readyz":           {"verbose", "linearizable"},
-	"healthz":          {"verbose", "linearizable"},
-	"znodes/v1/*":      {"null", "sequence", "ephemeral"},
-	"api/v1/znodes/*":  {"raw", "stat", "data", "create", "parents", "sequential", "recursive"},
-	"api/v1/watch/*":   {"data"},
-	"api/v1/recipes/*": {"here"},
-	"api/v1/queues/*":  {"count"},
-	"api/v1/members/*": {"force"},
+// parameter is a query parameter of a route.
+type parameter struct {
+	name    string
+	boolean bool
 }
 
-// parameters lists the query parameters by route. A route of api/v1 that is not
-// listed has none but consistency, which all of them take.
-var parameters = map[string][]string{
-	"GET api/v1/znodes/*":     {"view", "encoding", "raw", "limit", "after", "offset", "from", "match", "stat", "data"},
-	"PUT api/v1/znodes/*":     {"view", "version", "create", "parents"},
-	"POST api/v1/znodes/*":    {"mode", "ttl", "sequential", "parents"},
-	"DELETE api/v1/znodes/*":  {"version", "recursive"},
-	"GET api/v1/watch/*":      {"mode", "wait", "after", "data"},
-	"GET api/v1/recipes/*":    {"here", "kind", "match", "limit", "after"},
-	"GET api/v1/queues/*":     {"layout", "limit", "after", "status", "count"},
-	"POST api/v1/queues/*":    {"layout", "key", "window", "delay", "id", "keep", "orderKey", "priority"},
-	"DELETE api/v1/queues/*":  {"layout", "job"},
-	"GET api/v1/jobs/*":       {"id"},
-	"DELETE api/v1/jobs/*":    {"id"},
-	"POST api/v1/redrive/*":   {"layout", "wait"},
-	"POST api/v1/run-now/*":   {"layout", "wait"},
-	"POST api/v1/purge/*":     {"layout", "wait"},
-	"POST api/v1/locks/*":     {"wait", "ttl"},
-	"POST api/v1/elections/*": {"wait", "ttl"},
-	"GET api/v1/sessions":     {"limit", "after", "match"},
-	"POST api/v1/sessions":    {"ttl"},
-	"DELETE api/v1/members/*": {"force"},
-	"POST api/v1/restore":     {"ensemble"},
-}
-
-// gatewayParameters are those of ZooKeeper's gateway, on all of its routes.
-var gatewayParameters = []string{
-	"view", "dataformat", "callback", "version", "null", "op", "name", "sequence", "ephemeral", "session", "expire",
-}
-
-func (r *route) parameters() []string {
-	if isGatewayPath(r.path) {
-		return gatewayParameters
+// takes makes a route's parameters from their names, with spaces between them.
+// The name of a boolean ends in ":bool".
+func takes(names string) (list []parameter) {
+	for word := range strings.FieldsSeq(names) {
+		name, boolean := strings.CutSuffix(word, ":bool")
+		list = append(list, parameter{name, boolean})
 	}
-	return parameters[r.method+" "+r.path]
+	return list
+}
+
+// All routes of ZooKeeper's gateway take the same names. Those of sessions read no boolean.
+var (
+	gatewayZnodeQuery = takes(
+		"view dataformat callback version null:bool op name sequence:bool ephemeral:bool session expire")
+	gatewaySessionQuery = takes("view dataformat callback version null op name sequence ephemeral session expire")
+)
+
+// parameters returns the names of the route's query parameters.
+func (r *route) parameters() (names []string) {
+	for _, p := range r.query {
+		names = append(names, p.name)
+	}
+	return names
+}
+
+// isBoolean reports whether a parameter is a boolean for any method of the route's
+// path. So a GET, which ignores unknown parameters, still refuses recursive=perhaps.
+func (r *route) isBoolean(name string) bool {
+	return slices.ContainsFunc(routes, func(other route) bool {
+		return other.path == r.path && slices.Contains(other.query, parameter{name, true})
+	})
 }
 
 // mayBeEmpty are the parameters, besides booleans, whose empty value has a
@@ -93,7 +80,7 @@ func (c *call) checkQuery() error {
 		if err := c.checkParameter(name); err != nil {
 			return err
 		}
-		if !slices.Contains(booleans[c.route.path], name) {
+		if !c.route.isBoolean(name) {
 			continue
 		}
 		switch strings.ToLower(values[0]) {
@@ -120,8 +107,7 @@ func (c *call) checkParameter(name string) error {
 	}
 	known := slices.Concat(c.route.parameters(), []string{"consistency"})
 	if slices.Contains(known, name) {
-		if c.query.Get(name) == "" && !slices.Contains(mayBeEmpty, name) &&
-			!slices.Contains(booleans[c.route.path], name) {
+		if c.query.Get(name) == "" && !slices.Contains(mayBeEmpty, name) && !c.route.isBoolean(name) {
 			return badRequest(name + " is empty")
 		}
 		return nil
@@ -157,7 +143,7 @@ func (c *call) authUses(name string) bool {
 	return err != nil || !reflect.DeepEqual(caller, c.caller)
 }
 
-// has reports whether a parameter that booleans lists is true.
+// has reports whether a boolean parameter is true. Its route must take it as one.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
 // number reads a count from 1 to highest. It also allows 0 if that is the default.

@@ -53,6 +53,7 @@ func TestUnknownValuesAreRefused(t *testing.T) {
 		"POST /znodes/v1/?sequence", "POST /znodes/v1/?ephemeral", "POST /sessions/v1?op",
 	}
 	listed := len(requests)
+	hints := map[string]string{}
 	var api struct {
 		Paths map[string]map[string]struct {
 			Parameters []struct {
@@ -71,8 +72,12 @@ func TestUnknownValuesAreRefused(t *testing.T) {
 		path = strings.NewReplacer("{path}", "a", "{id}", "a").Replace(path)
 		for method, op := range methods {
 			for _, p := range op.Parameters {
+				request := strings.ToUpper(method) + " /api/v1" + path + "?" + p.Name
 				if p.Schema.Type == "boolean" || p.Schema.Enum != nil {
-					requests = append(requests, strings.ToUpper(method)+" /api/v1"+path+"?"+p.Name)
+					requests = append(requests, request)
+				}
+				if p.Schema.Type == "boolean" {
+					hints[request] = ": write " + p.Name + ":bool in its row of routes in handler.go"
 				}
 			}
 		}
@@ -87,7 +92,7 @@ func TestUnknownValuesAreRefused(t *testing.T) {
 		_, name, _ := strings.Cut(target, "?")
 		r := ask(h, method, target+"=perhaps", "", "Content-Type", "application/octet-stream")
 		if r.StatusCode != 400 || !strings.Contains(r.body, name+" is ") {
-			t.Errorf("%s=perhaps: status %d, want 400 and an error that names %s: %s", request, r.StatusCode, name, r.body)
+			t.Errorf("%s=perhaps: status %d, want 400 and an error that names %s%s\n%s", request, r.StatusCode, name, hints[request], r.body)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func TestEveryCommandHasRule(t *testing.T) {
 	}
 	for path := range all {
 		if _, ok := inputRules[path]; !ok {
-			t.Errorf("inputRules lacks %q", path)
+			t.Errorf("inputRules lacks %q: add a row in flags.go, usually sessionRule()", path)
 		}
 	}
 	for path, rule := range inputRules {

@@ -16,7 +16,7 @@ import (
 )
 
 // For ten minutes, a request that is repeated with the same key gets the first
-// response and is not executed again (REST-9).
+// response and is not executed again.
 func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})

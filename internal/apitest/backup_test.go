@@ -653,7 +653,7 @@ func TestInspectNamesTheDamagedPart(t *testing.T) {
 	must(t, err)
 }
 
-// Inspect reads what released versions have written (REL-1).
+// Inspect reads what released versions have written.
 func TestInspectReadsAllReleasedFormats(t *testing.T) {
 	if binary.NativeEndian.Uint16([]byte{1, 0}) != 1 {
 		t.Skip("bbolt's files are for machines of one byte order")

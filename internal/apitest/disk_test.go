@@ -60,7 +60,7 @@ func openThree(t *testing.T, dir string, base zk.Config) []*zk.Member {
 	return members
 }
 
-// The zero Config works, and needs no socket and no file (DX-1, DX-10).
+// The zero Config works, and needs no socket and no file.
 func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
 	m := rig.Open(t, zk.Config{})
 	s, err := m.Session(t.Context())
@@ -97,7 +97,7 @@ func TestRestartKeepsWritesAndID(t *testing.T) {
 	}
 }
 
-// Opening a directory twice fails at once and names the holder (DX-12).
+// Opening a directory twice fails at once and names the holder.
 func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 	dir := t.TempDir()
 	m := rig.Open(t, zk.Config{Dir: dir})
@@ -114,7 +114,7 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 }
 
 // Many open and close cycles of an ensemble under load leave no waiter and
-// nothing behind (P22, DX-11, PEER-66).
+// nothing behind (P22, PEER-66).
 func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	for range size(testsize.Scale(1, 2, 2), 4, 1000) {
@@ -152,7 +152,7 @@ func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	}
 }
 
-// All members come back on other ports and find each other (D18, UD-4).
+// All members come back on other ports and find each other (D18).
 func TestMembersFindEachOtherOnNewPorts(t *testing.T) {
 	testsize.SkipByDefault(t, "it restarts members on disks, in real time")
 	dir := t.TempDir()
@@ -215,7 +215,7 @@ func TestWipedMemberRejoinsUnderItsID(t *testing.T) {
 }
 
 // A clean start and a clean close log nothing, and one process holds several
-// ensembles (DX-8, DX-9, PEER-67).
+// ensembles (PEER-67).
 func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 	var out bytes.Buffer
 	old := slog.Default()

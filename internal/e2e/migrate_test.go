@@ -29,7 +29,7 @@ var migrated = flag.Int("znodes", 2000, "how many znodes TestMigration moves; 10
 
 // TestMigration moves znodes from three servers of Debian's ZooKeeper to three
 // zkctl servers, while clients keep writing. It measures the speed and the lag
-// of changes, and checks that both trees are equal in the end (MIG-1, MIG-2).
+// of changes, and checks that both trees are equal in the end.
 func TestMigration(t *testing.T) {
 	t.Parallel()
 	if *against != "zk" {

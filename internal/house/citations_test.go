@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,17 +15,23 @@ import (
 const (
 	specDir    = "docs/internals/spec/"
 	designFile = "docs/internals/design.md"
+
+	// family is the shape of what comes before a rule's number: DM-, LOCK-S, 2PC-L, P.
+	family = `2?[A-Z]+-[SL]?|[PE]`
 )
 
 var (
 	// ruleRow is where docs/internals/spec defines a rule: the first cell of a row of a table.
-	ruleRow = regexp.MustCompile(`(?m)^\| ([A-Z0-9]+-[A-Z]?\d+|[A-Z]\d{1,2}|REENT-S\d) \|`)
+	ruleRow = regexp.MustCompile(`(?m)^\| ([A-Z0-9]+-[A-Z]?\d+|[A-Z]\d{1,2}) \|`)
 
 	// decisionRow is where docs/internals/design.md defines a decision.
 	decisionRow = regexp.MustCompile(`(?m)^\| (D\d+) \|`)
 
 	// citation is one rule, or a run of them: DM-12, DM-12 to DM-14, P9–P12.
-	citation = regexp.MustCompile(`\b((?:DM|WT|SS|CG|WP|RS|TR|OP|PEER|ALL)-|HELD-[SL]|REENT-S|LOCK-[SL]|RW-[SL]|MULTI-[SL]|SEM-[SL]|REV-[SL]|TL-S|ELEC-[SL]|CRON-[SL]|LATCH-S|CNT-[SL]|VAL-[SL]|STM-[SL]|CACHE-[SL]|PRES-[SL]|GRP-[SL]|PART-[SL]|REG-[SL]|2PC-[SL]|SCHEMA-S|MODEL-S|MIG-[SL]|BAR-[SL]|DB-[SL]|Q-[SL]|[PE])(\d+)\b(?:(?: to |[-–…])(?:\b((?:DM|WT|SS|CG|WP|RS|TR|OP|PEER|ALL)-|HELD-[SL]|LOCK-[SL]|RW-[SL]|MULTI-[SL]|SEM-[SL]|REV-[SL]|TL-S|ELEC-[SL]|CRON-[SL]|LATCH-S|CNT-[SL]|VAL-[SL]|STM-[SL]|CACHE-[SL]|PRES-[SL]|GRP-[SL]|PART-[SL]|REG-[SL]|2PC-[SL]|SCHEMA-S|MODEL-S|MIG-[SL]|BAR-[SL]|DB-[SL]|Q-[SL]|[PE]))?(\d+)\b)?`)
+	citation = regexp.MustCompile(`\b(` + family + `)(\d+)\b(?:(?: to |[-–…])(` + family + `)?(\d+)\b)?`)
+
+	// notRules have the shape of a family, and are none.
+	notRules = []string{"UTF-", "SHA-", "CRC-", "CURATOR-", "ZOOKEEPER-", "GH-"}
 
 	decision = regexp.MustCompile(`\bD(\d{1,2})\b`)
 )
@@ -33,18 +40,21 @@ var (
 func cites(text string) []string {
 	var list []string
 	for _, c := range citation.FindAllStringSubmatch(text, -1) {
-		family, from := c[1], c[2]
-		if len(family) == 1 && len(from) > 2 { // the curve P256, the character U+E000
+		prefix, from := c[1], c[2]
+		if slices.Contains(notRules, prefix) {
 			continue
 		}
-		list = append(list, family+from)
+		if len(prefix) == 1 && len(from) > 2 { // the curve P256, the character U+E000
+			continue
+		}
+		list = append(list, prefix+from)
 		first, _ := strconv.Atoi(from)
 		last, _ := strconv.Atoi(c[4])
-		if c[4] == "" || c[3] != "" && c[3] != family || last-first > 200 {
+		if c[4] == "" || c[3] != "" && c[3] != prefix || last-first > 200 {
 			continue
 		}
 		for n := first + 1; n <= last; n++ {
-			list = append(list, fmt.Sprintf("%s%0*d", family, len(from), n))
+			list = append(list, fmt.Sprintf("%s%0*d", prefix, len(from), n))
 		}
 	}
 	return list
@@ -99,7 +109,7 @@ func TestCitationsExist(t *testing.T) {
 		text = linesWithDigits(text)
 		for _, r := range cites(text) {
 			if defined[r] == "" {
-				t.Errorf("%s cites %s, which %s does not define", name, r, specDir)
+				t.Errorf("%s cites %s, which %s does not define: if it is no rule, add its prefix to notRules", name, r, specDir)
 			}
 		}
 		for _, d := range decision.FindAllString(text, -1) {
@@ -132,7 +142,8 @@ func TestCitationRangesAreExpanded(t *testing.T) {
 		"WT-20…22, P9–P11":          "WT-20 WT-21 WT-22 P9 P10 P11",
 		"PEER-01 and HELD-S3, P256": "PEER-01 HELD-S3",
 		"LOCK-S1 to LOCK-S3":        "LOCK-S1 LOCK-S2 LOCK-S3",
-		"XP4 UP-4":                  "",
+		"XP4 UTF-8 SHA-256 GH-1290": "",
+		"UP-4, NEW-S1 and 2PC-L1":   "UP-4 NEW-S1 2PC-L1",
 		"PEER-08 to PEER-11":        "PEER-08 PEER-09 PEER-10 PEER-11",
 		"OP-30 to OP-32":            "OP-30 OP-31 OP-32",
 	} {

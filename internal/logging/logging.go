@@ -50,7 +50,7 @@ func (w *warnings) wrap(h slog.Handler) slog.Handler {
 	return h
 }
 
-// Every is how often a member warns of the same kind of trouble (LOG-4).
+// Every is how often a member warns of the same kind of trouble.
 const Every = 10 * time.Second
 
 // Limit rate-limits a warning. The zero value is ready to use.

@@ -96,7 +96,7 @@ func TestDocumentedTasksWork(t *testing.T) {
 	})
 }
 
-// The commands in docs/zkctl.md print what the page shows (DOC-2).
+// The commands in docs/zkctl.md print what the page shows.
 func TestDocumentedOutputMatches(t *testing.T) {
 	text, err := os.ReadFile("../../../../docs/zkctl.md")
 	must(t, err)

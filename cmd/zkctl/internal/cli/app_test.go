@@ -39,8 +39,7 @@ func TestCommandsAgainstZooKeeper(t *testing.T) {
 	testCommands(t, s.Addr)
 }
 
-// testCommands checks standard output, standard error and exit codes (CLI-3,
-// CLI-4, CLI-7, CLI-8).
+// testCommands checks standard output, standard error and exit codes.
 func testCommands(t *testing.T, addr string) {
 	useServers(t, addr)
 	file := filepath.Join(t.TempDir(), "data")

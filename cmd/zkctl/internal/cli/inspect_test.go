@@ -14,7 +14,7 @@ import (
 )
 
 // A member's directory and the requests in its log can be inspected, both while
-// it runs and afterwards (CLI-2).
+// it runs and afterwards.
 func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

@@ -94,7 +94,7 @@ func export(t *testing.T, addr string) string {
 }
 
 // The tree copied from a stopped ZooKeeper's files equals the one that it
-// served (MIG-3).
+// served.
 func TestMigrateReadsZooKeeperFiles(t *testing.T) {
 	t.Parallel()
 	zookeeper.Require(t)

@@ -24,7 +24,7 @@ import (
 )
 
 // A tree moves from Apache ZooKeeper to zk and back again, while clients keep
-// writing (MIG-1, MIG-2, MIG-4).
+// writing.
 func TestMigrateCopiesUnderWrites(t *testing.T) {
 	testsize.LongOnly(t, "it writes for as long as a migration takes")
 	t.Parallel()

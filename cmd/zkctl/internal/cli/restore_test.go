@@ -29,7 +29,7 @@ type exported struct {
 	Data *string
 }
 
-// A deleted subtree is restored, both whole and in part (BAK-2, BAK-3, BAK-5).
+// A deleted subtree is restored, both whole and in part.
 func TestRestoreBringsBackSubtree(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
@@ -114,7 +114,7 @@ func TestImportReadsHandwrittenJSON(t *testing.T) {
 }
 
 // A backup is a consistent snapshot, even while transactions change many znodes
-// together (BAK-1).
+// together.
 func TestBackupIsConsistent(t *testing.T) {
 	testsize.SkipByDefault(t, "it writes large trees")
 	_, addr := serve(t)

@@ -48,7 +48,7 @@ func TestSplitWords(t *testing.T) {
 	}
 }
 
-// Commands from the standard input share one session and one exit code (CLI-1).
+// Commands from the standard input share one session and one exit code.
 func TestScriptRunsInOneSession(t *testing.T) {
 	t.Parallel()
 	_, addr := serve(t)
@@ -119,8 +119,7 @@ func (p *terminal) screen(ok func(string) bool) {
 	}
 }
 
-// On a terminal the shell has commands, completion, interrupts and a history
-// (CLI-5, CLI-6).
+// On a terminal the shell has commands, completion, interrupts and a history.
 func TestShellWorksOnTerminal(t *testing.T) {
 	script, err := exec.LookPath("script")
 	if err != nil || runtime.GOOS != "linux" { // that of macOS takes other arguments

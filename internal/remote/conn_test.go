@@ -31,7 +31,7 @@ func TestCanceledCallsLeaveNoDelay(t *testing.T) {
 			"watch": func(ctx context.Context) { s.GetW(ctx, "/") },
 			"write": func(ctx context.Context) { s.Set(ctx, "/", nil, zk.AnyVersion) },
 		} {
-			for _, patience := range []time.Duration{roundTrip / 4, roundTrip, time.Second} { // before, with and after the reply
+			for _, patience := range []time.Duration{roundTrip / 4, roundTrip, time.Second} {
 				var callers sync.WaitGroup
 				for range 20 {
 					callers.Go(func() {

@@ -3,6 +3,7 @@
 package remote
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,4 +20,19 @@ func TestOldReplyDoesNotSetTimeBack(t *testing.T) {
 			t.Errorf("the time is behind by %v, want 0", lag)
 		}
 	})
+}
+
+// A caller whose reply and cancellation come together is not expected afterwards (RS-18).
+func TestCallThatIsAnsweredAndCanceledLeavesNoDelay(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	l, cn := &Link{calls: map[uint64]*call{}}, &connection{Conn: new(Conn)}
+	for range 100 { // select takes either case
+		c := l.startLocked(&Request{Kind: KindGet}, 0)
+		l.handleReply(cn, &Reply{ID: c.ID})
+		l.await(ctx, c)
+	}
+	if cn.expected != 0 {
+		t.Errorf("requests wait for %d callers, want none", cn.expected)
+	}
 }

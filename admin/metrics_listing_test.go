@@ -79,7 +79,7 @@ func scrapeEveryMetric(t *testing.T) (scrape string) {
 
 		c.StallDisk((leader+1)%3, time.Minute)
 		must(t, q.Put(ctx, "waiting")) // only a write shows that the disk is slow
-		time.Sleep(10 * time.Second) // simulated
+		time.Sleep(10 * time.Second)   // simulated
 		scrape = ask(&Handler{Member: c.Member(leader)}, "GET", "/metrics", "").wants(t, 200, "").body
 	})
 	return scrape

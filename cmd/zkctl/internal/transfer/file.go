@@ -3,6 +3,7 @@
 package transfer
 
 import (
+	"bufio"
 	"cmp"
 	"compress/gzip"
 	"context"
@@ -164,7 +165,9 @@ func replaceFile(name string, write func(io.Writer) error) error {
 	if err != nil {
 		return exit.AsUsage(err)
 	}
-	if err = cmp.Or(write(interrupt.Writer(f)), f.Sync(), f.Close()); err == nil {
+	// gzip writes a few hundred bytes at a time, and interrupt.Writer starts a goroutine for each write.
+	out := bufio.NewWriterSize(interrupt.Writer(f), 32<<10)
+	if err = cmp.Or(write(out), out.Flush(), f.Sync(), f.Close()); err == nil {
 		err = busyfile.Rename(f.Name(), name)
 	}
 	if err != nil {

@@ -33,6 +33,9 @@ func TestWholeEnsembleShutsDownQuickly(t *testing.T) {
 					if took := time.Since(began); took > 5*time.Second {
 						t.Errorf("m%d of %d takes %v to stop, want at most 5s", i, size, took)
 					}
+					if n == size-4 { // An observer that did not know the new leader yet learns of a departure with the next poll.
+						time.Sleep(3 * time.Second)
+					}
 				}
 				for n := range size - 1 { // all but the one that has stopped last
 					must(t, c.Restart(ctx, (first+n)%size))

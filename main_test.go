@@ -20,7 +20,7 @@ import (
 
 var full = flag.Bool("zk.full", false, "run large tests at their full size; give -timeout too")
 
-var update = flag.Bool("update", false, "rewrite the samples of formats")
+var update = flag.Bool("update", false, "write the samples of formats that are missing")
 
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // ensembles are small and make much garbage

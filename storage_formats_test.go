@@ -113,7 +113,7 @@ func TestDirectoriesOfAllFormatsOpen(t *testing.T) {
 // read it with the same result. The samples of a released version never change.
 // A new version gets its own files, written by
 //
-//	go test -run Formats -update .
+//	go test . -run Formats -update
 func sample(kind string, version int) string {
 	return fmt.Sprintf("testdata/formats/%s-v%d.txt", kind, version)
 }
@@ -121,17 +121,16 @@ func sample(kind string, version int) string {
 // checkSample compares what this version writes with its sample.
 func checkSample(t *testing.T, name string, got []byte) {
 	t.Helper()
-	if *update {
-		if err := os.WriteFile(name, got, 0o666); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(name)
+	if *update && errors.Is(err, fs.ErrNotExist) {
+		want, err = got, os.WriteFile(name, got, 0o666)
+	}
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v: a new format gets its samples from go test . ./internal/state -run Formats -update", err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s holds\n%.2000q\nand this version writes\n%.2000q", name, want, got)
+		t.Errorf("a released format never changes: add a new one, as docs/internals/contributing.md says. "+
+			"%s holds\n%.2000q\nand this version writes\n%.2000q", name, want, got)
 	}
 }
 

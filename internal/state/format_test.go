@@ -8,6 +8,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,8 +22,8 @@ import (
 // result. The samples of a released version never change. A new version gets
 // its own files, written by
 //
-//	go test -run Formats -update ./internal/state
-var update = flag.Bool("update", false, "write the samples of the newest version anew")
+//	go test ./internal/state -run Formats -update
+var update = flag.Bool("update", false, "write the samples that are missing")
 
 const formatsDir = "testdata/formats/"
 
@@ -33,17 +34,16 @@ func sample(kind, ext string, version int) string {
 // checkSample compares what this version writes with its sample.
 func checkSample(t *testing.T, name string, got []byte) {
 	t.Helper()
-	if *update {
-		if err := os.WriteFile(name, got, 0o666); err != nil {
-			t.Fatal(err)
-		}
-	}
 	want, err := os.ReadFile(name)
+	if *update && errors.Is(err, fs.ErrNotExist) {
+		want, err = got, os.WriteFile(name, got, 0o666)
+	}
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v: a new format gets its samples from go test . ./internal/state -run Formats -update", err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s holds\n%.2000q\nand this version writes\n%.2000q", name, want, got)
+		t.Errorf("a released format never changes: add a new one, as docs/internals/contributing.md says. "+
+			"%s holds\n%.2000q\nand this version writes\n%.2000q", name, want, got)
 	}
 }
 

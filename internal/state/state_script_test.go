@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 				t.Fatal(err)
 			}
 			if now != want {
-				t.Error(script.Difference(now, want))
+				t.Errorf("%s\nfor a new script: go test ./internal/watch -run Golden -update", script.Difference(now, want))
 			}
 		})
 	}

@@ -7,6 +7,9 @@
 // again. A channel with room for a burst would take that memory in every idle Cache.
 // A [Queue] takes memory only for the events that wait. In all other ways the watch
 // is an ordinary one: it merges equal events, overflows, and ends with Close.
+//
+// The Cache passes its Queue to Session.Watch in the context. WatchFunc has no overflow, so
+// with that a large DeleteTree would call each Cache for every znode under the state's lock.
 package watchqueue
 
 import (

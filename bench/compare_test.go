@@ -20,6 +20,7 @@ var jobs atomic.Int64 // each job uses separate znodes
 type workload struct {
 	name, op       string
 	callers, bytes int
+	znodes, reads  int // see job
 	where          placement
 	rate           float64 // of calls that arrive at random, per second; 0 means that each caller repeats its call
 }
@@ -70,7 +71,7 @@ func (r *contestant) run(tb testing.TB, w workload, turn int, while time.Duratio
 	path := fmt.Sprint("/", w.op, jobs.Add(1))
 	callers := w.spread(turn, max(r.leader(), 0)) // during an election any process will do
 	for i, p := range r.all {
-		j := job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Path: path, Addr: r.addrs[i], For: while}
+		j := job{Op: w.op, Callers: callers[i], Bytes: w.bytes, Znodes: w.znodes, Reads: w.reads, Path: path, Addr: r.addrs[i], For: while}
 		j.Rate = w.rate * float64(callers[i]) / float64(w.callers)
 		j.Seed = uint64(turn*members + i) // in a turn, all systems get the same arrivals
 		if *traces != "" {

@@ -39,6 +39,11 @@ func repeat(callers int, more func(call int) bool, do func(caller, call int) err
 	return cmp.Or(errs...)
 }
 
+// forEach shares the calls of do with 0 to n-1 among the callers.
+func forEach(n, callers int, do func(i int) error) error {
+	return repeat(callers, func(i int) bool { return i < n }, func(_, i int) error { return do(i) })
+}
+
 // drive shares b.N calls among the callers, and reports their rate in unit.
 func drive(b *testing.B, callers int, unit string, do func(caller, call int) error) {
 	b.Helper()

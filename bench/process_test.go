@@ -37,9 +37,11 @@ type setup struct {
 
 // job is what the callers in one process are to do for a while.
 type job struct {
-	Op      string // see callers; "memory" and "leads" are only questions
+	Op      string // see callers and serveAlone; "memory", "live" and "leads" are only questions
 	Callers int
 	Bytes   int    // of each write; 0 means 100
+	Znodes  int    // of the tree that the job reads, in which each has Bytes; 0 if it needs none
+	Reads   int    // the percentage of reads in a "mix"
 	Path    string // unique to this job
 	Addr    string // the servers that clients connect to
 	For     time.Duration
@@ -88,6 +90,10 @@ func serveJobs(s setup) error {
 		switch j.Op {
 		case "memory":
 			fmt.Println(memoryInUse())
+		case "live":
+			fmt.Println(liveMemory())
+		case "fill", "watch", "load":
+			err = j.serveAlone(p, lines)
 		case "leads":
 			fmt.Println(p.(interface{ leads() bool }).leads())
 		default:
@@ -106,6 +112,15 @@ func memoryInUse() uint64 {
 	debug.FreeOSMemory()
 	runtime.ReadMemStats(&mem)
 	return mem.HeapInuse + mem.StackInuse
+}
+
+// liveMemory is memoryInUse without the gaps that earlier jobs have left in the heap, in which new objects would hide.
+func liveMemory() uint64 {
+	var mem runtime.MemStats
+	runtime.GC()
+	runtime.GC() // a sync.Pool survives one
+	runtime.ReadMemStats(&mem)
+	return mem.HeapAlloc + mem.StackInuse
 }
 
 func (j job) serve(p place, lines *bufio.Scanner) error {
@@ -150,6 +165,7 @@ type tally struct {
 	Calls     int
 	Quantiles []time.Duration // of their latencies, evenly spaced
 	Used      usage
+	Counted   time.Duration // longer than the job's For if the callers have held up the timer
 }
 
 func tallyOf(took []time.Duration) tally {
@@ -182,6 +198,9 @@ func quantileOf(tallies []tally, share float64) time.Duration {
 
 // callers returns the function that each caller repeats.
 func (j job) callers(ctx context.Context, p place) (do []func() error, sessions []session, _ error) {
+	if j.Znodes > 0 {
+		return j.readers(ctx, p)
+	}
 	value := make([]byte, cmp.Or(j.Bytes, 100))
 	for i := range j.Callers {
 		if j.Op == "session" {
@@ -288,14 +307,16 @@ func (j job) run(callers []func() error, end func()) (tally, error) {
 	}()
 	time.Sleep(j.For / 5)
 	before := usageSoFar()
+	began := time.Now()
 	counting.Store(true)
 	time.Sleep(j.For)
 	over.Store(true)
+	counted := time.Since(began)
 	used := usageSoFar().since(before)
 	end()
 	err := <-result
 	done := tallyOf(slices.Concat(took...))
-	done.Used = used
+	done.Used, done.Counted = used, counted
 	return done, err
 }
 

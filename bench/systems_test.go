@@ -42,6 +42,8 @@ func (s setup) open() (place, error) {
 		return floorClients{}, nil
 	case "etcd":
 		return s.openEtcd()
+	case "etcd's clients":
+		return etcdClients{}, nil
 	}
 	return clients{}, nil
 }
@@ -142,12 +144,21 @@ func (s *inside) queue(path string) (put, take func() error) {
 }
 
 // clients is a process that uses the ZooKeeper port, of zk or of ZooKeeper.
-type clients struct{}
+type clients struct {
+	buffer int // the size of each of a session's two buffers; 0 means the default of 1.5 MiB
+}
 
 func (clients) close() {}
 
-func (clients) connect(ctx context.Context, addr string) (session, error) {
-	c, events, err := gozk.Connect([]string{addr}, 30*time.Second, gozk.WithLogInfo(false), gozk.WithLogger(silent{}))
+func (p clients) setBuffers(c *gozk.Conn) {
+	if p.buffer > 0 {
+		gozk.WithMaxBufferSize(p.buffer)(c)
+		gozk.WithMaxConnBufferSize(p.buffer)(c)
+	}
+}
+
+func (p clients) connect(ctx context.Context, addr string) (session, error) {
+	c, events, err := gozk.Connect([]string{addr}, 30*time.Second, gozk.WithLogInfo(false), gozk.WithLogger(silent{}), p.setBuffers)
 	if err != nil {
 		return nil, err
 	}

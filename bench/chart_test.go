@@ -16,7 +16,6 @@ import (
 	"gonum.org/v1/plot"
 	"gonum.org/v1/plot/font"
 	"gonum.org/v1/plot/plotter"
-	"gonum.org/v1/plot/text"
 	"gonum.org/v1/plot/vg"
 	"gonum.org/v1/plot/vg/draw"
 	"gonum.org/v1/plot/vg/vgsvg"
@@ -56,9 +55,18 @@ func drawChart(curves []curve) ([]byte, error) {
 	}
 	top := 1.15 * cmp.Or(highestClient, highest, 1)
 
+	const margin, legendRow, legendColumn = 10, 16, 115
+	sans := font.Font{Typeface: "Liberation", Variant: "Sans", Size: 10}
+	canvas := vgsvg.New(480, 310)
+	page := draw.New(canvas)
+	page.SetColor(color.White)
+	page.Fill(page.Rectangle.Path())
+	page = draw.Crop(page, margin, -margin, margin, -margin)
+
 	p, grid := plot.New(), plotter.NewGrid()
-	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{0xdd}
+	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{0xbb}
 	p.Add(grid)
+	var column vg.Length
 	for i, c := range curves {
 		line, marks, err := plotter.NewLinePoints(c.points)
 		if err != nil {
@@ -68,23 +76,25 @@ func drawChart(curves []curve) ([]byte, error) {
 		line.LineStyle = draw.LineStyle{Color: style.color, Width: 1.5, Dashes: style.dashes}
 		marks.GlyphStyle = draw.GlyphStyle{Color: style.color, Radius: 3.5, Shape: style.mark}
 		p.Add(line, marks)
-		p.Legend.Add(c.label(top), line, marks)
-	}
-	p.X.Label.Text, p.X.Min, p.X.Max = "share of reads, %", 0, 100
-	p.Y.Label.Text, p.Y.Min, p.Y.Max = "calls a second (1 KiB, 64 callers)", 0, top
-	p.X.Tick.Marker, p.Y.Tick.Marker = plot.TickerFunc(evenTicks), plot.TickerFunc(evenTicks)
-	p.X.Padding, p.Y.Padding, p.X.Label.Padding, p.Y.Label.Padding = 0, 0, 4, 6
-	p.Legend.Top, p.Legend.Left, p.Legend.XOffs, p.Legend.ThumbnailWidth, p.Legend.Padding = true, true, 8, 36, 3
-	for _, style := range []*text.Style{&p.X.Label.TextStyle, &p.Y.Label.TextStyle, &p.X.Tick.Label, &p.Y.Tick.Label, &p.Legend.TextStyle} {
-		style.Font = font.Font{Typeface: "Liberation", Variant: "Sans", Size: 10}
-	}
 
-	const margin = 10
-	canvas := vgsvg.New(480, 290)
-	page := draw.New(canvas)
-	page.SetColor(color.White)
-	page.Fill(page.Rectangle.Path())
-	p.Draw(draw.Crop(page, margin, -margin, margin, -margin))
+		legend := plot.NewLegend() // above the plot, where no line crosses it; the members have the first row
+		legend.Top, legend.Left, legend.ThumbnailWidth, legend.TextStyle.Font = true, true, 36, sans
+		if c.name != "zk" {
+			legend.XOffs, legend.YOffs = column*legendColumn, -legendRow
+			column++
+		}
+		legend.Add(c.label(top), line, marks)
+		legend.Draw(page)
+	}
+	p.X.Label.Text, p.X.Max = "share of reads, %", 100
+	p.Y.Label.Text, p.Y.Max = "calls a second (1 KiB, 64 callers)", top
+	for _, axis := range []*plot.Axis{&p.X, &p.Y} {
+		axis.Min, axis.Padding, axis.Label.Padding = 0, 0, 5
+		axis.Tick.Marker, axis.Tick.Label.Font, axis.Label.TextStyle.Font = plot.TickerFunc(evenTicks), sans, sans
+	}
+	p.Y.Tick.LineStyle = grid.Horizontal
+	p.Draw(draw.Crop(page, 0, 0, 0, -2.5*legendRow))
+
 	var svg bytes.Buffer
 	_, err := canvas.WriteTo(&svg)
 	// Few readers have that font, and Arial has the same widths.
@@ -140,8 +150,8 @@ func TestChart(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"share of reads, %|0|10|", "|100|0|10,000|",
-		"|90,000|zk (200,000 at 90 %, 3,000,000 at 100 %)|zk's clients|ZooKeeper",
+		"zk (200,000 at 90 %, 3,000,000 at 100 %)|zk's clients|ZooKeeper|",
+		"|share of reads, %|0|10|", "|100|0|10,000|", "|80,000|90,000",
 	} {
 		if got := strings.Join(chart.Texts, "|"); !strings.Contains(got, want) {
 			t.Errorf("got the texts %q, want them to have %q", got, want)
@@ -150,7 +160,7 @@ func TestChart(t *testing.T) {
 	if !strings.HasPrefix(chart.Turned, "calls a second") {
 		t.Errorf("the vertical axis has the label %q, want calls a second", chart.Turned)
 	}
-	if first := chart.Paths[0]; first.Outline != "M0,0L480,0L480,290L0,290Z" || first.Style != "fill:#FFFFFF" {
+	if first := chart.Paths[0]; first.Outline != "M0,0L480,0L480,310L0,310Z" || first.Style != "fill:#FFFFFF" {
 		t.Errorf("the first shape is %v, want a white background", first)
 	}
 	var dashes []string // of the lines with several segments

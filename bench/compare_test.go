@@ -168,7 +168,7 @@ func takeTurns(b *testing.B, w workload, rounds int, while time.Duration, system
 
 // score is what one system has done in the rounds of a workload.
 type score struct {
-	rates   []float64
+	rates   []float64 // or the times or sizes, in such a row of BenchmarkReading
 	tallies []tally
 }
 

@@ -240,8 +240,8 @@ func TestReadingJobsCheckWhatTheyRead(t *testing.T) {
 			t.Errorf("got %v and %v, want a mix without reads to write the right value", wrote, read)
 		}
 	}
-	stale := &watchers{values: make(chan string, j.Callers)}
-	for range j.Callers {
+	stale := &watchers{values: make(chan string, watchedWrites*j.Callers)}
+	for range cap(stale.values) {
 		stale.values <- string(j.value(path))
 	}
 	if _, err := j.notify(s, stale); err == nil {

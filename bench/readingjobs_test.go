@@ -205,9 +205,12 @@ func (w *watchers) close() {
 	})
 }
 
+// watchedWrites is how many writes a round of watchers has.
+const watchedWrites = 9
+
 // notify returns the median time from the start of a write until the last watcher has its value.
 func (j job) notify(s localReader, all *watchers) (time.Duration, error) {
-	path, took := j.paths()[0], make([]time.Duration, 9)
+	path, took := j.paths()[0], make([]time.Duration, watchedWrites)
 	for i := range took {
 		began := time.Now()
 		head := fmt.Sprint(path, " ", began.UnixNano())

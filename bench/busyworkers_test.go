@@ -34,6 +34,7 @@ type busyJob struct {
 // BenchmarkBusyWorkers gives each instance 100 workers for each queue, and compares
 // Work with a plain pool of as many goroutines. The rate of computing jobs includes
 // the parts of unfinished ones, because a pool finishes all of its jobs at once.
+// Run it with -benchtime 1x -busy.for 15s -timeout 30m.
 func BenchmarkBusyWorkers(b *testing.B) {
 	computes, waits := busyJob{Blocks: blocksIn(300 * time.Millisecond)}, busyJob{Wait: time.Second}
 	for _, load := range []struct {

@@ -21,6 +21,10 @@ import (
 // maxCall is the most bytes in one Read or Write of a guarded connection.
 const maxCall = 32 << 10
 
+// idleRead is the most that the reader of an idle connection asks for. The guard then keeps
+// no more either, because a member has thousands of them.
+const idleRead = 1 << 10
+
 // Guard returns a connection that behaves like a socket, whatever c does (D77).
 // Deadlines work, Close returns at once and ends every call, and no address is nil.
 // Call it wherever a connection enters zk.
@@ -126,6 +130,9 @@ func (g *guard) Read(p []byte) (int, error) {
 	if len(g.unread) == 0 && d.err == nil {
 		if !d.busy.Load() { // otherwise the read that has timed out gets the next bytes
 			size := min(len(p), maxCall)
+			if size <= idleRead && cap(d.buf) > idleRead {
+				d.buf, g.unread = nil, nil
+			}
 			d.buf = slices.Grow(d.buf[:0], size)[:size]
 			d.start(g.conn.Read)
 		}

@@ -83,6 +83,20 @@ func TestGuardReadsOnButWritesNoMoreAfterATimeout(t *testing.T) {
 	})
 }
 
+func TestIdleGuardKeepsASmallBuffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := barePipe(t)
+		g := Guard(near).(*guard)
+		defer g.Close()
+		for _, size := range []int{maxCall, idleRead} {
+			go far.Write([]byte("x"))
+			if n, err := g.Read(make([]byte, size)); n != 1 || err != nil || cap(g.in.buf) != size {
+				t.Errorf("read %d bytes, %v, with a buffer of %d; want 1, with %d", n, err, cap(g.in.buf), size)
+			}
+		}
+	})
+}
+
 func TestGuardReturnsAPanicAsAnError(t *testing.T) {
 	if _, err := Guard(testkit.BareConn{}).Read([]byte{0}); err == nil || !strings.Contains(err.Error(), "panic") {
 		t.Errorf("got %v, want the panic", err)

@@ -31,7 +31,7 @@ import (
 //
 // It reads everything again after a change of session, and if changes come faster
 // than it can follow. Its watch has room for a burst of 4,096 events by default: 32
-// times [zk.Config.WatchBuffer], up to 65,536, but never less than WatchBuffer. A
+// times [zk.Config.WatchBuffer], up to 4,096, but never less than WatchBuffer. A
 // client also reads everything again when it reconnects, if it has missed a change
 // or there are more than 1,024 znodes below Root. With Depth 1 those do not count.
 //

@@ -115,6 +115,23 @@ func TestCacheReadsOnlyTheChangesOfABurst(t *testing.T) {
 	}
 }
 
+func TestCacheDoesNotReadBelowADeletedZnode(t *testing.T) {
+	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {
+		createAll(t, ctx, sc.writer, "/d/old/%d", 3000)
+		createAll(t, ctx, sc.writer, "/d/older/%d", 2)
+		k := cached(t, ctx, sc.source, "/d", 0)
+		defer k.Close()
+		synctest.Wait()
+		sc.received.Store(0)
+		must(t, sc.writer.DeleteTree(ctx, "/d/old"))
+		settled(t, ctx, sc.member, k)
+		// An event has some 25 bytes, and the refusal of a read as many.
+		if each := sc.received.Load() / 3000; each > 45 {
+			t.Errorf("%d bytes for each deleted znode, want at most 45", each)
+		}
+	})
+}
+
 // A cache of large documents does not load them again for a batch of small counters.
 func TestCacheUsesRaisedWatchBuffer(t *testing.T) {
 	const counters = 4200 // more than the default has room for

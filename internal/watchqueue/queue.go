@@ -20,13 +20,12 @@ import (
 )
 
 const (
-	// buffers is how many times zk.Config.WatchBuffer a Queue has room for. By default
-	// that is four of the largest transactions. Writers wait while a Queue fills, so
-	// it does not grow with the copy.
-	buffers = 32
+	// maxRoom is four of the largest transactions that the defaults allow. Writers wait
+	// while a Queue fills, so it does not grow with the copy.
+	maxRoom = 4096
 
-	// maxRoom bounds that product. A Cache reads everything again for more paths anyway.
-	maxRoom = 1 << 16
+	// buffers lets a lowered zk.Config.WatchBuffer lower the room too.
+	buffers = 32
 )
 
 // Room returns how many events may wait in a Queue. It is never less than a channel has.

@@ -12,7 +12,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestRoomIsBoundedAndNeverBelowTheBuffer(t *testing.T) {
-	for buffer, want := range map[int]int{1: 32, 128: 4096, 2048: 65536, 2049: 65536, 65537: 65537, 1 << 20: 1 << 20} {
+	for buffer, want := range map[int]int{1: 32, 128: 4096, 129: 4096, 4097: 4097, 1 << 20: 1 << 20} {
 		if got := Room(buffer); got != want {
 			t.Errorf("Room(%d) is %d, want %d", buffer, got, want)
 		}

@@ -39,7 +39,12 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 	if todo.ReadsAll(r.Root) || len(opened) > maxOpened {
 		return r.reread(tree)
 	}
+	gone := "" // the top of the last subtree that has left the copy; its other paths follow it, and need no read
+	below := func(path string) bool { return gone != "" && zkpath.Within(path, gone) }
 	for some := range slices.Chunk(r.covered(todo.paths), readsAtOnce) {
+		for ; len(some) > 0 && below(some[0]); some = some[1:] {
+			tree = tree.remove(some[0])
+		}
 		znodes, err := r.get(some)
 		if err != nil {
 			return nil, err
@@ -49,7 +54,9 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 			dir := zkpath.Parent(some[i])
 			switch _, reachable := tree.Get(dir); {
 			case z.Path == "" || z.Path != r.Root && !reachable:
-				tree = tree.remove(some[i])
+				if tree = tree.remove(some[i]); !below(some[i]) {
+					gone = some[i]
+				}
 			case z != old:
 				tree = tree.put(z)
 			}

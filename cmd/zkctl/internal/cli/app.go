@@ -53,6 +53,7 @@ func Main(args []string) int {
 	}
 	a := newApp(interrupt.Catch(), interrupt.Release, os.Stdin, os.Stdout, os.Stderr)
 	code := report(a.out.err, untilSignal(a.execute, args))
+	interrupt.Release() // the close may wait for a stalled server
 	a.conn.close()
 	if a.shell.reading { // even after a success: the interrupt may have ended the script's pipe
 		interrupt.Raise()

@@ -346,3 +346,19 @@ func TestShellOutlivesInterruptsAndCleansUp(t *testing.T) {
 		})
 	}
 }
+
+func TestAnotherInterruptEndsWaitForStalledServer(t *testing.T) {
+	t.Parallel()
+	server, addr := serve(t)
+	cmd := command(t, "--server", addr, "watch", "/")
+	p := &process{testproc.Start(t, cmd), t}
+	p.awaitStderr("watching")
+	must(t, server.Signal(syscall.SIGSTOP))
+	defer server.Signal(syscall.SIGCONT)
+	must(t, unix.Waitid(unix.P_PID, server.Pid(), new(unix.Siginfo), unix.WSTOPPED, nil))
+	eventually(t, "it ends", func() bool { return p.Signal(os.Interrupt) != nil })
+	p.Wait(t)
+	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGINT {
+		t.Errorf("it has ended with %v, want SIGINT", cmd.ProcessState)
+	}
+}

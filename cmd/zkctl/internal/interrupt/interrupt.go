@@ -22,6 +22,7 @@ var (
 	life     = context.Background() // ends at SIGTERM
 	command  = life                 // also ends at SIGINT
 	stop     context.CancelFunc     // of command
+	release  = func() {}            // undoes listen
 	accepted bool                   // no signal is a failure any more, and no command follows
 )
 
@@ -31,22 +32,47 @@ func Catch() context.Context {
 	mu.Lock()
 	defer mu.Unlock()
 	life, _ = signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	command, stop = signal.NotifyContext(life, os.Interrupt)
+	command, stop = context.WithCancel(life)
+	listen()
 	return life
 }
 
-// Release lets the next SIGINT kill the process.
-func Release() { signal.Reset(os.Interrupt) }
+// listen lets SIGINT end the context of the command. The caller holds mu.
+func listen() {
+	signals, done := make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(signals, os.Interrupt)
+	go func() {
+		defer close(done)
+		for range signals {
+			mu.Lock()
+			stop()
+			mu.Unlock()
+		}
+	}()
+	release = sync.OnceFunc(func() {
+		signal.Stop(signals) // unlike Reset, it first delivers a signal that is on its way
+		close(signals)
+		<-done
+	})
+}
+
+// Release lets the next SIGINT kill the process. An earlier one has ended the
+// command's context when it returns.
+func Release() {
+	mu.Lock()
+	undo := release
+	mu.Unlock()
+	undo()
+}
 
 // Raise lets a SIGINT that nobody has accepted kill the process, where the system
-// can do that. Only then does bash end its own script too.
+// can do that. Only then does bash end its own script too. Call [Release] first.
 func Raise() {
 	mu.Lock()
 	defer mu.Unlock()
 	if command.Err() == nil || life.Err() != nil {
 		return
 	}
-	Release()
 	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(os.Interrupt) == nil {
 		time.Sleep(grace) // another thread may get the signal
 	}
@@ -68,8 +94,7 @@ func Accept() {
 	defer mu.Unlock()
 	accepted = life.Err() != nil
 	if !accepted && command.Err() != nil {
-		defer stop() // only after the new context listens, or a signal in between would kill the process
-		command, stop = signal.NotifyContext(life, os.Interrupt)
+		command, stop = context.WithCancel(life)
 	}
 }
 

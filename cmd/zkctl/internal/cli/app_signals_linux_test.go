@@ -362,3 +362,24 @@ func TestAnotherInterruptEndsWaitForStalledServer(t *testing.T) {
 		t.Errorf("it has ended with %v, want SIGINT", cmd.ProcessState)
 	}
 }
+
+// sh starts a background job with SIGINT ignored. Its trap for Ctrl-C may still have commands for it.
+func TestBackgroundScriptIgnoresInterruptBetweenCommands(t *testing.T) {
+	addr := withServer(t)
+	pipe := namedPipe(t, t.TempDir())
+	cmd := exec.Command("sh", "-c", `trap '' INT; exec "$@"`, "sh", program, "--server", addr)
+	cmd.Stdin = pipe
+	p := &process{testproc.Start(t, cmd), t}
+	for _, line := range []string{"create /gate", "delete /gate", "watch /"} {
+		io.WriteString(pipe, line)
+		eventually(t, "it reads", func() bool { return unread(t, pipe) == 0 })
+		must(t, p.Signal(os.Interrupt))
+		io.WriteString(pipe, "\n")
+		eventually(t, "it reads on", func() bool { return unread(t, pipe) == 0 })
+	}
+	p.awaitStderr("watching")
+	if code := p.end(os.Interrupt); code != exit.Interrupted {
+		t.Errorf("exit code %d, want %d", code, exit.Interrupted)
+	}
+	zkctl(t, "", "stat", "/gate").want(t, exit.NoNode, "")
+}

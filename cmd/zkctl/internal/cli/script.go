@@ -24,6 +24,7 @@ const maxLine = 4 << 20
 // lines of a pipe as they come, because the writer may wait for each result.
 func (s *shell) runScript(ctx context.Context) error {
 	s.reading = true
+	resume := interrupt.Pause()
 	text, stream, err := s.openScript()
 	if err != nil {
 		return err
@@ -44,7 +45,9 @@ func (s *shell) runScript(ctx context.Context) error {
 		if err := interrupt.Context().Err(); err != nil {
 			return err
 		}
+		resume()
 		err := untilSignal(s.execute, words)
+		resume = interrupt.Pause()
 		s.reading = err == nil
 		return err
 	})

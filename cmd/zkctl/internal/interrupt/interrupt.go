@@ -26,6 +26,9 @@ var (
 	accepted bool                   // no signal is a failure any more, and no command follows
 )
 
+// background says that the parent has started zkctl with SIGINT ignored.
+var background = signal.Ignored(os.Interrupt)
+
 // Catch handles the signals for the rest of the process. It returns a context
 // that ends at SIGTERM, and not at SIGINT.
 func Catch() context.Context {
@@ -56,13 +59,27 @@ func listen() {
 	})
 }
 
-// Release lets the next SIGINT kill the process. An earlier one has ended the
-// command's context when it returns.
+// Release lets the next SIGINT kill the process, unless the parent has it ignored.
+// An earlier one has ended the command's context when it returns.
 func Release() {
 	mu.Lock()
 	undo := release
 	mu.Unlock()
 	undo()
+}
+
+// Pause is for the time between the commands of a script. If the parent has SIGINT
+// ignored, as sh has for a background job, zkctl ignores it too, until resume.
+func Pause() (resume func()) {
+	if !background {
+		return func() {}
+	}
+	Release()
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		listen()
+	}
 }
 
 // Raise lets a SIGINT that nobody has accepted kill the process, where the system

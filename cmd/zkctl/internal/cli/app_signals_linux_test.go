@@ -12,7 +12,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/iotest"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/testproc"
 	"golang.org/x/sys/unix"
@@ -382,4 +384,35 @@ func TestBackgroundScriptIgnoresInterruptBetweenCommands(t *testing.T) {
 		t.Errorf("exit code %d, want %d", code, exit.Interrupted)
 	}
 	zkctl(t, "", "stat", "/gate").want(t, exit.NoNode, "")
+}
+
+// The user resumes with --after, and would never see the rest of that transaction.
+func TestSignalLetsWatchFinishTransaction(t *testing.T) {
+	t.Parallel()
+	m, addr := embed(t)
+	out, pipe, err := os.Pipe()
+	must(t, err)
+	defer out.Close()
+	_, err = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1)
+	must(t, err)
+	cmd := command(t, "--server", addr, "watch", "/")
+	cmd.Stdout = pipe
+	p := &process{testproc.Start(t, cmd), t}
+	pipe.Close()
+	p.awaitStderr("watching")
+	var ops []zk.Op
+	for i := range 500 {
+		ops = append(ops, zk.OpCreate(fmt.Sprintf("/%0500d", i), nil, 0))
+	}
+	s, err := m.Session(t.Context())
+	must(t, err)
+	_, err = s.Txn(t.Context(), ops...)
+	must(t, err)
+	eventually(t, "it prints", func() bool { return unread(t, out) > 0 })
+	must(t, p.Signal(sigterm))
+	printed, err := io.ReadAll(iotest.OneByteReader(out))
+	must(t, err)
+	if n, code := strings.Count(string(printed), "created"), p.Wait(t); n != len(ops) || code != exit.Interrupted {
+		t.Errorf("%d changes and exit code %d, want %d and %d", n, code, len(ops), exit.Interrupted)
+	}
 }

@@ -186,6 +186,8 @@ func (w *watcher) printUpdate(u zk.Update) error {
 		w.out.Notef("in contact with a leader again")
 	}
 	w.cursor, w.stale = u.Zxid, u.Stale
+	// No signal may split a transaction, because the user resumes after its zxid.
+	whole := printer{out: w.out.stdout, format: w.out.format}
 	for _, c := range u.Changes {
 		if w.kind != zk.WatchSubtree && c.Path != w.path || w.kind == zk.WatchChildSet && c.Type != zk.EventChildren ||
 			c.Type == zk.EventACL && !w.withData {
@@ -195,7 +197,7 @@ func (w *watcher) printUpdate(u zk.Update) error {
 		if w.withData && c.Stat != (zk.Stat{}) {
 			z = &c.Znode
 		}
-		if err := w.out.printChange(zk.Event{Type: c.Type, Path: c.Path, Zxid: u.Zxid}, z); err != nil {
+		if err := whole.printChange(zk.Event{Type: c.Type, Path: c.Path, Zxid: u.Zxid}, z); err != nil {
 			return err
 		}
 		w.printed++

@@ -8,7 +8,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
@@ -68,7 +67,7 @@ func (s *shell) openScript() (text string, stream io.Reader, err error) {
 	in := bufio.NewReader(interrupt.TextReader(s.stdin.in))
 	first, _ := in.Peek(2)
 	isUTF16 := string(first) == "\xff\xfe" || string(first) == "\xfe\xff"
-	if !isUTF16 && !isRegularFile(s.stdin.in) {
+	if !isUTF16 && !interrupt.IsRegular(s.stdin.in) {
 		return "", in, nil
 	}
 	b, err := io.ReadAll(in)
@@ -77,15 +76,6 @@ func (s *shell) openScript() (text string, stream io.Reader, err error) {
 		text, err = textfile.Decode("the standard input", b)
 	}
 	return text, nil, err
-}
-
-func isRegularFile(r io.Reader) bool {
-	f, ok := r.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode().IsRegular()
 }
 
 // forEachCommand calls fn with what parseLine makes of each line, until the

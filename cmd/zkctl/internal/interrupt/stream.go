@@ -16,7 +16,7 @@ import (
 // grace is how long a call may take if it still matters after a signal.
 const grace = time.Second
 
-// maxChunk bounds one read or write, and so what goes on after a signal.
+// maxChunk bounds one read, or one write to a stream, and so what goes on after a signal.
 const maxChunk = 32 << 10
 
 // await returns the result of call, or abandons it at a signal. No portable way
@@ -72,7 +72,22 @@ func (r reader) Read(p []byte) (int, error) {
 
 // TextReader is Reader for data that has no mark at its end. If that comes in the
 // middle of a line, it first makes sure that no signal has cut it off.
-func TextReader(r io.Reader) io.Reader { return &textReader{from: Reader(r)} }
+func TextReader(r io.Reader) io.Reader {
+	if IsRegular(r) {
+		return Reader(r)
+	}
+	return &textReader{from: Reader(r)}
+}
+
+// IsRegular reports whether a reader or a writer is a regular file.
+func IsRegular(stream any) bool {
+	f, ok := stream.(interface{ Stat() (os.FileInfo, error) })
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
+}
 
 type textReader struct {
 	from    io.Reader
@@ -107,7 +122,11 @@ type writer struct {
 func (w *writer) patient() bool { return (w.messages || finishing()) && !w.blocked.Load() }
 
 func (w *writer) Write(p []byte) (written int, err error) {
-	for chunk := range slices.Chunk(p, maxChunk) {
+	size := maxChunk
+	if len(p) > size && IsRegular(w.to) { // another process may append to it between two writes
+		size = len(p)
+	}
+	for chunk := range slices.Chunk(p, size) {
 		own := bytes.Clone(chunk) // an abandoned write must not have p
 		n, err := await(w.patient, func() (int, error) { return w.to.Write(own) })
 		written += n

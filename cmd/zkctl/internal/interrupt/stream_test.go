@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -88,4 +90,43 @@ func TestLateSignalOfAChildIsNoFailure(t *testing.T) {
 			}
 		})
 	}
+}
+
+// countedFile is a regular file that counts its writes.
+type countedFile struct {
+	*os.File
+	writes int
+}
+
+func (f *countedFile) Write(p []byte) (int, error) {
+	f.writes++
+	return f.File.Write(p)
+}
+
+func newFile(t *testing.T) *countedFile {
+	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return &countedFile{File: f}
+}
+
+// Another process that appends to the file could write between two parts of a line.
+func TestLongLineReachesAFileInOneWrite(t *testing.T) {
+	f := newFile(t)
+	if _, err := Writer(f).Write(make([]byte, 1<<20)); err != nil || f.writes != 1 {
+		t.Errorf("%d writes, %v, want one", f.writes, err)
+	}
+}
+
+// No signal can have cut off a file.
+func TestFileWithoutLineEndIsReadAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, began := newFile(t), time.Now()
+		f.WriteAt([]byte("on"), 0)
+		if text, err := io.ReadAll(TextReader(f)); string(text) != "on" || err != nil || time.Since(began) != 0 {
+			t.Errorf("got %q, %v after %v, want the text at once", text, err, time.Since(began))
+		}
+	})
 }

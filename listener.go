@@ -571,8 +571,11 @@ func (m *Member) AwaitClients(ctx context.Context) {
 	m.awaitHangUps(passing)
 }
 
-// awaitHangUps returns once no call of ServeSession runs, or ctx is canceled.
+// awaitHangUps returns once no call of ServeSession runs, or ctx is canceled. Voters that stop
+// meanwhile stay as they do for jobs: the clients need the quorum, and so does the close of the
+// member's own sessions.
 func (m *Member) awaitHangUps(ctx context.Context) {
+	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), func() wait.JobState { return wait.FinishingJobs })()
 	for attempt := 0; m.clients.Load() > 0; attempt++ {
 		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
 			return

@@ -300,8 +300,9 @@ func (m *Member) Close() error {
 //
 // Others get a second to pass a barrier or a latch of package recipes that has opened for this
 // member, or a latch that it has counted down. For the rest of that second, and at most half of
-// ctx's time, the member serves its Go clients until they hang up. If its stop would end the
-// quorum, it also stays that long, or until the other members are stopping too.
+// ctx's time, the member serves its Go clients until they hang up, and voters that stop meanwhile
+// keep the quorum for it. If its own stop would end the quorum, it also stays that long, or until
+// the other members are stopping too.
 //
 // With Config.Voters it also hands its vote to the members that stay, and waits
 // up to 30 s for a leader to do that. Only the last three members with a Dir

@@ -7,7 +7,9 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -112,6 +114,46 @@ func TestIdleClientDelaysALockOnlyAfterAnOpening(t *testing.T) {
 				_, err = recipes.NewLock(e.Member((at+1)%3), "/lock").Acquire(e.ctx)
 				if took := time.Since(began); err != nil || took < tc.delay || took > tc.delay+50*ms {
 					t.Errorf("the lock was passed on after %v, with %v; want %v", took, err, tc.delay)
+				}
+			})
+		})
+	}
+}
+
+// All members stop, and only one of them has counted a latch and waits for an idle client.
+// Without a quorum after that wait, its lock would outlast the restart.
+func TestMemberThatAwaitsClientsStillClosesItsSessions(t *testing.T) {
+	for name, after := range map[string]int{"leader": 0, "follower": 1} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
+				at := (e.leader() + after) % 3
+				client, err := Open(e.ctx, ClientConfig{Servers: []string{portName(at)}, ServersOnly: true, Dial: e.dialClient})
+				must(t, err)
+				defer client.Close()
+				s, err := e.Member(at).NewSession(e.ctx, zk.SessionConfig{Timeout: 30 * time.Second})
+				must(t, err)
+				_, err = recipes.NewLock(s, "/lock").Acquire(e.ctx)
+				must(t, err)
+				_, err = recipes.NewLatch(s, "/latch", 2).CountDown(e.ctx)
+				must(t, err)
+				var stops sync.WaitGroup
+				for i := range 3 {
+					port, m := e.servers[(at+i)%3], e.Member((at+i)%3)
+					stops.Go(func() {
+						if err := errors.Join(port.Shutdown(e.ctx), m.Shutdown(e.ctx)); err != nil {
+							t.Error(err)
+						}
+					})
+					synctest.Wait()
+				}
+				stops.Wait()
+				for i := range 3 {
+					must(t, e.Restart(e.ctx, i))
+				}
+				began := time.Now()
+				_, err = recipes.NewLock(e.Member(at), "/lock").Acquire(e.ctx)
+				if took := time.Since(began); err != nil || took > 10*time.Second {
+					t.Errorf("got the lock after %v, with %v; want it before the old session could expire", took, err)
 				}
 			})
 		})

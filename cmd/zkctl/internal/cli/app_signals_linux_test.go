@@ -12,7 +12,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/iotest"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/testproc"
 	"golang.org/x/sys/unix"
@@ -344,5 +346,73 @@ func TestShellOutlivesInterruptsAndCleansUp(t *testing.T) {
 			}
 			zkctl(t, "", "ls", "/").want(t, 0, "big\nzookeeper\n")
 		})
+	}
+}
+
+func TestAnotherInterruptEndsWaitForStalledServer(t *testing.T) {
+	t.Parallel()
+	server, addr := serve(t)
+	cmd := command(t, "--server", addr, "watch", "/")
+	p := &process{testproc.Start(t, cmd), t}
+	p.awaitStderr("watching")
+	must(t, server.Signal(syscall.SIGSTOP))
+	defer server.Signal(syscall.SIGCONT)
+	must(t, unix.Waitid(unix.P_PID, server.Pid(), new(unix.Siginfo), unix.WSTOPPED, nil))
+	eventually(t, "it ends", func() bool { return p.Signal(os.Interrupt) != nil })
+	p.Wait(t)
+	if status := cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGINT {
+		t.Errorf("it has ended with %v, want SIGINT", cmd.ProcessState)
+	}
+}
+
+// sh starts a background job with SIGINT ignored. Its trap for Ctrl-C may still have commands for it.
+func TestBackgroundScriptIgnoresInterruptBetweenCommands(t *testing.T) {
+	addr := withServer(t)
+	pipe := namedPipe(t, t.TempDir())
+	cmd := exec.Command("sh", "-c", `trap '' INT; exec "$@"`, "sh", program, "--server", addr)
+	cmd.Stdin = pipe
+	p := &process{testproc.Start(t, cmd), t}
+	for _, line := range []string{"create /gate", "delete /gate", "watch /"} {
+		io.WriteString(pipe, line)
+		eventually(t, "it reads", func() bool { return unread(t, pipe) == 0 })
+		must(t, p.Signal(os.Interrupt))
+		io.WriteString(pipe, "\n")
+		eventually(t, "it reads on", func() bool { return unread(t, pipe) == 0 })
+	}
+	p.awaitStderr("watching")
+	if code := p.end(os.Interrupt); code != exit.Interrupted {
+		t.Errorf("exit code %d, want %d", code, exit.Interrupted)
+	}
+	zkctl(t, "", "stat", "/gate").want(t, exit.NoNode, "")
+}
+
+// The user resumes with --after, and would never see the rest of that transaction.
+func TestSignalLetsWatchFinishTransaction(t *testing.T) {
+	t.Parallel()
+	m, addr := embed(t)
+	out, pipe, err := os.Pipe()
+	must(t, err)
+	defer out.Close()
+	_, err = unix.FcntlInt(pipe.Fd(), unix.F_SETPIPE_SZ, 1)
+	must(t, err)
+	cmd := command(t, "--server", addr, "watch", "/")
+	cmd.Stdout = pipe
+	p := &process{testproc.Start(t, cmd), t}
+	pipe.Close()
+	p.awaitStderr("watching")
+	var ops []zk.Op
+	for i := range 500 {
+		ops = append(ops, zk.OpCreate(fmt.Sprintf("/%0500d", i), nil, 0))
+	}
+	s, err := m.Session(t.Context())
+	must(t, err)
+	_, err = s.Txn(t.Context(), ops...)
+	must(t, err)
+	eventually(t, "it prints", func() bool { return unread(t, out) > 0 })
+	must(t, p.Signal(sigterm))
+	printed, err := io.ReadAll(iotest.OneByteReader(out))
+	must(t, err)
+	if n, code := strings.Count(string(printed), "created"), p.Wait(t); n != len(ops) || code != exit.Interrupted {
+		t.Errorf("%d changes and exit code %d, want %d and %d", n, code, len(ops), exit.Interrupted)
 	}
 }

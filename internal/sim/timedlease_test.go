@@ -258,7 +258,7 @@ func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease
 		}
 		select {
 		case <-h.Lost():
-			c.lost(h)
+			c.lost(h, l.For)
 			return
 		case <-time.After(leaseUnit):
 		}
@@ -286,8 +286,9 @@ func (c *leaseCheck) follow(h *recipes.Held, m *zk.Member, l *recipes.TimedLease
 
 // lost checks a grant that has ended. Unless it was released or deleted, it
 // ends only at its expiry, whatever happens to its session and its member
-// (TL-S2).
-func (c *leaseCheck) lost(h *recipes.Held) {
+// (TL-S2). If Session.Now was ahead of the timestamps, the znode names a later
+// end, but the grant need not last more than a second beyond its duration.
+func (c *leaseCheck) lost(h *recipes.Held, duration time.Duration) {
 	now, at := h.Session().Now(), c.h.now()
 	if !errors.Is(h.Err(), context.DeadlineExceeded) {
 		return
@@ -299,7 +300,7 @@ func (c *leaseCheck) lost(h *recipes.Held) {
 			continue
 		}
 		passed := time.Duration(at - t.call) // only the last renewal counts
-		if t.slot != "" && now.Before(t.end) && passed < t.end.Sub(t.at)-2*time.Millisecond {
+		if t.slot != "" && now.Before(t.end) && passed < min(t.end.Sub(t.at), duration+time.Second)-2*time.Millisecond {
 			c.r.t.Errorf("%+v is over at %v, after %v", t, now, passed)
 		}
 		return

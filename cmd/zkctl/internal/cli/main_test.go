@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path"
 	"strings"
 	"sync"
@@ -32,6 +33,9 @@ const waitTimeout = 60 * time.Second
 var program string
 
 func TestMain(m *testing.M) {
+	if signal.Ignored(os.Interrupt) { // as in a background job; zkctl would inherit that, but not a handler
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	}
 	dir, err := os.MkdirTemp("", "zkctl")
 	if err != nil {
 		panic(err)

@@ -80,7 +80,10 @@ func isSnapshot(in *bufio.Reader) bool {
 }
 
 func isJSON(in *bufio.Reader) bool {
-	head, _ := in.Peek(len(byteOrderMark) + 1)
+	head, _ := in.Peek(32)
+	if bytes.Contains(head, []byte{0, 0, 0}) { // a segment of the log begins with random bytes, and then has these
+		return false
+	}
 	text := bytes.TrimPrefix(head, []byte(byteOrderMark))
 	return utf16Order(head) != nil || len(text) > 0 && (text[0] == '{' || text[0] == '[')
 }

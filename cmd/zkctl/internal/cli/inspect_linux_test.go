@@ -48,9 +48,10 @@ func TestLogFromPipeIsNotCalledDamaged(t *testing.T) {
 	m, err := zk.Open(t.Context(), zk.Config{Dir: data})
 	must(t, err)
 	must(t, errors.Join(m.Ready(t.Context()), m.Close()))
+	segment := "{" + read(t, filepath.Join(data, "log", "1.segment"))[1:] // its first bytes are random, and may look like JSON
 	for _, args := range [][]string{{"inspect", "/dev/stdin"}, {"inspect", "--log", "/dev/stdin"}} {
 		cmd := commandIn(t, t.TempDir(), args...)
-		cmd.Stdin = strings.NewReader(read(t, filepath.Join(data, "log", "1.segment")))
+		cmd.Stdin = strings.NewReader(segment)
 		if r := testproc.Run(t, cmd); r.Code == 0 || !strings.Contains(r.Stderr, "is a pipe") || strings.Contains(r.Stderr, "damaged") {
 			t.Errorf("%q: got %+v, want an error that names the pipe", args, r)
 		}

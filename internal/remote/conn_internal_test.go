@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,14 +16,11 @@ import (
 // writeCounter is a connection that takes all bytes at once, and counts the calls.
 type writeCounter struct {
 	net.Conn
-	mu     sync.Mutex
-	writes int
+	writes atomic.Int32
 }
 
 func (w *writeCounter) Write(b []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.writes++
+	w.writes.Add(1)
 	return len(b), nil
 }
 
@@ -42,10 +40,10 @@ func TestWhatWaitsForWokenCallers(t *testing.T) {
 				c := NewConn(nc)
 				defer c.Close()
 				c.Pace(time.Minute)
-				var writes []int
+				var writes []int32
 				note := func() {
 					synctest.Wait()
-					writes = append(writes, nc.writes)
+					writes = append(writes, nc.writes.Load())
 				}
 				for range 3 {
 					c.expect()
@@ -57,7 +55,7 @@ func TestWhatWaitsForWokenCallers(t *testing.T) {
 				}
 				end(c)
 				note()
-				if want := []int{0, 0, 1}; !slices.Equal(writes, want) {
+				if want := []int32{0, 0, 1}; !slices.Equal(writes, want) {
 					t.Errorf("writes after each step: %v, want %v", writes, want)
 				}
 			})

@@ -575,7 +575,8 @@ func (m *Member) AwaitClients(ctx context.Context) {
 // meanwhile stay as they do for jobs: the clients need the quorum, and so does the close of the
 // member's own sessions.
 func (m *Member) awaitHangUps(ctx context.Context) {
-	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), func() wait.JobState { return wait.FinishingJobs })()
+	finishing := func() wait.JobState { return wait.FinishingJobs }
+	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), finishing)()
 	for attempt := 0; m.clients.Load() > 0; attempt++ {
 		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
 			return

@@ -246,6 +246,14 @@ func TestPatroniFailsOver(t *testing.T) {
 		}
 	})
 	s.run("rejoin", func(t *testing.T) {
+		// Patroni sets no watch on a member's data, and does not rewind while its copy says that the promotion goes on.
+		eventually(t, func() error {
+			data, _, err := watcher.Get("/service/e2e/members/" + b.name)
+			if text := string(data); !strings.Contains(text, `"master"`) || strings.Contains(text, "after_promote") {
+				return fmt.Errorf("%s is not promoted yet: %s, %v", b.name, data, err)
+			}
+			return nil
+		})
 		a.start()
 		follows(t, a, "3")
 	})

@@ -271,8 +271,31 @@ func (h *health) probeWithin(ctx context.Context, id string, timeout time.Durati
 	return h.sendPoll(ctx, id, timeout, h.pollBodies())
 }
 
+// sendPoll returns once ctx is done, but lets the call go on. Canceling it would close its
+// connection, which may be the last one to a member whose listener is closed (D38).
 func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body pollBody) (serverStats, error) {
-	ctx, cancel := h.node.load.WithTimeout(ctx, timeout)
+	if err := ctx.Err(); err != nil {
+		return serverStats{}, err
+	}
+	var stats serverStats
+	done := make(chan error, 1)
+	if !h.node.life.Spawn(func() {
+		var err error
+		stats, err = h.callPoll(id, timeout, body)
+		done <- err
+	}) {
+		return serverStats{}, state.ErrClosed
+	}
+	select {
+	case err := <-done:
+		return stats, err
+	case <-ctx.Done():
+		return serverStats{}, ctx.Err()
+	}
+}
+
+func (h *health) callPoll(id string, timeout time.Duration, body pollBody) (serverStats, error) {
+	ctx, cancel := h.node.load.WithTimeout(h.node.life.ctx, timeout)
 	defer cancel()
 	expected, began := h.expectedList(id), time.Now()
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body(id, expected.digest)))

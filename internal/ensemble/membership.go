@@ -281,6 +281,7 @@ func (m *Membership) mayKeepVote(ctx context.Context, d autopilot.Departure) boo
 // pollServers describes the members without the help of a leader.
 func (m *Membership) pollServers(ctx context.Context) []autopilot.Server {
 	answers, failures := m.health.pollPresent(ctx)
+	m.peers.offerToLeaders(answers)
 	servers := m.health.describe(time.Now(), m.health.scratchRoster(), answers)
 	for i, s := range servers {
 		if errors.Is(failures[s.ID], syscall.ECONNREFUSED) {

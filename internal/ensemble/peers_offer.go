@@ -14,6 +14,7 @@ import (
 // to those that may be failing to dial it (D38):
 //
 //   - to the voters, while it knows no leader or is slow to stop;
+//   - to the leader that others name, while it stops and knows none;
 //   - as the leader, to a member that says so in a poll.
 
 // offerAfter is how long a handoff may take before the member offers
@@ -29,6 +30,16 @@ func (p *peers) offerToVoters() {
 	}
 	for _, id := range n.otherVoters() {
 		p.net.Offer(id)
+	}
+}
+
+// offerToLeaders lets the leader that others follow reach this member, if it knows none.
+// It may have missed that this leader became a voter.
+func (p *peers) offerToLeaders(answers map[string]serverStats) {
+	for _, s := range answers {
+		if n := p.node; n.leader() == "" && n.isServer(s.leader) && s.leader != n.cfg.ID {
+			p.net.Offer(s.leader)
+		}
 	}
 }
 

@@ -261,8 +261,8 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		case <-ctx.Done():
 			return false
 		}
-		// Canceling a call closes its connection, so this one may outlast the round.
-		calling, cancel := n.load.WithTimeout(l.ctx, roundTimeout+r.peers.linkAllowance(id))
+		// Canceling a call closes its connection, so this one may outlast the round and the leadership.
+		calling, cancel := n.load.WithTimeout(n.life.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
 		var term uint64
 		// Without retries, a broken connection could leave the round waiting for a dead voter.

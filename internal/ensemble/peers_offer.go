@@ -14,7 +14,7 @@ import (
 // to those that may be failing to dial it (D38):
 //
 //   - to the voters, while it knows no leader or is slow to stop;
-//   - to the leader that others name, while it stops and knows none;
+//   - as a voter that stops without a leader, to a member that others name as theirs;
 //   - as the leader, to a member that says so in a poll.
 
 // offerAfter is how long a handoff may take before the member offers

@@ -51,7 +51,7 @@ func TestDeposedLeaderKeepsItsConnections(t *testing.T) {
 				listeners.close("a", "b", "c")
 				network.Hold("a")
 				l := a.leadership.Load()
-				for range 4 { // so that each connection has a call
+				for range 4 { // there may be several connections to a voter
 					go call(a, l)
 					synctest.Wait()
 				}

@@ -261,10 +261,11 @@ func TestRoundsOverlapOnBusyHosts(t *testing.T) {
 	})
 }
 
-// Both followers notice a crash at once, and the busy one answers late.
+// Both followers notice a crash at once, and the busy one answers late. No lap is a multiple
+// of a tick: a question and an answer would then arrive at one instant, and may cost an election.
 func TestBusyAndIdleVoterDoNotSplitTheVote(t *testing.T) {
 	for _, busy := range []string{"b", "c"} {
-		for _, lap := range testsize.Pick([]time.Duration{200}, []time.Duration{100, 200, 300, 500, 700}) {
+		for _, lap := range testsize.Pick([]time.Duration{200}, []time.Duration{100, 200, 300, 530, 700}) {
 			onHosts(t, func(t *testing.T, h *hosts) {
 				h.burst(busy, lap*time.Millisecond)
 				time.Sleep(5 * time.Second)

@@ -113,9 +113,10 @@ func (b *browser) do(actions ...chromedp.Action) {
 	}
 }
 
+// open waits until chromedp has the new document too. A Poll would otherwise run in the last one.
 func (b *browser) open(hash string) {
 	b.Helper()
-	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.base+hash))
+	b.do(chromedp.Navigate("about:blank"), chromedp.Navigate(b.base+hash), chromedp.WaitReady("#page", chromedp.ByQuery))
 }
 
 // shows waits until the element that a selector finds contains a text.

@@ -83,11 +83,11 @@ func TestStoppingVoterReachesALeaderThatItKnowsAsAnObserver(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		network.Reset("a", "c") // or c would still get the promotion
-		network.Heal()
 		if c.isVoter("o") || c.leader() != "" {
 			t.Fatal("c knows of the promotion, or of a leader")
 		}
+		network.Reset("a", "c") // or c would still get the promotion
+		network.Heal()
 
 		c.Membership.SetStopping(true)
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)

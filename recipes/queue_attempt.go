@@ -14,20 +14,23 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// attempt is one delivery of a job to Work.
+// attempt handles one delivery of a job to Work: it decodes the job, calls the
+// handler, and then settles the job. To settle a job is to acknowledge it,
+// requeue it or move it to the dead-letter queue.
 type attempt[T any] struct {
 	*worker[T]
-	passed *passedJobs    // of this loop
-	stuck  *stuckWatch[T] // of this loop
-	slot   *loopSlot      // of this loop
+	passed *passedJobs    // belongs to the worker loop that runs this attempt
+	stuck  *stuckWatch[T] // belongs to the same loop
+	slot   *loopSlot      // belongs to the same loop
 	m      *Message[T]
-	ticket ticket // for the next job, if the acknowledgement has asked for one
-	handed bool   // the prefetcher acknowledges the job
+	ticket ticket // the claim or waiter for the next job, if the write that settled this job asked for one
+	handed bool   // whether the prefetcher has taken over the job's acknowledgement
 	notes  []logNote
 }
 
-// logNote is a log record that waits until its job is settled. The worker's logger may
-// block, and a job that stayed claimed meanwhile would be kept from all other workers.
+// logNote is a log record that is held back until its job has been acknowledged
+// or requeued. Work's logger may block, and if it blocked while the job was
+// still claimed, no other worker could run the job.
 type logNote struct {
 	level slog.Level
 	msg   string
@@ -45,26 +48,30 @@ func (a *attempt[T]) logNotes(log *slog.Logger) {
 	a.notes = nil
 }
 
-// queuedLog returns a logger that does not block, unlike the worker's own.
+// queuedLog returns a logger that never blocks, for use where Work's own logger
+// could hold up jobs.
 func (a *attempt[T]) queuedLog() *slog.Logger { return a.m.Session().Logger().With("queue", a.path) }
 
-// These errors say why a job has no attempts left when it is claimed.
+// These errors explain why a job already has no attempts left when it is
+// claimed.
 var (
 	errUnfinished = errors.New("the last attempt did not finish: its worker crashed, lost its session or released it")
 	errPutOff     = errors.New("the last attempt did not finish, or the job was put off after it")
 	errLowered    = errors.New("the job has had more attempts than Retry.Times now allows")
 )
 
-// whyExhausted returns the error of a job that is claimed with that many attempts
-// left, which is below 0. It begins with the job's last error, if that is stored.
+// whyExhausted returns the error to record for a job that had already used up
+// its attempts when it was claimed. left is the result of attemptsLeft, and is
+// negative. If the job's last error is stored, the result begins with that
+// error.
 func (m *Message[T]) whyExhausted(left int) error {
 	why := errUnfinished
 	switch {
 	case left < -1:
 		why = errLowered
 	case m.entry.due != 0:
-		// A Nack with a delay carries the attempts over to a new entry, so the
-		// last one may have ended that way.
+		// The job has a due time, so its last attempt may have ended with a
+		// delayed Nack, which carries the attempt count over to a new entry.
 		why = errPutOff
 	}
 	if last := m.stored.lastError(); last != "" {
@@ -73,9 +80,11 @@ func (m *Message[T]) whyExhausted(left int) error {
 	return why
 }
 
-// handle runs the job, and then acknowledges, retries or dead-letters it.
+// handle runs the job, and then acknowledges it, requeues it for a retry, or
+// moves it to the dead-letter queue.
 func (a *attempt[T]) handle(ctx context.Context) (err error) {
-	if a.m.origin == originPrefetched && !a.m.Valid() { // The claim was lost while the job waited in the buffer.
+	// Skip a job whose claim was lost while it waited in the prefetch buffer.
+	if a.m.origin == originPrefetched && !a.m.Valid() {
 		return nil
 	}
 	defer func() {
@@ -95,9 +104,10 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 	return err
 }
 
-// conclude releases a job that is still claimed, for example after an error of
-// this worker alone. It returns err, unless the claim is lost: then another worker
-// gets the job.
+// conclude cleans up after an attempt. If the job is still claimed, for example
+// after an error that affects only this worker, conclude releases the claim. It
+// returns err, unless the claim is lost, in which case another worker gets the
+// job.
 func (a *attempt[T]) conclude(err error) error {
 	if !a.m.Valid() {
 		return nil
@@ -119,7 +129,9 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	defer a.throttle.finish(job)
-	// Decoding may be what has crashed the earlier workers, so it needs an attempt too.
+	// Decode the job only if it has an attempt left, or if PerJob needs the
+	// value to find the limit. Decoding may be what crashed the earlier
+	// workers, so the attempt limit applies to it too.
 	retry := a.retry
 	if retry.PerJob != nil || retry.attemptsLeft(m) >= 0 {
 		if err := a.decode(&retry); err != nil {
@@ -130,7 +142,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
-	if left == 0 || retry.Timeout > 0 && retry.Failed == nil { // The latter is deleted if it times out and gives up.
+	// Tell the throttle that a timeout would be costly for this job. Either
+	// this is its last attempt, or there is no dead-letter queue, so that the
+	// job is deleted if it times out and gives up.
+	if left == 0 || retry.Timeout > 0 && retry.Failed == nil {
 		a.throttle.lastAttempts.Add(1)
 		defer a.throttle.lastAttempts.Add(-1)
 	}
@@ -152,7 +167,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
-	case errors.Is(failure, ErrGiveUp), left == 0: // Not forgiven: the load may be the host's, and a repeat unsafe.
+	// These cases get no free retry from the throttle, because the load may
+	// have come from the rest of the program, and repeating the job may be
+	// unsafe.
+	case errors.Is(failure, ErrGiveUp), left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	case forgiven:
 		return a.release(0, true)
@@ -163,20 +181,25 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	return a.retryLater(ctx, a.retry.after(m.attempts), false)
 }
 
-// forgives tells the throttle of a job that may have missed its timeout, or a deadline of its own.
-// It reports whether the attempt does not count, because the throttle had let in too many jobs.
+// forgives notifies the throttle if a failed job may have missed its Timeout or
+// a deadline of its own. It reports whether the job gets a free retry, which
+// does not count as an attempt, because the throttle had allowed too many jobs
+// to run.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
 	if errors.Is(failure, context.DeadlineExceeded) {
 		return a.throttle.timedOut(began)
 	}
-	// The error may hide a timeout, or may have another cause.
+	// The job may have timed out although its error does not say so. Notify the
+	// throttle if the job ran long enough for that, but give no free retry,
+	// because the error may have another cause.
 	if ran := time.Since(began); ran >= stalledAfter || timeout > 0 && ran >= timeout {
 		a.throttle.timedOut(began)
 	}
 	return false
 }
 
-// decode sets the job's Value, and what retry leaves to each job.
+// decode decodes the job into its Value. If retry.PerJob is set, decode also
+// stores the job's own Times and Timeout in retry.
 func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 	m := a.m
 	if !m.decoded {
@@ -196,7 +219,9 @@ func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 	})
 }
 
-// call runs the job's function, unless the job is canceled already.
+// call runs the handler and returns its error as failure. canceled reports that
+// the job was canceled, either while the handler ran or earlier. In the second
+// case the handler is not called.
 func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) {
 	calls := a.throttle.scheduler.Jobs()
 	calls.Add(1)
@@ -208,7 +233,8 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	if m.cancelable() {
 		var exists context.Context
 		var free context.CancelFunc
-		// The job waits here, because a refused watch must not use up its attempts.
+		// If a limit rejects the watch, wait here and try again, because a
+		// rejected watch must not use up the job's attempts.
 		err := a.limits.outlast(ctx, func() (err error) {
 			exists, free, err = m.watchEntry(ctx, m.Session())
 			return err
@@ -224,7 +250,7 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 		defer context.AfterFunc(exists, func() {
 			switch {
 			case !deleted():
-			case m.grant.acking.Load(): // the function's own Ack has deleted the entry
+			case m.grant.acking.Load(): // the handler's own Ack has deleted the entry
 				end(ErrReleased)
 			default:
 				end(ErrBroken)
@@ -256,8 +282,9 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	return failure, false
 }
 
-// watchEntry returns a context that ends with zk.ErrNoNode when the job is canceled.
-// That is the error if it is canceled already.
+// watchEntry returns a context that is canceled with the cause zk.ErrNoNode
+// when the job is canceled, which deletes its entry. If the job has been
+// canceled already, watchEntry returns zk.ErrNoNode as its error.
 func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Context, context.CancelFunc, error) {
 	if m.exists != nil {
 		return m.exists, func() {}, context.Cause(m.exists)
@@ -265,10 +292,14 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 	return s.ContextWhile(ctx, m.stored.Path, zk.Token(m.stored.Stat.Czxid))
 }
 
-// acknowledge removes a job that has succeeded, and asks for the next in the
-// same transaction. It does not ask after a job with an order key: that claim
-// could not choose the next job of the key, and would take a less urgent one.
-// Nor does it if the answer would probably be a waiter, and Work has one.
+// acknowledge removes a job that has succeeded from the queue. To save a write,
+// the same transaction normally asks for the next job. Among the cases in which
+// it does not ask are these two:
+//
+//   - The finished job has an order key. A claim in the same transaction could
+//     not choose the next job with that key, and would take a less urgent job.
+//   - The queue is probably empty, so that the request would only create a
+//     waiter znode, and this call of Work already has a waiter.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	a.handed = a.prefetcher.finish(a.m)
 	if a.handed {
@@ -279,9 +310,12 @@ func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	return a.remove(a.m.succeeded(), next && ctx.Err() == nil && a.prefetcher.idle() && a.slot.keep())
 }
 
-// remove ends the job. With next it first tries to ask for another job in the same
-// transaction. Unlike Ack it drops a result that is too large, because no caller
-// could be told.
+// remove deletes the job from the queue, with end as its outcome. If next is
+// set, it first tries a transaction that also asks for another job.
+//
+// Unlike Ack, remove drops a Result that is too large instead of failing,
+// because the handler has returned and there is no caller to report the error
+// to.
 func (a *attempt[T]) remove(end outcome, next bool) error {
 	m := a.m
 	err := a.write(func(ctx context.Context) (err error) {
@@ -299,8 +333,9 @@ func (a *attempt[T]) remove(end outcome, next bool) error {
 	return err
 }
 
-// noteFailure notes why a run has not succeeded, unless it has only obeyed a
-// shutdown.
+// noteFailure adds a log note that says why a run of the handler did not
+// succeed. It adds none if the handler merely returned its context's error
+// during a shutdown.
 func (a *attempt[T]) noteFailure(failure error) {
 	level, msg := slog.LevelWarn, "job failed"
 	_, panicked := errors.AsType[*panicError](failure)
@@ -317,12 +352,15 @@ func (a *attempt[T]) noteFailure(failure error) {
 	a.note(level, msg, a.m.logArgs("attempt", a.m.attempts, "err", failure))
 }
 
-// canDelay reports whether Work can return the job with a delay.
+// canDelay reports whether Work can requeue the job with a delay.
 func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.stored.rest == nil }
 
-// fail moves the job to the dead-letter queue, or deletes it if there is none. If
-// that is refused, the delivery is refunded, so that the next one comes to the
-// same decision with the same error.
+// fail ends a job permanently, by moving it to the dead-letter queue, or by
+// deleting it if there is no such queue.
+//
+// If the move is rejected, the job is retried later, and this delivery is not
+// counted as an attempt. That way the next delivery comes to the same decision
+// with the same error.
 func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
 	m, dead := a.m, a.retry.Failed
 	if dead == nil {
@@ -344,17 +382,22 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 		return err
 	}
 	a.note(slog.LevelError, "job cannot be moved to dead-letter queue", m.withKind("dlq", dead.Path, "err", err))
-	// The delay goes by the deliveries, because the refund keeps the attempts from growing.
+	// Base the backoff on the number of deliveries. The number of attempts does
+	// not grow here, because this delivery is not counted.
 	return a.retryLater(ctx, a.retry.after(m.Deliveries()), true)
 }
 
-// retryLater lets the job be received again after a delay.
+// retryLater makes the job available again after a delay. If the delay cannot
+// be stored with the job, the worker keeps the claim and waits out the delay
+// itself. If refund is set, this delivery does not count as an attempt.
 func (a *attempt[T]) retryLater(ctx context.Context, delay time.Duration, refund bool) error {
 	m := a.m
 	if m.canDelay() {
 		return a.release(delay, refund)
 	}
-	a.logNotes(a.queuedLog()) // The job stays claimed, perhaps for an hour.
+	// Write the log notes now, because the job stays claimed during the delay,
+	// which may last an hour.
+	a.logNotes(a.queuedLog())
 	due, stop := alarmAfter(m.Session(), delay)
 	defer stop()
 	select {
@@ -365,12 +408,15 @@ func (a *attempt[T]) retryLater(ctx context.Context, delay time.Duration, refund
 	return a.release(0, refund)
 }
 
-// release returns the job to the queue, even while Work is stopping.
+// release requeues the job, even while Work is stopping. If refund is set, this
+// delivery does not count as an attempt.
 func (a *attempt[T]) release(after time.Duration, refund bool) error {
 	return a.write(func(ctx context.Context) error { return a.m.nack(ctx, after, refund) })
 }
 
-// write calls fn with the context for a write that settles the job.
+// write calls fn, which acknowledges, requeues or moves the job. The context
+// that fn gets remains usable for a while after Work starts to stop, so that
+// the job's outcome can still be stored.
 func (a *attempt[T]) write(fn func(context.Context) error) error {
 	s := a.m.Session()
 	return finishWithin(a.working, s, s.Timeout(), fn)

@@ -10,41 +10,51 @@ import (
 	"github.com/zk/zk"
 )
 
-// consumerKind is the call that wants an entry.
+// consumerKind identifies which method of Queue is asking for a job.
 type consumerKind uint8
 
 const (
-	forPeek consumerKind = iota // It only reads the entry, as Job and Jobs do too.
+	forPeek consumerKind = iota // only reads the entry; also used by Job and Jobs
 	forReceive
 	forTake
 	forTryTake
-	forWork           // Work has no dead-letter queue.
-	forWorkWithFailed // Work has one, so it also races for entries that it cannot decode.
+	forWork           // Work without a dead-letter queue
+	forWorkWithFailed // Work with a dead-letter queue, which also races for entries that it cannot decode
 )
 
 func (k consumerKind) inWork() bool { return k == forWork || k == forWorkWithFailed }
 
-// consumer describes the call that waits for a job.
+// consumer describes a caller that is waiting for a job.
 type consumer struct {
 	kind consumerKind
-	idle *idleLoops // the loops that it shares a waiter with
+	idle *idleLoops // the idle worker loops with which this consumer shares one waiter znode
 	slot *loopSlot  // nil outside Work
-	// eager says that its last job came from a backlog. It then asks for the next
-	// one itself, because a poller claims only one job in each commit.
+	// eager is set if the consumer's last job came from a backlog. Such a
+	// consumer asks for its next job itself, instead of leaving that to the
+	// poller of idleLoops, because the poller claims only one job per commit.
 	eager bool
 }
 
-// loneConsumer returns a consumer that shares its waiter with no other.
+// loneConsumer returns a consumer that does not share its waiter znode with any
+// other consumer.
 func loneConsumer(kind consumerKind) consumer { return consumer{kind: kind, idle: new(idleLoops)} }
 
-// Receive waits for an item and claims it. Errors: ctx's; that of a [*zk.Session]
-// if it ends; [*DecodeError] for an entry that cannot be decoded, or whose claim
-// no session owns, so that it would never be released ([ErrMismatch]); and those
-// of every write.
+// Receive waits until a job is available, claims it and returns it. The caller
+// must then acknowledge or requeue the job; see [Message]. If Receive fails, it
+// leaves no claim behind.
 //
-// Each such entry is reported once and then skipped. A queue with order keys or a
-// limit cannot skip it: there it is postponed, and reported each time. After an
-// error no claim is left.
+// Besides the usual write errors, Receive can return:
+//
+//   - The context's error.
+//   - The session's error, if Session is a [*zk.Session] and that session ends.
+//   - [*DecodeError] for an entry that cannot be decoded.
+//   - A DecodeError that matches [ErrMismatch] for an entry whose claim no
+//     session owns, because such a claim would never be released.
+//
+// Receive reports a DecodeError once for each such entry, and skips the entry
+// after that. In a queue with order keys or a concurrency limit, entries cannot
+// be skipped, so the entry is postponed instead, and is reported each time that
+// it comes up.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, loneConsumer(forReceive))
 }
@@ -68,9 +78,12 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 	return m, err
 }
 
-// Messages yields what Receive returns, until ctx is done or there is an
-// error. After a [*DecodeError] it continues. If a full tree, a quota or a session's
-// limit refuses a claim, it logs that, waits and tries again.
+// Messages returns an iterator that calls [Queue.Receive] repeatedly and yields
+// each result. The iteration ends when ctx is done or after an error, except
+// that it continues after a [*DecodeError].
+//
+// If a claim is rejected because the tree is full, or because of a quota or a
+// session's limit, Messages logs the error, waits and tries again.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
@@ -87,9 +100,10 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	}
 }
 
-// Take waits for an item, removes it and returns it. If [zk.MaybeApplied] is true
-// for the error, the item may be gone: this is why Take delivers at most once.
-// Other errors are as for [Queue.Receive].
+// Take waits until a job is available, removes it from the queue and returns
+// it. Delivery is at most once: if Take fails with an error for which
+// [zk.MaybeApplied] is true, a job may have been removed without reaching any
+// consumer. Its other errors are the same as those of [Queue.Receive].
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
@@ -111,12 +125,13 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 	return item, err
 }
 
-// TryTake is [Queue.Take] without waiting for an item. It is false if there is no item
-// that is due, anywhere in the ensemble.
+// TryTake is like [Queue.Take], but does not wait for a job. ok is false if no
+// job is due, which is checked against the whole ensemble and not just this
+// member's replica.
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
-			item = *new(T) // a failed race may have left its item here
+			item = *new(T) // clear any item that a failed race has left here
 			t, _, err := q.claimer.ask(ctx, s, q.store(), ticket{}, false, forTryTake)
 			if err != nil {
 				return false, err
@@ -144,7 +159,8 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 	return item, ok, err
 }
 
-// take acknowledges m for Take. ok is false if the claim was lost.
+// take acknowledges m on behalf of Take, and returns its value. ok is false if
+// the claim was lost.
 func (m *Message[T]) take(ctx context.Context) (item T, ok bool, err error) {
 	defer m.grant.free()
 	switch err = m.Ack(ctx); {

@@ -13,11 +13,14 @@ import (
 	"github.com/zk/zk"
 )
 
-// controls are the limit and the pause of a queue. They are stored in
-// PATH/claim-limit as "LIMIT", or as "0 LIMIT" during a pause, because the
-// ensemble reads only the first number. Without either there is no znode.
+// controls holds a queue's concurrency limit, and whether the queue is paused.
+//
+// Both are stored in the znode PATH/claim-limit, normally as "LIMIT". A paused
+// queue stores "0 LIMIT": the ensemble reads only the first number, so it
+// allows no claims, and the real limit is preserved. If the queue has no limit
+// and is not paused, the znode does not exist.
 type controls struct {
-	limit  int // 0: none
+	limit  int // 0 means no limit
 	paused bool
 }
 
@@ -40,15 +43,19 @@ func (c controls) encode() []byte {
 	return fmt.Append(nil, c.limit)
 }
 
-// SetLimit limits the jobs that are claimed at the same time, by all consumers
-// together; 0 removes the limit. Jobs that are running go on. The limit is stored
-// with the queue. kazoo and consumers of earlier releases ignore it.
+// SetLimit sets the queue's concurrency limit, so that at most n jobs are
+// claimed at a time by all consumers together. Zero removes the limit. Jobs
+// that are already running are not interrupted. The limit is stored with the
+// queue, but consumers that use kazoo or an earlier release of zk ignore it.
 //
-// For a queue that has jobs or workers, it works in a full tree too.
+// SetLimit takes one write. If the queue has jobs or workers, SetLimit works
+// even when the tree is full.
 //
-// It is one write. Errors: [zk.ErrBadArguments] unless the layout is Kazoo and n is
-// from 0 to 2^31-1; [zk.ErrUnimplemented] until all members are upgraded; and those
-// of every write.
+// Besides the usual write errors, SetLimit can return:
+//
+//   - [zk.ErrBadArguments] if the layout is not Kazoo, or n is not between 0
+//     and 2^31-1.
+//   - [zk.ErrUnimplemented] until all members are upgraded.
 func (q *Queue[T]) SetLimit(ctx context.Context, n int) error {
 	if n < 0 || n > math.MaxInt32 {
 		return badArgument("set limit", q.Path, "the limit is from 0 to 2147483647")
@@ -56,9 +63,10 @@ func (q *Queue[T]) SetLimit(ctx context.Context, n int) error {
 	return q.changeControls(ctx, "set limit", func(c *controls) { c.limit = n })
 }
 
-// SetPaused pauses or resumes the queue. During a pause no job is claimed or
-// taken. Jobs that are running go on, and producers can add more. The limit
-// stays. Otherwise it is like [Queue.SetLimit].
+// SetPaused pauses or resumes the queue. While the queue is paused, no job is
+// claimed or taken, but running jobs continue, and producers can still add
+// jobs. Pausing does not change the concurrency limit. In all other respects,
+// including its cost and errors, SetPaused is like [Queue.SetLimit].
 func (q *Queue[T]) SetPaused(ctx context.Context, paused bool) error {
 	return q.changeControls(ctx, "set paused", func(c *controls) { c.paused = paused })
 }
@@ -73,7 +81,7 @@ func (q *Queue[T]) changeControls(ctx context.Context, op string, edit func(*con
 			if err = cmp.Or(err, q.claimer.require(ctx, s, op, q.Path)); err != nil {
 				return preferContextError(ctx, err)
 			}
-			c, _ := parseControls(z) // invalid data counts as a pause, which this call can end
+			c, _ := parseControls(z) // invalid data counts as a pause, so that this call can resume the queue
 			edit(&c)
 			switch {
 			case c != controls{}:

@@ -19,39 +19,44 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A dead letter is an ordinary entry, so that every consumer can read it. Its
-// error is in a failure record, a znode of its own that the same transaction
-// creates. A mark in the entry's name is the name of the record: the id
-// dead-TOKEN, or the due time in layout CuratorDelay, which has no ids. The jobs of
-// a batch share a token, so there the job's number follows it.
+// A dead letter is stored as an ordinary entry, so that every consumer can read
+// it. Its error is stored in a separate znode, called the failure record, which
+// is created in the same transaction.
+//
+// The entry's name contains a mark, which is also the name of the failure
+// record. The mark is normally the entry's ID, dead-TOKEN, where TOKEN is the
+// token of the job's last claim. Jobs that were prefetched in one batch share a
+// token, so for them the job's sequence number follows the token. The
+// CuratorDelay layout has no IDs, and uses the due time as the mark.
 const (
 	deadLetterID  = "dead-"
-	maxErrorBytes = 4096 // of the error text in a failure record
-	maxSwept      = 16   // orphaned failure records that one sweep deletes
+	maxErrorBytes = 4096 // longest error text in a failure record
+	maxSwept      = 16   // most orphaned failure records that one sweep deletes
 )
 
-// failureRecord says why a job is a dead letter, and how to redrive it.
+// failureRecord stores why a job became a dead letter, and what Redrive needs
+// to send the job back to its source queue.
 type failureRecord struct {
 	Error    string `json:"error"`
 	Attempts int    `json:"attempts"`
-	Enqueued int64  `json:"enqueued,omitempty"` // into the source, in ms of the ensemble's time
+	Enqueued int64  `json:"enqueued,omitempty"` // when the job entered the source queue (ensemble's time, in ms)
 
-	// Source is relative to the dead-letter queue, so that it holds for
-	// sessions with any prefix.
+	// Source is the path of the source queue. It is relative to the dead-letter
+	// queue, so that it is valid for sessions with any path prefix.
 	Source   string        `json:"source"`
 	Layout   Layout        `json:"layout,omitempty"`
 	MaxItems int           `json:"maxItems,omitempty"`
 	Priority *int          `json:"priority,omitempty"`
-	ID       string        `json:"id,omitempty"` // escaped, as in a name
+	ID       string        `json:"id,omitempty"` // escaped as in an entry's name
 	Keep     time.Duration `json:"keep,omitempty"`
 
-	// Original is the job as the source stored it, if the dead-letter queue has
-	// another codec.
+	// Original is the job as it was encoded in the source queue. It is set only
+	// if the dead-letter queue has a different codec.
 	Original []byte `json:"original,omitempty"`
 }
 
-// failurePath returns where the failure record of an entry would be, or "" if
-// its name is not that of a dead letter.
+// failurePath returns the path that the failure record of entry e would have,
+// or "" if e is not named like a dead letter.
 func (q queueStore) failurePath(e entry) string {
 	if mark := q.names.deadLetterMark(e); mark != "" {
 		return zkpath.Join(q.sideDir(layout.QueueErrors), mark)
@@ -59,9 +64,9 @@ func (q queueStore) failurePath(e entry) string {
 	return ""
 }
 
-// readFailure returns the failure record of entry e, or nil if it has none that
-// can be read. The error is zk.ErrNoNode if the entry has been removed since z
-// was loaded.
+// readFailure returns the failure record of entry e, or nil if e has no
+// readable record. z is the entry as it was loaded earlier. If the entry has
+// been deleted since then, readFailure fails with zk.ErrNoNode.
 func (q queueStore) readFailure(
 	ctx context.Context, s *zk.Session, e entry, z storedEntry,
 ) (*failureRecord, error) {
@@ -78,7 +83,7 @@ func (q queueStore) readFailure(
 			return &r, nil
 		}
 	}
-	st, _, err := s.Exists(ctx, z.Path) // the record may have gone with its entry just now
+	st, _, err := s.Exists(ctx, z.Path) // the record may just have been deleted along with its entry
 	if err == nil && st.Czxid != z.Stat.Czxid {
 		err = noJob("get", z.Path)
 	}
@@ -97,8 +102,9 @@ func (r *failureRecord) options() (id, orderKey string, priority int) {
 	return unescape(id), unescape(orderKey), priority
 }
 
-// findDeadLetter returns the newest dead letter whose job had an id, which is not
-// escaped. The entry has no name if there is none. It reads all failure records.
+// findDeadLetter returns the newest dead letter whose job had the given
+// unescaped ID in its source queue. If there is none, the returned entry has an
+// empty name. The search reads all failure records.
 func (q queueStore) findDeadLetter(ctx context.Context, s *zk.Session, id string) (entry, error) {
 	var marks []string
 	err := inView(ctx, s, func(v *zk.View) error {
@@ -120,7 +126,7 @@ func (q queueStore) findDeadLetter(ctx context.Context, s *zk.Session, id string
 	if err != nil && !noNode(err) && !noAuth(err) {
 		return entry{}, preferContextError(ctx, err)
 	}
-	for _, mark := range slices.Backward(marks) { // a record may have outlived its dead letter
+	for _, mark := range slices.Backward(marks) { // a record may still exist although its dead letter is gone
 		found, err := q.names.withMark(ctx, q.dir(s), mark)
 		if err != nil {
 			return entry{}, preferContextError(ctx, err)
@@ -145,14 +151,18 @@ func (r *failureRecord) sourcePath(deadLetters string) string {
 	return source
 }
 
-// recode converts a job of from into one of to. It reports false, and returns
-// the job unchanged, if both have the same codec or it cannot be decoded. So
-// fields that this program does not know survive.
+// recode converts an encoded job from the codec of the queue from to the codec
+// of the queue to.
+//
+// If both queues have the same codec, or the job cannot be decoded, recode
+// returns the job unchanged, and recoded is false. This preserves any fields of
+// the job that this program does not know.
 func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, err error) {
 	if c := from.codec(); reflect.ValueOf(c).Comparable() && c == to.codec() {
 		return item, false, nil
 	}
-	// A panic of the codec may be why the job is a dead letter.
+	// Guard against a panic in the codec, which may be the very reason why the
+	// job is a dead letter.
 	value, err := decodeSafely(from.codec(), append([]byte{}, item...))
 	if err != nil {
 		return item, false, nil
@@ -161,13 +171,15 @@ func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, 
 	return data, true, err
 }
 
-// errorText returns an error as it is stored.
+// errorText returns the text of err in the form in which it is stored: cut to
+// maxErrorBytes, and made valid UTF-8.
 func errorText(err error) string {
 	text := err.Error()
 	return strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "\uFFFD")
 }
 
-// addDeadLetter acknowledges m and adds it to q, in one transaction.
+// addDeadLetter removes m from its own queue and adds it to the dead-letter
+// queue q, in one transaction.
 func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error, attempts int) error {
 	from := m.queue
 	r := failureRecord{
@@ -226,21 +238,25 @@ func (q *Queue[T]) addDeadLetter(ctx context.Context, m *Message[T], cause error
 			continue
 		case !ok || txn.Index < len(steps):
 			return err
-		case noAuth(err): // the job matters more than its record
+		case noAuth(err): // an ACL forbids the failure record, so move the job without it
 			return m.end(ctx, end, noRoom, steps...)
 		case p.id != "" || !errors.Is(err, zk.ErrNodeExists):
 			return err
 		}
-		// Another dead letter has this millisecond as its mark, so try an earlier one.
+		// In the CuratorDelay layout, the due time names the failure record,
+		// and another dead letter already uses this millisecond. Try the
+		// millisecond before it.
 	}
 }
 
-// firstSequence completes a prefix to a name that can be parsed.
+// firstSequence is a placeholder sequence number. Appending it to an entry's
+// prefix gives a name that can be parsed.
 const firstSequence = "0000000000"
 
-// sweepFailures deletes the oldest failure records if their dead letters are
-// gone. Consumers that do not know the records leave them behind. It ignores
-// errors, because the next dead letter sweeps again.
+// sweepFailures deletes the oldest failure records if their dead letters no
+// longer exist. Such records are left behind by consumers that do not know
+// about failure records. Errors are ignored, because the next dead letter
+// triggers another sweep.
 func (q queueStore) sweepFailures(ctx context.Context, s *zk.Session) {
 	h, dir := q.dir(s), q.sideDir(layout.QueueErrors)
 	var orphans []zk.Op

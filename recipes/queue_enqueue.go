@@ -13,40 +13,55 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// EnqueueOptions are the options of [Queue.Enqueue]. They all combine. The zero
-// value adds the job at once, without deduplication. Only layout Kazoo has ID,
-// Keep, OrderKey and Priority.
+// EnqueueOptions are the options of [Queue.Enqueue], and can be used in any
+// combination. The zero value adds a job that is due immediately, without
+// deduplication.
+//
+// ID, Keep, OrderKey and Priority require the [Kazoo] layout, which is the
+// default.
 type EnqueueOptions struct {
-	// Key deduplicates: the job is dropped if another one was enqueued with this
-	// key and its Window has not passed. It has at most 512 bytes.
+	// Key deduplicates jobs. The new job is dropped if an earlier job was
+	// enqueued with the same key, and that earlier job's Window has not yet
+	// passed. A key can be up to 512 bytes long.
 	Key string
-	// Window is how long Key is remembered, by the ensemble's clock, whether or
-	// not the job is still in the queue. It is between a millisecond and a year;
-	// 0 means an hour.
+	// Window is how long the queue remembers Key, whether or not the job is
+	// still in the queue. It is measured by the ensemble's clock, and must be
+	// between a millisecond and a year. Zero means one hour.
 	Window time.Duration
-	// Delay is how long the job waits before it can be received. 0 or less means
-	// now, so time.Until works for any time: while the clocks agree, no job is
-	// early. A local clock that is fast adds at most a second. Layout Curator has
-	// no delays.
+	// Delay is how long the job waits before it can be received. Zero or a
+	// negative value means no delay, so you can pass time.Until(t) for any time
+	// t. The Curator layout does not support delays.
+	//
+	// As long as the machines' clocks agree, no job is delivered early. If the
+	// local clock is fast, it lengthens the delay by at most a second.
 	Delay time.Duration
 
-	// ID names the job for Queue.Job and Queue.Cancel, in at most 512 bytes. It
-	// also deduplicates: the job is dropped while another one with this ID is
-	// waiting, running or being retried. So a job cannot Enqueue its successor under
-	// its own ID. Pass the result of Queue.EnqueueOps to Message.AckWith instead.
+	// ID names the job, so that Queue.Job and Queue.Cancel can find it. An ID
+	// can be up to 512 bytes long.
+	//
+	// An ID also deduplicates: the new job is dropped if another job with the
+	// same ID is waiting, running or being retried. A running job therefore
+	// cannot call Enqueue to add a follow-up job with its own ID. To do that,
+	// pass the result of Queue.EnqueueOps to Message.AckWith instead.
 	ID string
-	// Keep is how long Queue.Job reports the status, error and result of a job
-	// that has ended. It needs ID, and is between a millisecond and a year; 0
-	// keeps nothing. A new job with the same ID replaces what was kept.
+	// Keep is how long Queue.Job can still report the job's status, error and
+	// result after the job has ended. It requires ID, and must be between a
+	// millisecond and a year. Zero keeps nothing. Enqueuing a new job with the
+	// same ID replaces what was kept.
 	Keep time.Duration
-	// OrderKey makes the jobs that share it run one at a time, in the order in
-	// which they were enqueued. A job that is delayed or retried holds up the later
-	// ones, whatever their priority. A dead letter does not, so leave Retry.Times
-	// at 0 if no job may overtake another. It has at most 512 bytes. kazoo and
-	// consumers of earlier releases ignore it.
+	// OrderKey makes all jobs that have the same order key run one at a time,
+	// in the order in which they were enqueued. An order key can be up to 512
+	// bytes long.
+	//
+	// A job that is delayed or being retried holds up the later jobs with its
+	// key, whatever their priority. A job that has moved to the dead-letter
+	// queue no longer does, so leave Retry.Times at 0 if no job may overtake
+	// another.
+	//
+	// Consumers that use kazoo or an earlier release of zk ignore order keys.
 	OrderKey string
-	// Priority is added to the default of 100, and is from -100 to 899. Lower
-	// ones go first.
+	// Priority ranges from -100 to 899, and jobs with lower values run first.
+	// The queue stores it added to the default priority of 100.
 	Priority int
 }
 
@@ -94,18 +109,28 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 	return p
 }
 
-// Enqueue adds a job. If the queue is full, it waits for room until ctx is done.
+// Enqueue adds a job to the queue, and reports whether the job was added. If
+// the queue is full (see [Queue.MaxItems]), Enqueue waits until there is space
+// or ctx is done.
 //
-// It reports false, and adds nothing, if the job is a duplicate by its Key or its
-// ID. Those and the job are stored in one transaction. So with a Key it is safe to
-// call Enqueue again when [zk.MaybeApplied] says that the outcome is unknown. An ID
-// alone does not make that safe, because the job may have ended meanwhile.
+// If opt.Key or opt.ID shows the job to be a duplicate, Enqueue adds nothing
+// and returns false. The key, the ID and the job are stored in one transaction.
+// With a Key, it is therefore safe to call Enqueue again after an error whose
+// outcome is unknown (see [zk.MaybeApplied]). An ID alone does not make that
+// safe, because the first job may have ended in the meantime, which frees its
+// ID.
 //
-// Cost: one write, or none for a duplicate by Key; two if the ID has a kept
-// outcome. Each Key is a TTL znode until its window has passed. Errors: those of
-// Put; [zk.ErrUnimplemented] for Key or Keep if the ensemble has
-// [zk.Config.RefuseTTL], and for OrderKey until all members are upgraded; and
-// [*DecodeError] if another program has overwritten the key's znode.
+// Besides the errors of [Queue.Put], Enqueue can return:
+//
+//   - [zk.ErrUnimplemented] if you use Key or Keep in an ensemble that has
+//     [zk.Config.RefuseTTL] set, or OrderKey before all members are upgraded.
+//   - [*DecodeError] if another program has overwritten the key's znode.
+//
+// # Cost
+//
+// Enqueue takes one write, or two if an earlier job with the same ID has left
+// an outcome because of Keep. A duplicate Key takes no write. Each Key is
+// stored in a TTL znode until its window has passed.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
 	s, err := q.session(ctx, "enqueue")
 	if err != nil {
@@ -131,9 +156,10 @@ func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (add
 	return added, err
 }
 
-// CheckEnqueue returns [zk.ErrBadArguments] if Enqueue would refuse opt, or the
-// queue's Path, Layout or MaxItems. It needs no session, so you can check a job
-// that you store elsewhere and enqueue later.
+// CheckEnqueue validates opt and the queue's Path, Layout and MaxItems, and
+// returns [zk.ErrBadArguments] if Enqueue would reject any of them. It needs no
+// session, so you can use it to check a job that you store elsewhere and
+// enqueue later.
 func (q *Queue[T]) CheckEnqueue(opt EnqueueOptions) error {
 	if err := cmp.Or(q.checkFields("enqueue"), zk.ValidPath(q.Path)); err != nil {
 		return err
@@ -142,8 +168,8 @@ func (q *Queue[T]) CheckEnqueue(opt EnqueueOptions) error {
 	return err
 }
 
-// entryPrefix checks opt, and returns the name of a new job's entry without its
-// number.
+// entryPrefix validates opt, and returns the name of a new job's entry up to
+// its sequence number.
 func (q *Queue[T]) entryPrefix(opt EnqueueOptions, now time.Time) (string, error) {
 	if err := opt.check(q.Path, q.names()); err != nil {
 		return "", err
@@ -155,8 +181,9 @@ func (q *Queue[T]) entryPrefix(opt EnqueueOptions, now time.Time) (string, error
 	return prefix, nil
 }
 
-// insertUnique runs ops, which create an entry with that prefix, unless the job
-// is a duplicate.
+// insertUnique adds a job unless its Key or ID shows it to be a duplicate. ops
+// are the operations that create the job's entry, whose name begins with
+// prefix.
 func (q *Queue[T]) insertUnique(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string, ops []zk.Op,
 ) (added bool, err error) {
@@ -175,7 +202,8 @@ func (q *Queue[T]) insertUnique(
 	}
 }
 
-// reserveOps returns the operations that store a job's key and id.
+// reserveOps returns the operations that store a job's deduplication key and
+// its ID, or reports that the job is a duplicate.
 func (q queueStore) reserveOps(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {
@@ -187,9 +215,13 @@ func (q queueStore) reserveOps(
 	return append(key, record...), duplicate, err
 }
 
-// reserveKeyOps returns the operations that store a key, and that conflict if
-// another producer stores it first. A key's data is its window. The TTL only
-// cleans up, because the ensemble reaps expired znodes late.
+// reserveKeyOps returns the operations that store a job's deduplication key, or
+// reports that the key is still in use. The operations fail with a conflict if
+// another producer stores the key first.
+//
+// The key's znode holds the length of its window, which decides whether the key
+// is still in use. The znode's TTL serves only to clean up, because the
+// ensemble deletes expired znodes with some delay.
 func (q queueStore) reserveKeyOps(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions,
 ) (ops []zk.Op, duplicate bool, err error) {

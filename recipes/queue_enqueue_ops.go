@@ -11,24 +11,39 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// EnqueueOps returns the operations of Enqueue, for a transaction of your own or
-// for [Message.AckWith]. Join those of many jobs, of any queues, to add all or none
-// in one write. The jobs arrive in the order of their operations. A Delay begins
-// with this call. Use a session with the prefix of [Queue.Session].
+// EnqueueOps returns the operations that would add a job, without committing
+// them. Pass them to a transaction of your own or to [Message.AckWith]. You can
+// combine the operations of many jobs, even for different queues, to add all or
+// none of the jobs in one write. The jobs then arrive in the order of their
+// operations.
 //
-// The transaction fails with [zk.ErrNodeExists] if a job's Key or ID is in use,
-// also by an earlier job of the same transaction. [zk.TxnError.Index] is then among
-// that job's operations. Enqueue and [Queue.PrepareEnqueue] drop a duplicate, but
-// replace what is only left over, such as a Key whose Window has just passed.
-// If the queue has MaxItems jobs, the transaction fails with [zk.ErrGuard] and does
-// not wait.
+// Commit the operations with a session that has the same path prefix as
+// [Queue.Session]. A Delay counts from the call of EnqueueOps, not from the
+// commit.
 //
-// Cost: no read and no write, except that the first OrderKey of a Queue asks
-// whether the members know those. A job takes one operation, one more for a Key,
-// one for MaxItems and four for an ID. A transaction beyond its limits, such as
-// [zk.Config.MaxTxnOps], fails with [zk.ErrTooLarge].
-// Errors: the codec's, ctx's, [zk.ErrBadArguments] for invalid options, and
-// [zk.ErrUnimplemented] for OrderKey until all members are upgraded.
+// EnqueueOps can return the codec's error, the context's error,
+// [zk.ErrBadArguments] for invalid options, and [zk.ErrUnimplemented] if you
+// use OrderKey before all members are upgraded.
+//
+// # When the transaction fails
+//
+// The transaction that contains the operations fails with:
+//
+//   - [zk.ErrNodeExists] if a job's Key or ID is in use, even if only by an
+//     earlier job in the same transaction. [zk.TxnError.Index] then points to
+//     one of the rejected job's operations. In contrast, Enqueue and
+//     [Queue.PrepareEnqueue] drop a duplicate, and replace a Key or ID that is
+//     merely left over, such as a Key whose Window has just passed.
+//   - [zk.ErrGuard] if the queue already has MaxItems jobs. Unlike Enqueue, the
+//     transaction does not wait for space.
+//   - [zk.ErrTooLarge] if it exceeds a limit on transactions, such as
+//     [zk.Config.MaxTxnOps].
+//
+// # Cost
+//
+// EnqueueOps itself makes no read and no write, except that the first use of
+// OrderKey on a Queue checks whether the members support order keys. A job
+// takes one operation, plus one for a Key, one for MaxItems and four for an ID.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
 	prefix, create, err := q.entryOps(ctx, item, opt)
 	if err != nil {
@@ -46,15 +61,23 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 	return append(ops, create...), nil
 }
 
-// PrepareEnqueue is like [Queue.EnqueueOps], but first looks for a duplicate. It
-// returns no operations for a duplicate. Otherwise they also replace what is left
-// over of the job's Key and ID. If those change before your transaction, it fails
-// with [zk.ErrNodeExists], [zk.ErrBadVersion] or [zk.ErrGuard], and you prepare the job
-// again.
+// PrepareEnqueue is like [Queue.EnqueueOps], but first checks whether the job
+// is a duplicate, and returns no operations if it is. Otherwise the operations
+// add the job, and also replace any leftover znodes of the job's Key and ID,
+// such as a Key whose Window has just passed.
 //
-// Cost: a read for a Key, two or more for an ID, and one in Curator's layouts. It
-// writes only to create PATH in those layouts, and now and then to delete the ids
-// of jobs that kazoo has ended. Errors: those of [Queue.Enqueue].
+// If the znodes of the Key or ID change before you commit the operations, your
+// transaction fails with [zk.ErrNodeExists], [zk.ErrBadVersion] or
+// [zk.ErrGuard]. Call PrepareEnqueue again in that case.
+//
+// PrepareEnqueue can return the same errors as [Queue.Enqueue].
+//
+// # Cost
+//
+// PrepareEnqueue takes one read for a Key, two or more for an ID, and one in
+// Curator's layouts. It writes only to create the queue's znode in Curator's
+// layouts, and occasionally to delete the IDs of jobs that a kazoo consumer has
+// finished.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
 	prefix, create, err := q.entryOps(ctx, item, opt)
 	if err != nil {
@@ -72,7 +95,8 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 	return append(reserve, create...), nil
 }
 
-// entryOps returns the operations that create a job's entry, and its prefix.
+// entryOps returns the operations that create a job's entry, and the entry's
+// name up to its sequence number.
 func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (prefix string, ops []zk.Op, err error) {
 	var log *slog.Logger
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
@@ -89,9 +113,10 @@ func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (pr
 	return prefix, ops, err
 }
 
-// prepareEntry is reserveOps for a transaction that the user runs. We cannot
-// react to its failure, so prepareEntry creates a missing directory and
-// confirms a duplicate beforehand.
+// prepareEntry is like reserveOps, but for a transaction that the user will
+// commit. Because the recipe cannot react if that transaction fails,
+// prepareEntry does two things in advance: it creates the queue's directory if
+// that is missing, and it confirms that an apparent duplicate really is one.
 func (q queueStore) prepareEntry(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string,
 ) (ops []zk.Op, duplicate bool, err error) {
@@ -111,17 +136,21 @@ func (q queueStore) prepareEntry(
 	if !duplicate || opt.ID == "" {
 		return ops, duplicate, err
 	}
-	// This member may not know yet that the other job has ended.
+	// The job looks like a duplicate, but this member may not know yet that the
+	// other job has ended. Sync and check again.
 	if err := s.Sync(ctx); err != nil {
 		return nil, false, err
 	}
 	return q.reserveOps(ctx, s, opt, prefix, false)
 }
 
-// clearOutcomeOps returns the operations that delete an outcome if there is
-// one. A plain delete fails on a missing znode. So they first create a child
-// with zk.Parents, and then delete both. The child has the TTL of the job's own
-// outcome, so that the producer gets the error if the ensemble refuses TTLs.
+// clearOutcomeOps returns operations that delete the stored outcome of an
+// earlier job at path, and that also succeed if there is none. A plain delete
+// would fail on a missing znode, so the operations first create a child with
+// zk.Parents, and then delete both the child and its parent.
+//
+// The child gets the TTL that the new job's outcome will have. That way, if the
+// ensemble rejects TTLs, it is the producer that gets the error.
 func clearOutcomeOps(path string, keep time.Duration) []zk.Op {
 	child := zkpath.Join(path, "replaced")
 	create := zk.OpCreate(child, nil, zk.Parents)

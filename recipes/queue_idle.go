@@ -10,26 +10,34 @@ import (
 	"github.com/zk/zk"
 )
 
-// idleLoops lets the idle loops of a Work share one waiter. One of them, the
-// poller, waits for a job, and the others are parked. When the poller has its job,
-// the next loop takes over at the end of the queue's waiters. So the instances
-// get jobs in turn. The zero value is ready for use.
+// idleLoops lets all idle worker loops of one call of Work share a single
+// waiter, which is the znode that holds a consumer's place in line for the next
+// job. One of the loops, called the poller, waits for a job, and the other
+// loops are parked.
+//
+// When the poller gets a job, the next parked loop becomes the poller, with a
+// new waiter at the end of the line. As a result, instances take turns to get
+// jobs.
+//
+// The zero value is ready for use.
 type idleLoops struct {
 	commit time.Duration // how long the poller's last write took; only the poller uses it
 
 	mu     sync.Mutex // guards the fields below
-	poller bool       // there is one; always true while a loop is parked
+	poller bool       // whether there is a poller; always true while a loop is parked
 	parked []chan wakeCall
 }
 
-// wakeCall wakes a parked loop.
+// wakeCall is the message that wakes a parked worker loop.
 type wakeCall struct {
-	poller bool   // the loop is the poller now; otherwise it helps with a backlog
-	waiter ticket // for the poller, if there is one already
+	poller bool   // whether the loop becomes the poller; if not, it is woken to help with a backlog
+	waiter ticket // an existing waiter for the new poller to take over, if any
 }
 
-// awaitClaim returns t if it is a claim, and otherwise waits for one. t may be no
-// ticket. After an error no ticket remains.
+// awaitClaim waits until the consumer has claimed a job, and returns the claim.
+// t is the ticket that the consumer already has: a claim, which is returned
+// immediately, a waiter, or the zero ticket. If awaitClaim fails, it leaves
+// neither a claim nor a waiter behind.
 func (c *claimer) awaitClaim(
 	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
 ) (_ ticket, err error) {
@@ -45,15 +53,18 @@ func (c *claimer) awaitClaim(
 		default:
 			return ticket{}, errThrottled
 		}
-		if t.isClaim() && t.waitedSince == 0 { // The job was ready, so there may be more.
+		// The job was ready without any waiting, so there may be a backlog.
+		// Wake another worker loop to help with it.
+		if t.isClaim() && t.waitedSince == 0 {
 			by.idle.wake(wakeCall{})
 		}
 	}
 	return t, err
 }
 
-// poll waits for a claim as the poller, and then hands over. t is a waiter or
-// no ticket.
+// poll waits for a claim on behalf of the worker loop that is the poller, and
+// then passes the role of poller to the next parked loop. t is an existing
+// waiter, or the zero ticket.
 func (c *claimer) poll(
 	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
 ) (_ ticket, err error) {
@@ -72,8 +83,9 @@ func (c *claimer) poll(
 			next = t
 			return ticket{}, errThrottled
 		}
-		// If jobs come more slowly than commits, the next poller would find none.
-		// So this write also creates its waiter, which saves one.
+		// If jobs arrive more slowly than writes commit, the next poller would
+		// find no job, and would have to create a waiter. Save that write by
+		// creating the next poller's waiter in this one.
 		renew := t.s != nil && time.Since(began) >= by.idle.commit && by.idle.anyParked()
 		began = time.Now()
 		t, next, err = c.ask(ctx, s, q, t, renew, by.kind)
@@ -82,9 +94,12 @@ func (c *claimer) poll(
 	return t, err
 }
 
-// join makes an idle loop the poller, or parks it if there is one. A loop
-// that is parked needs no waiter, and no context either: when the poller stops, it
-// hands over to the next loop, which stops too.
+// join makes an idle worker loop the poller. If there already is a poller, join
+// parks the loop until it is woken, and deletes the loop's waiter, which a
+// parked loop does not need.
+//
+// A parked loop does not need a context either. When Work stops, the poller
+// stops and passes its role to the next loop, which then stops too.
 func (i *idleLoops) join(waiter ticket) wakeCall {
 	call := make(chan wakeCall, 1)
 	i.mu.Lock()
@@ -100,14 +115,16 @@ func (i *idleLoops) join(waiter ticket) wakeCall {
 	return <-call
 }
 
-// handOver ends the caller's time as the poller.
+// handOver passes the role of poller, along with waiter, from the caller to the
+// next parked loop. If no loop is parked, it deletes the waiter.
 func (i *idleLoops) handOver(waiter ticket) {
 	if !i.wake(wakeCall{poller: true, waiter: waiter}) {
 		waiter.drop()
 	}
 }
 
-// wake passes call to a parked loop. It reports false if there is none.
+// wake sends call to the loop that has been parked the longest. It returns
+// false if no loop is parked.
 func (i *idleLoops) wake(call wakeCall) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -13,30 +13,44 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// Message is a job that was received. It is claimed until Ack or Nack, or until
-// the claim is lost: then another consumer may receive it. Releasing it returns
-// it to the queue at once.
+// Message is a job that a consumer has received from a [Queue]. The consumer
+// holds a claim on the job, which makes other consumers skip it. Call
+// [Message.Ack] to remove the job from the queue, or [Message.Nack] to requeue
+// it. Release also requeues the job, immediately. If you do none of these, the
+// job stays claimed for as long as the session lives. If the claim is lost,
+// another consumer may receive the job.
 //
-// Layout: the claim is the ephemeral znode at Path. The job itself stays where
-// it was put until Ack. See Queue.
+// All methods are safe for concurrent use. If Ack and Nack are called several
+// times concurrently, only one call takes effect.
 //
-// Cost: claiming it took one write. Ack, [Message.AckWith], Nack and Release are one
-// write each, however long the queue is, and on a member all reads are local.
-// While it is claimed, it costs what every Held costs: no message and no
+// # Repeated delivery
+//
+// The job may have been delivered before, and its work may already be done.
+// This is because a consumer that dies, or is partitioned for longer than its
+// lease, loses its claims without finding out in time. To be safe, write the
+// job's effects with [Message.AckWith], or send the claim's fencing token
+// (Token) along with them. [Message.Deliveries] is only a hint.
+//
+// # Cost
+//
+// Claiming the job took one write. Ack, AckWith, Nack and Release take one
+// write each, however long the queue is, and on a member all their reads are
+// local. As with any [Held], keeping the claim needs no network messages and no
 // goroutine.
 //
-// A job may have been received before, and its work may be done already. A
-// consumer that dies, or is partitioned for longer than its lease, loses its
-// claims without knowing in time. So put effects into AckWith, or send the
-// claim's Token with them. Deliveries is a hint. A message that you neither
-// acknowledge nor release stays claimed as long as the session lives. All
-// methods are safe for concurrent use. If there are several Acks and Nacks at
-// the same time, one counts.
+// # Znodes
+//
+// The claim is the ephemeral znode at Path. The job's own znode stays where it
+// was put until the job is acknowledged. See [Queue] for the layout.
 type Message[T any] struct {
 	Value T
-	// Result is stored by the Ack, if the job was enqueued with Keep. Queue.Job
-	// returns it. It may take about 3/4 of zk.Config.MaxValueSize. If a full tree
-	// or a quota leaves no room for it, the job ends without it, and that is logged.
+	// Result is an optional result for the consumer to set. If the job was
+	// enqueued with EnqueueOptions.Keep, acknowledging the job stores Result,
+	// and Queue.Job returns it. Its size can be up to about 3/4 of
+	// zk.Config.MaxValueSize.
+	//
+	// If there is no space for Result because the tree is full or a quota is
+	// used up, the job ends without it, and the loss is logged.
 	Result []byte
 	*Held
 
@@ -44,48 +58,53 @@ type Message[T any] struct {
 	entry      entry
 	stored     storedEntry
 	origin     claimOrigin
-	deadLetter *failureRecord // nil unless the job is one
+	deadLetter *failureRecord // nil unless the job is a dead letter
 	deliveries int
-	attempts   int           // the deliveries that were not refunded
-	decoded    bool          // Value is set
-	inWork     bool          // Work has passed it to its function
-	failure    string        // of this attempt, to be stored with a delay
-	kind       string        // for the log; see JobPolicy
-	postponed  postponements // including this delivery; zero if the job could be decoded
+	attempts   int           // the deliveries that count as attempts
+	decoded    bool          // whether Value is set
+	inWork     bool          // whether Work has passed the message to its handler
+	failure    string        // this attempt's error, which is stored if the job is requeued with a delay
+	kind       string        // the job's kind, for the log; see JobPolicy
+	postponed  postponements // includes this delivery; zero if the job could be decoded
 
-	fromBacklog bool                    // it had waited for a worker, so there may be more
-	lose        context.CancelCauseFunc // ends the grant of a prefetched job
-	exists      context.Context         // if not nil, it ends when the entry is deleted
+	fromBacklog bool                    // whether the job had to wait for a worker, so that more jobs may be ready
+	lose        context.CancelCauseFunc // marks the claim of a prefetched job as lost
+	exists      context.Context         // if not nil, canceled when the job's entry is deleted
 
-	delayed   atomic.Bool // a Nack has asked for a delay
-	undelayed atomic.Bool // a limit has made a Nack return the job without its delay
+	delayed   atomic.Bool // whether a Nack has asked for a delay
+	undelayed atomic.Bool // whether a Nack had to drop its delay because of a limit, such as a quota
 
 	mu      sync.Mutex
 	pending *ack // an Ack whose outcome is still unknown, or nil
 }
 
-// ack is an acknowledgement whose caller stopped waiting.
+// ack tracks an acknowledgement that is still in flight after its caller has
+// stopped waiting for it.
 type ack struct {
 	done chan struct{}
 	err  error
 }
 
-// ID returns the job's [EnqueueOptions.ID], or "" if it has none. A dead letter has
-// the one from its source queue.
+// ID returns the job's [EnqueueOptions.ID], or "" if it has none. For a dead
+// letter, it returns the ID that the job had in its original queue.
 func (m *Message[T]) ID() string {
 	id, _ := m.idAndOrderKey()
 	return id
 }
 
-// cancelable reports whether Cancel can find the job. Only the name tells: a Cancel
-// between two reads leaves a worker with the entry and without its record.
+// cancelable reports whether the job has an ID, so that Cancel can find it. It
+// goes by the entry's name rather than by the ID's record, because a Cancel
+// between the worker's two reads leaves the worker with the entry but without
+// the record.
 func (m *Message[T]) cancelable() bool {
 	_, id := m.entry.keyAndID()
 	return id != ""
 }
 
-// OrderKey returns the job's [EnqueueOptions.OrderKey], or "" if it has none. A dead
-// letter has the one from its source queue, but does not wait for others with it.
+// OrderKey returns the job's [EnqueueOptions.OrderKey], or "" if it has none.
+// For a dead letter, it returns the order key that the job had in its original
+// queue. In the dead-letter queue, jobs with the same order key do not wait for
+// each other.
 func (m *Message[T]) OrderKey() string {
 	_, key := m.idAndOrderKey()
 	return key
@@ -100,9 +119,10 @@ func (m *Message[T]) idAndOrderKey() (id, orderKey string) {
 	return unescape(id), unescape(orderKey)
 }
 
-// LastError returns the error that has made the job a dead letter, or else its last
-// error, which only layout Kazoo stores. It is cut as [Job.Error] is, and is "" if there
-// is none.
+// LastError returns the job's most recent stored error, or "" if there is none.
+// For a dead letter, this is the error that moved the job to the dead-letter
+// queue. For other jobs, only the Kazoo layout stores errors. A long error is
+// truncated as described for [Job.Error].
 func (m *Message[T]) LastError() string {
 	if m.deadLetter != nil {
 		return m.deadLetter.Error
@@ -122,37 +142,52 @@ func (m *Message[T]) withKind(args ...any) []any {
 	return append(args, "kind", m.kind)
 }
 
-// Attempt returns the number of this attempt, from 1, as [Retry.Times] counts it.
-// Unlike Deliveries it leaves out snoozes and graceful shutdowns. A job keeps at
-// most 100 attempts through a delay.
+// Attempt returns the number of the current attempt, starting at 1. This is the
+// count that [Retry.Times] limits. Unlike [Message.Deliveries], it leaves out
+// deliveries that ended in a snooze or a graceful shutdown. When a job is
+// requeued with a delay, its count is capped at 100.
 func (m *Message[T]) Attempt() int { return m.attempts }
 
 // Redelivered reports whether the job was claimed before by a consumer that did
-// not acknowledge it. It is only a hint, as Deliveries is.
+// not acknowledge it. Like Deliveries, it is only a hint.
 //
 // Deprecated: Use [Message.Deliveries], which is then above 1.
 func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 
-// Deliveries returns how often the job was claimed, including this time. It is
-// only a hint. Claims of kazoo's and Curator's consumers leave no trace and are
-// not counted, so one of those may have done the work even if it is 1. A Nack
-// with a delay keeps the count, except for jobs that Curator has put into one
-// entry with others. It then counts up to 100, and no further. With [Retry.Prefetch]
-// it also counts each time that the job was returned from a buffer.
+// Deliveries returns how many times the job has been claimed, including this
+// time. The number is only a hint:
+//
+//   - Claims by kazoo's and Curator's consumers leave no trace and are not
+//     counted. Such a consumer may have done the work even if Deliveries
+//     returns 1.
+//   - A Nack with a delay preserves the count only up to 100. It does not
+//     preserve the count of a job that Curator has put into one entry together
+//     with other jobs.
+//   - With [Retry.Prefetch], the count includes each time that the job was
+//     prefetched and then requeued without running.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
-// Ack removes the job permanently. Errors: [ErrLost] if the claim was lost, so
-// that the job will be received again, or has been; [ErrBroken] if the job was
-// canceled, or another client has deleted its entry; [zk.ErrTooLarge] if Result is
-// too large, and then the claim stays; and ctx's, with [zk.MaybeApplied] set if the
-// outcome is unknown: call Ack again to find out. If ctx is already done, as
-// during shutdown, Ack still tries for one second.
+// Ack acknowledges the job, which removes it from the queue permanently. If ctx
+// is already done, as it is during a shutdown, Ack still tries for one second.
+//
+// Ack can return:
+//
+//   - [ErrLost] if the claim was lost. The job will be delivered again, or
+//     already has been.
+//   - [ErrBroken] if the job was canceled, or another client has deleted its
+//     entry.
+//   - [zk.ErrTooLarge] if Result is too large. The job then stays claimed.
+//   - The context's error. If [zk.MaybeApplied] is true for it, the outcome is
+//     unknown, and you can call Ack again to find out.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
-// AckWith is [Message.Ack] together with further operations, in one transaction: the job
-// is removed if, and only if, they are done. If one of them fails, the claim
-// stays as it is, and the error is that of a transaction with only those
-// operations. Result counts towards the size of the transaction.
+// AckWith is like [Message.Ack], but also commits the operations steps in the
+// same transaction. The job is removed from the queue if and only if those
+// operations are applied.
+//
+// If one of the operations fails, the job stays claimed, and AckWith returns
+// the error that a transaction of only those operations would return. Result
+// counts towards the size of the transaction.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")
@@ -164,8 +199,10 @@ func (m *Message[T]) succeeded() outcome {
 	return outcome{Status: JobDone, Attempts: m.attempts, Result: m.Result}
 }
 
-// end removes the job and its claim, together with steps. While tooBig is true of
-// the error, it tries again with a smaller outcome, and at last with none.
+// end deletes the job and its claim, stores the job's outcome, and applies
+// steps, all in one transaction. If that fails with an error for which tooBig
+// returns true, end tries again with smaller versions of the outcome, and
+// finally without any.
 func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bool, steps ...zk.Op) error {
 	return writeWhatFits(m.stored.outcomes(end), tooBig, func(end outcome, refusal error) error {
 		if refusal != nil && end.Error == noRoomForResult {
@@ -180,8 +217,9 @@ func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bo
 	})
 }
 
-// finish applies onJob and deletes the claim, together with steps. With next, the
-// same transaction asks for another job, and returns that ticket.
+// finish commits one transaction that applies the operations onJob to the job,
+// deletes the claim, and applies the caller's steps. If next is set, the same
+// transaction asks for another job, and finish returns the resulting ticket.
 func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps ...zk.Op) (ticket, error) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
@@ -233,15 +271,17 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 	return ticket{}, m.ackError(err, len(own))
 }
 
-// appendFinishOps appends the claim's guard, onJob, and the claim's deletion.
+// appendFinishOps appends to ops a check that the claim is still held, then the
+// operations onJob, and then the deletion of the claim.
 func (m *Message[T]) appendFinishOps(ops, onJob []zk.Op) []zk.Op {
 	ops = append(ops, m.grant.guard())
 	ops = append(ops, onJob...)
 	return append(ops, zk.OpDelete(m.grant.path, zk.AnyVersion))
 }
 
-// awaitPending waits for an earlier acknowledgement whose outcome is unknown. It
-// reports false if there is none, or if that has failed.
+// awaitPending waits for the result of an earlier acknowledgement whose outcome
+// was unknown. done is false if there is no such acknowledgement or if it has
+// failed, in which case the caller should write a new one.
 func (m *Message[T]) awaitPending(ctx context.Context) (done bool, err error) {
 	m.mu.Lock()
 	pending := m.pending
@@ -260,8 +300,9 @@ func (m *Message[T]) awaitPending(ctx context.Context) (done bool, err error) {
 	return pending.err == nil, nil
 }
 
-// ackError turns the error of a failed acknowledgement into the one for the
-// caller. own is the number of operations that precede the caller's.
+// ackError converts the error of a failed acknowledgement into the error to
+// return to the caller. own is the number of the recipe's own operations, which
+// come before the caller's operations in the transaction.
 func (m *Message[T]) ackError(err error, own int) error {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {

@@ -16,12 +16,18 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Nack returns the job to the queue. It can be received again at once, or after
-// some time by the ensemble's clock, with the number, priority and id that it
-// had. In layout Curator, which has no delays, a delay is [zk.ErrBadArguments],
-// and the claim stays. In Work's function, Nack does not use up an attempt.
-// If ctx is already done, Nack still waits for one second, as Ack does.
-// If a limit leaves no room for the delayed job, it returns without the delay.
+// Nack requeues the job, so that it can be received again once the duration
+// after has passed on the ensemble's clock. If after is zero, the job is
+// available immediately. The job keeps its sequence number, priority and ID.
+// When a handler of [Queue.Work] calls Nack, the delivery does not use up an
+// attempt.
+//
+// If ctx is already done, Nack still tries for one second, as Ack does. If the
+// delay cannot be stored because of a limit, such as a full tree or a quota,
+// the job is requeued without the delay.
+//
+// The Curator layout does not support delays. There, Nack with a delay fails
+// with [zk.ErrBadArguments], and the job stays claimed.
 func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return badArgument("nack", m.Path(), "nil context")
@@ -37,7 +43,8 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	return err
 }
 
-// nack is Nack. If refund is set, this delivery does not count as an attempt.
+// nack implements Nack. If refund is set, this delivery does not count as an
+// attempt.
 func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool) error {
 	var refunding []zk.Op
 	attempts := m.attempts
@@ -62,20 +69,29 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 	return m.Release(ctx)
 }
 
-// maxDeliveries bounds the delivery count that a delayed job keeps.
+// maxDeliveries is the highest delivery count that a job keeps when it is
+// requeued with a delay.
 const maxDeliveries = 100
 
-// carryOver is what a delayed job keeps of its past.
+// carryOver is the state that a job takes along to its new entry when it is
+// requeued with a delay.
 type carryOver struct {
 	deliveries, attempts int
 	failure              string // replaces the job's last error, unless it is empty
-	history              bool   // the job gets one
+	history              bool   // whether to create a history znode for the job
 }
 
-// releaseDelayed deletes the claim, and renames the job to prefix. At a limit it
-// gives up the delay: the claim must go, or the queue could not drain and make room.
+// releaseDelayed requeues the job with a delay. It deletes the claim, and
+// renames the job's entry to a name that begins with prefix, which encodes the
+// due time.
+//
+// If that write exceeds a limit, such as a quota, releaseDelayed requeues the
+// job without the delay. The claim must be deleted in any case, because
+// otherwise the queue could not drain and free up space.
 func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk.Op) error {
-	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	// Use a context that can be canceled, although nothing cancels it early. If
+	// too many writes are pending, a write with such a context waits instead of
+	// failing.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	err := m.delay(ctx, prefix, all)
@@ -89,7 +105,9 @@ func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk
 	return m.grant.removeDetached(refunding...)
 }
 
-// delay is the write of releaseDelayed. If that is refused, it keeps less and less.
+// delay performs the write for releaseDelayed. If the write is rejected, delay
+// tries again several times, each time carrying less of the job's state over to
+// the new entry.
 func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (err error) {
 	q, z, r, group := m.queue.store(), m.stored, m.grant, groupOf(all.attempts)
 	if z.acl, err = m.readACL(ctx); err != nil {
@@ -105,10 +123,13 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 		{deliveries: all.deliveries, attempts: all.attempts, history: all.history},
 		{deliveries: all.deliveries, attempts: all.attempts, failure: all.failure},
 		{deliveries: all.deliveries, attempts: all.attempts},
-		// This drops the refunded deliveries, each of which takes three operations to carry over.
+		// The last choice forgets the deliveries that did not count as
+		// attempts, because each of them takes three operations to carry over.
 		{deliveries: all.attempts, attempts: all.attempts},
 	})
-	// An ACL may refuse a history too, and a sweep may have deleted the orphan in its place.
+	// Besides a limit, two things can reject the history znode: an ACL, and a
+	// sweep that has just deleted the orphaned history that this write means to
+	// replace.
 	refused := func(err error) bool { return overLimit(err) || noAuth(err) || noNode(err) }
 	write := func(c carryOver, _ error) error {
 		steps := append(r.deleteOps(), q.delayOps(m.entry, z, prefix, c)...)
@@ -129,18 +150,19 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 	return err
 }
 
-// renamed returns the name of a job after a delay. It keeps its sequence number,
-// which no other entry in the queue has.
+// renamed returns the name that the entry gets when its job is delayed. The
+// entry keeps its sequence number, which no other entry in the queue has.
 func (e entry) renamed(prefix string) string { return fmt.Sprintf("%s%010d", prefix, e.seq) }
 
-// delayOps returns the operations that put the job again, with a name that
-// begins with prefix. They delete z's history.
+// delayOps returns the operations that replace the job's entry with a new entry
+// whose name begins with prefix. They also delete the history znode of the old
+// entry z.
 func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver) []zk.Op {
 	var steps []zk.Op
-	if z.rest != nil && q.maxItems > 0 { // the other items stay in their entry, so the job needs room for a new one
+	if z.rest != nil && q.maxItems > 0 { // the entry's other jobs stay in it, so this job needs space for a new entry
 		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
 	}
-	if e.id != "" { // a dead letter keeps its id, and so its failure record
+	if e.id != "" { // a dead letter keeps its ID, so its failure record must stay too
 		z.failure = ""
 	}
 	steps = append(steps, z.removal(zk.AnyVersion)...)
@@ -152,8 +174,10 @@ func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver)
 		data := q.names.pack(z.item)
 		return append(steps, z.acl.create(zkpath.Join(q.entries(), prefix), data, zk.Sequential))
 	}
-	// The new znode gets the old one's counts: Cversion for the deliveries, and
-	// Version for the refunds. Only the last write carries the data.
+	// A job's counts are stored in the Stat of its entry: Cversion counts the
+	// deliveries, and Version counts those that were refunded, meaning not
+	// counted as attempts. Reproduce both numbers on the new znode by repeating
+	// operations on it. Only the last write carries the job's data.
 	deliveries := min(c.deliveries, maxDeliveries)
 	versions := make([][]byte, 1+deliveries-min(c.attempts, deliveries))
 	versions[len(versions)-1] = []byte(z.Data)

@@ -9,31 +9,40 @@ import (
 
 const (
 	// maxPostponement is how long a job that cannot be decoded is left to other
-	// workers. It also bounds each of its delays.
+	// workers before it may become a dead letter. It is also the longest delay
+	// of a single postponement.
 	maxPostponement = time.Hour
-	// minPostponements must have passed too, because a job may have spent its hour
-	// in a pause or a backlog. So many doublings of a second make an hour.
+	// minPostponements is how many times a job must also have been postponed
+	// before it may become a dead letter. The time alone is not enough, because
+	// the job may have spent the hour in a paused queue or in a backlog. A
+	// delay of one second that doubles this many times reaches an hour.
 	minPostponements = 12
-	// earlyPostponement bounds a delay before its jitter, until both have passed.
+	// earlyPostponement caps each delay, before jitter is applied, until the
+	// job has reached both maxPostponement and minPostponements.
 	earlyPostponement = 1024 * time.Second
 )
 
-// postponements are the delays of a job since a consumer has last decoded it.
+// postponements records how often, and since when, a job has been postponed
+// because it could not be decoded. The count starts again once a consumer
+// decodes the job.
 type postponements struct {
 	Count int   `json:"count"`
 	Since int64 `json:"since"` // in ms of the ensemble's time
 }
 
-// postpone counts a postponement of a job that can be neither decoded nor skipped,
-// and returns its delay, which doubles from a second. over reports that the job has
-// had its hour.
+// postpone records one more postponement of a job that the consumer can neither
+// decode nor skip. It returns how long to delay the job, which starts at about
+// one second and doubles each time. over reports that the job has been left to
+// other workers for long enough (see maxPostponement), so that it may become a
+// dead letter.
 func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	now := m.Session().Now()
 	if m.stored.history == nil {
 		n := m.estimatePostponements(now)
 		delay = nthPostponement(n)
 		m.postponed = postponements{Count: n + 1, Since: now.Add(time.Second - delay).UnixMilli()}
-		// The next estimate needs a delay between this power of two and the next.
+		// Keep the jitter small. The next estimate is derived from this delay,
+		// which must therefore stay between this power of two and the next.
 		return min(delay+jitter(delay/4), maxPostponement), n >= minPostponements
 	}
 	past := m.stored.history.Undecodable
@@ -46,14 +55,19 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	if !over {
 		delay = min(delay, earlyPostponement)
 	}
-	// The jitter is so wide that one round of a batch runs into the next. A worker that
-	// knows these jobs then gets a steady stream, and not a few of each burst.
+	// Use a wide jitter, so that when many jobs are postponed together, their
+	// successive retries overlap. A worker that can decode these jobs then gets
+	// a steady stream of them, instead of only a few from each burst.
 	return delay/2 + jitter(min(delay, maxPostponement-delay/2)), over
 }
 
-// estimatePostponements is for a job without a history. It takes the lower of two
-// estimates, from the entry's age and from its refunds, because either may be high
-// for other reasons. Workers of earlier releases do so for every job.
+// estimatePostponements estimates how often a job has been postponed, for a job
+// that has no history znode with the real count. Workers of earlier releases
+// use this estimate for every job.
+//
+// One estimate comes from the age of the job's entry, and another from the
+// number of deliveries that did not count as attempts. Either can be high for
+// other reasons, so the result is the lower of the two.
 func (m *Message[T]) estimatePostponements(now time.Time) int {
 	waited := max(now.Sub(m.stored.Stat.Ctime).Round(time.Second), 0)
 	return min(bits.Len64(uint64(waited/time.Second)), m.deliveries-m.attempts)

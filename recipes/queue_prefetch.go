@@ -14,50 +14,62 @@ import (
 
 const (
 	maxPrefetch    = 1000
-	maxRoundOps    = 1000      // for the acknowledgements of one transaction
-	maxBufferBytes = 4 << 20   // at which the buffer is full
-	minRunBytes    = 128 << 10 // a round may claim this many bytes, however slow the link is
-	maxBatchResult = 4 << 10   // a job with a larger Result is acknowledged by its loop
+	maxRoundOps    = 1000      // operations that one transaction may spend on acknowledgements
+	maxBufferBytes = 4 << 20   // size at which the buffer is full
+	minRunBytes    = 128 << 10 // a round may always claim this many bytes, however slow the network is
+	maxBatchResult = 4 << 10   // a job with a larger Result is acknowledged by its worker loop, not in a batch
 
-	maxHold          = 200 * time.Millisecond // how long a job may wait in the buffer before it is returned
-	maxQuick         = maxHold / 4            // the longest job that starts prefetching, and the most buffered work
-	prefetchCooldown = time.Second            // how long coolDown pauses prefetching
+	maxHold = 200 * time.Millisecond // how long a job may wait in the buffer before it is requeued
+
+	// maxQuick is the longest that a job may take and still start prefetching.
+	// It also bounds the buffer, to as many jobs as the workers can finish in
+	// this time.
+	maxQuick = maxHold / 4
+
+	prefetchCooldown = time.Second // how long coolDown pauses prefetching
 )
 
-// prefetcher speeds up the loops of one Work while there is a backlog of quick
-// jobs. They take jobs from its buffer and leave it their acknowledgements, and its
-// one goroutine writes those in batches. At all other times it declines, and the
-// loops work as they do without it. So waiting for jobs, limits, retries and errors
-// remain theirs.
+// prefetcher implements Retry.Prefetch. It speeds up one call of Work while
+// there is a backlog of short jobs. The worker loops take jobs from the
+// prefetcher's buffer and hand it their acknowledgements, and the prefetcher's
+// single goroutine writes claims and acknowledgements in batches.
 //
-// It holds only first attempts, so that a crash cannot use up the last attempt
-// of a job that has not run (Q-S22). The ensemble ends a batch of claims,
-// called a run, before a job that has had an attempt, and finish declines such
-// a job.
+// Without such a backlog, the prefetcher stays idle, and the worker loops
+// behave as if it did not exist. The loops therefore remain responsible for
+// waiting for jobs, and for limits, retries and errors.
+//
+// The prefetcher holds only jobs that are on their first attempt, so that a
+// crash cannot use up the last attempt of a job that has not run (Q-S22). Two
+// checks ensure this. The ensemble ends a batch of claims, which is called a
+// run, before the first job that has already had an attempt, and finish does
+// not accept such a job.
 type prefetcher[T any] struct {
 	*worker[T]
 	wake chan struct{} // tells run that there may be something to write
 
-	// Only run uses these.
-	watched  zk.SessionID  // the session that watches the queue's limit
-	roundOps int           // maxRoundOps, or less if the ensemble has refused that many
+	// Only the goroutine that executes run uses the following fields.
+	watched  zk.SessionID  // the session that has a watch on the queue's concurrency limit
+	roundOps int           // maxRoundOps, or less if the ensemble has rejected a transaction as too large
 	commit   time.Duration // how long the last round took
-	rate     float64       // the bytes a second at which the last run arrived
+	rate     float64       // bytes per second at which the last batch of jobs arrived
 
-	smallJobs bool // those of the last run were, so that a client reads them in pages
+	smallJobs bool // whether the last batch had small jobs, in which case a client reads jobs in pages
 
-	mu      sync.Mutex // guards the fields below; a watch takes it, so its holder must not use a session
-	changed sync.Cond  // for loops that wait for a job, or for run to have written everything
+	// mu guards the fields below. A watch callback locks mu, so do not use a
+	// session while holding it.
+	mu sync.Mutex
 
-	buffer   []bufferedJob[T] // claimed and not started, oldest first
-	bytes    int              // of the jobs in buffer
-	finished []finishedJob[T] // to be acknowledged
-	unwanted []*Message[T]    // to be returned
-	writing  bool             // run has a round under way
+	changed sync.Cond // wakes worker loops that wait for a job, or for run to finish its writes
 
-	session       *zk.Session   // to claim with; nil while the loops claim for themselves
-	waiting       int           // loops in take
-	pace          time.Duration // how long a job takes, on average
+	buffer   []bufferedJob[T] // jobs that are claimed but not started, oldest first
+	bytes    int              // total size of the jobs in buffer
+	finished []finishedJob[T] // jobs to be acknowledged
+	unwanted []*Message[T]    // jobs to be requeued
+	writing  bool             // whether run is writing a round
+
+	session       *zk.Session   // the session to claim with; nil while the worker loops claim their own jobs
+	waiting       int           // worker loops that are blocked in take
+	pace          time.Duration // moving average of how long a job takes
 	cooldownUntil time.Time
 	stopped       bool
 }
@@ -72,13 +84,14 @@ type finishedJob[T any] struct {
 	ack []zk.Op
 }
 
-// round is what run writes in one go.
+// round is one batch of the prefetcher's work: the jobs to acknowledge, the
+// jobs to requeue, and how much to claim.
 type round[T any] struct {
 	began       time.Time
 	finished    []finishedJob[T]
 	unwanted    []*Message[T]
 	session     *zk.Session
-	jobs, bytes int // the most to claim
+	jobs, bytes int // upper bounds on what to claim
 }
 
 func newPrefetcher[T any](w *worker[T]) *prefetcher[T] {
@@ -87,8 +100,9 @@ func newPrefetcher[T any](w *worker[T]) *prefetcher[T] {
 	return p
 }
 
-// take returns a job from the buffer, and waits for one that is being claimed. It
-// returns nil once p is idle.
+// take returns the oldest job in the buffer. If the buffer is empty but more
+// jobs are being claimed, it waits for them. It returns nil once the prefetcher
+// is idle.
 func (p *prefetcher[T]) take() *Message[T] {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -107,8 +121,9 @@ func (p *prefetcher[T]) take() *Message[T] {
 	return m
 }
 
-// idle reports whether p holds no job and wants none. Only then may a loop claim
-// for itself, because its job would overtake those of p. p may be nil.
+// idle reports whether the prefetcher holds no jobs and is not about to claim
+// any. A worker loop may claim a job itself only in that state, because
+// otherwise its job would overtake the prefetched ones. p may be nil.
 func (p *prefetcher[T]) idle() bool {
 	if p == nil {
 		return true
@@ -122,8 +137,9 @@ func (p *prefetcher[T]) idleLocked() bool {
 	return p.session == nil && !p.writing && len(p.buffer)+len(p.finished)+len(p.unwanted) == 0
 }
 
-// observe notes how long a job has run. A quick first attempt from a backlog starts
-// the prefetching, and a slow job stops it.
+// observe records how long a job's handler ran, and turns prefetching on or
+// off. A short job that came from a backlog and was on its first attempt turns
+// prefetching on, and a slow job turns it off.
 func (p *prefetcher[T]) observe(m *Message[T], began time.Time) {
 	took := time.Since(began)
 	p.mu.Lock()
@@ -138,13 +154,14 @@ func (p *prefetcher[T]) observe(m *Message[T], began time.Time) {
 	}
 }
 
-// finish takes over the acknowledgement of a job that has succeeded. It reports
-// false if that is left to the loop. p may be nil.
+// finish takes over the acknowledgement of a job that has succeeded, to write
+// it in a later batch. If finish returns false, the worker loop must
+// acknowledge the job itself. p may be nil.
 func (p *prefetcher[T]) finish(m *Message[T]) bool {
 	if p == nil || m.attempts > 1 || len(m.Result) > maxBatchResult || m.grant.ctx.Err() != nil {
 		return false
 	}
-	m.Result = slices.Clone(m.Result) // The function may reuse it for its next job.
+	m.Result = slices.Clone(m.Result) // The handler may reuse the slice for its next job.
 	onJob := m.stored.endOps(zk.AnyVersion, m.succeeded())
 	job := finishedJob[T]{m, m.appendFinishOps(make([]zk.Op, 0, len(onJob)+2), onJob)}
 	p.mu.Lock()
@@ -157,8 +174,9 @@ func (p *prefetcher[T]) finish(m *Message[T]) bool {
 	return true
 }
 
-// coolDown pauses prefetching. It gives the buffered jobs back to the queue, and those
-// that are being claimed. For a while the loops then work by themselves.
+// coolDown pauses prefetching for prefetchCooldown, during which the worker
+// loops claim their own jobs. The buffered jobs are requeued, and so are any
+// jobs that are being claimed at that moment.
 func (p *prefetcher[T]) coolDown() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -175,7 +193,7 @@ func (p *prefetcher[T]) coolDownLocked() {
 	p.changed.Broadcast()
 }
 
-// stop gives the buffered jobs back, and ends prefetching for good.
+// stop ends prefetching permanently, and has the buffered jobs requeued.
 func (p *prefetcher[T]) stop() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -183,7 +201,8 @@ func (p *prefetcher[T]) stop() {
 	p.coolDownLocked()
 }
 
-// run writes one round after another, until ctx is done and p holds no job.
+// run writes one round after another, until ctx is done and the prefetcher
+// holds no more jobs.
 func (p *prefetcher[T]) run(ctx context.Context) error {
 	context.AfterFunc(ctx, p.stop)
 	for {
@@ -202,8 +221,8 @@ func (p *prefetcher[T]) run(ctx context.Context) error {
 	}
 }
 
-// plan returns the next round. If there is nothing to write, it returns a channel
-// that fires when a job has been in the buffer for too long.
+// plan returns the next round to write. If there is nothing to write, r is nil,
+// and expiry fires when the oldest buffered job has waited for too long.
 func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -217,8 +236,9 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	r = &round[T]{began: time.Now(), finished: slices.Clone(p.finished[:acks]), unwanted: p.unwanted}
 	p.finished, p.unwanted = slices.Delete(p.finished, 0, acks), nil
 	if p.session != nil && p.waiting+acks > 0 && p.bytes < maxBufferBytes {
-		// Work cannot stop before the claimed jobs have arrived. So a round
-		// claims only as many bytes as the link carries in about a second.
+		// Work cannot stop until the data of the claimed jobs has arrived, so a
+		// round claims only as many bytes as the network delivers in about a
+		// second.
 		bytes := min(max(p.rate, minRunBytes), float64(maxBufferBytes-p.bytes))
 		r.session, r.jobs, r.bytes = p.session, p.wanted(), int(bytes)
 	}
@@ -233,8 +253,10 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	return nil, expiry, p.stopped
 }
 
-// wanted returns how many jobs to claim: one for each loop that waits, and as many
-// more as the loops finish during four rounds. Finished jobs count towards Prefetch.
+// wanted returns how many jobs the next round should claim. The aim is one job
+// for each worker loop that is waiting, plus as many jobs as the loops can
+// finish in the time of four rounds. Jobs that are finished but not yet
+// acknowledged count towards the Prefetch limit.
 func (p *prefetcher[T]) wanted() int {
 	horizon := min(max(4*p.commit, time.Millisecond), maxQuick)
 	byTime := float64(p.throttle.workers()) * float64(horizon) / float64(max(p.pace, 1))
@@ -260,6 +282,9 @@ func (p *prefetcher[T]) fill(r *round[T], jobs []*Message[T]) {
 		p.smallJobs = p.bytes-before <= len(jobs)*maxSmallJob
 		p.changed.Broadcast()
 	case r.jobs > 0 && len(p.finished) == 0:
-		p.session = nil // Only a loop can wait for a job, or claim one that has had an attempt.
+		// The round claimed nothing, so stop prefetching. Only a worker loop
+		// can wait for a new job, or claim a job that has already had an
+		// attempt.
+		p.session = nil
 	}
 }

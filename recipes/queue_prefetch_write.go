@@ -14,8 +14,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// write performs a round, and returns the jobs that it has claimed. It goes on
-// when ctx is done, because a Work that stops must settle its jobs.
+// write carries out one round: it requeues the unwanted jobs, acknowledges the
+// finished jobs, and claims new jobs, which it returns. It continues even if
+// ctx is done, because Work must still acknowledge or requeue its jobs when it
+// stops.
 func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	p.eachAlone(r.unwanted, func(a *attempt[T]) error { return a.release(0, true) })
 	finished, acks := make([]*Message[T], 0, len(r.finished)), make([]zk.Op, 0, 4*len(r.finished)+2)
@@ -43,14 +45,15 @@ func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	if errors.Is(err, zk.ErrTooLarge) {
 		p.roundOps = max(len(acks)/2, 1)
 	}
-	// Pause prefetching after any error, unless just one job was canceled. The loops
-	// then meet that error too, and know what to do about it.
+	// Pause prefetching after any error, unless the cause is just that one job
+	// was canceled. The worker loops then run into the same error themselves,
+	// and they know how to handle it.
 	if !failedAt(err, len(acks)) || !isConflict(err) {
 		p.coolDown()
 	}
-	// Each job is now acknowledged alone, so that one job's failure does not
-	// affect the others. That is safe even after an unknown outcome, because an
-	// acknowledgement fails once its claim is gone.
+	// Acknowledge each job in its own write, so that one job's failure does not
+	// affect the others. This is safe even if the batch's outcome is unknown,
+	// because an acknowledgement fails once the job's claim is gone.
 	p.eachAlone(finished, func(a *attempt[T]) error {
 		a.m.grant.acking.Store(false)
 		return a.remove(a.m.succeeded(), false)
@@ -58,7 +61,9 @@ func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	return nil
 }
 
-// watchLimit reports whether p will learn of a pause or a new limit.
+// watchLimit makes sure that session s has a watch that pauses prefetching when
+// the queue is paused or gets a concurrency limit. It returns false if the
+// watch cannot be set.
 func (p *prefetcher[T]) watchLimit(ctx context.Context, s *zk.Session) bool {
 	if p.watched != s.ID() {
 		if s.WatchFunc(ctx, p.queue.store().limitPath(), zk.WatchNode, func(zk.Event) { p.coolDown() }) != nil {
@@ -69,7 +74,8 @@ func (p *prefetcher[T]) watchLimit(ctx context.Context, s *zk.Session) bool {
 	return true
 }
 
-// transact applies acks and claims the run of a round, in one transaction.
+// transact applies the acknowledgements acks and claims the round's new jobs,
+// all in one transaction. It returns the new claims.
 func (p *prefetcher[T]) transact(r *round[T], acks []zk.Op) ([]ticket, error) {
 	s, store := r.session, p.queue.store()
 	ctx, cancel := finishContext(p.working, s, s.Timeout())
@@ -78,7 +84,9 @@ func (p *prefetcher[T]) transact(r *round[T], acks []zk.Op) ([]ticket, error) {
 		_, err := s.Txn(ctx, acks...)
 		return nil, err
 	}
-	// A limit counts claims, so a buffer would take the places of running jobs.
+	// Claim only if the queue has no concurrency limit. That limit counts
+	// claims, so buffered jobs would use up places that are meant for running
+	// jobs.
 	ops := append(acks, zk.OpCheckAbsent(store.limitPath()), zk.OpClaimRun(store.path, labelOf(s), r.jobs, r.bytes))
 	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err == nil {
@@ -91,19 +99,25 @@ func (p *prefetcher[T]) transact(r *round[T], acks []zk.Op) ([]ticket, error) {
 	return store.runOf(s, results), nil
 }
 
-// eachAlone settles jobs as a loop would.
+// eachAlone calls settle for all jobs concurrently, to acknowledge or requeue
+// each job in its own write, as a worker loop would.
 func (p *prefetcher[T]) eachAlone(jobs []*Message[T], settle func(*attempt[T]) error) {
 	together(jobs, func(_ int, m *Message[T]) {
 		a := &attempt[T]{worker: p.worker, m: m}
 		if err := a.conclude(settle(a)); err != nil {
 			a.note(slog.LevelWarn, "job cannot be acknowledged or returned", m.logArgs("err", err))
 		}
-		a.logNotes(a.queuedLog()) // All workers wait for the prefetcher.
+		// Use the logger that never blocks, because all workers wait for the
+		// prefetcher.
+		a.logNotes(a.queuedLog())
 	})
 }
 
-// load turns claims into messages. The reads have no timeout. Refunding a job's
-// attempt needs its entry too, so giving up would save nothing.
+// load reads the entries of newly claimed jobs, and returns the jobs as
+// messages.
+//
+// The reads have no timeout, because giving up would save nothing: requeuing a
+// job without using up its attempt also requires reading its entry.
 func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 	ctx, store, jobs := s.Context(), p.queue.store(), make([]*Message[T], len(run))
 	deliver := func(i int) {
@@ -112,7 +126,7 @@ func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 			p.coolDown()
 		}
 	}
-	var reading sync.WaitGroup // so that a client's requests share round trips
+	var reading sync.WaitGroup // a client reads concurrently, so that its requests share round trips
 	for i := 0; i < len(run); i++ {
 		switch first := i; {
 		case s.Member() != nil:
@@ -138,15 +152,19 @@ func (p *prefetcher[T]) load(s *zk.Session, run []ticket) []*Message[T] {
 }
 
 const (
-	// pageSize is how many znodes the first request of zk.Session.SequentialAfter reads.
+	// pageSize is how many znodes zk.Session.SequentialAfter reads with its
+	// first request. A page is that many consecutive jobs, which a client can
+	// read in one request.
 	pageSize = 8
 
-	// maxSmallJob is the mean size up to which pages pay. One of large jobs takes several round trips.
+	// maxSmallJob is the largest mean job size at which reading in pages is
+	// worthwhile. A page of larger jobs takes several round trips.
 	maxSmallJob = 1 << 10
 )
 
-// beginsPage reports whether run begins with a page of jobs that have consecutive
-// numbers, and need no read but that of their entries.
+// beginsPage reports whether the first pageSize claims in run can be read with
+// one request. That requires jobs that have consecutive sequence numbers, and
+// that need no other znode to be read besides their entries.
 func (q queueStore) beginsPage(run []ticket) bool {
 	if len(run) < pageSize {
 		return false
@@ -160,11 +178,13 @@ func (q queueStore) beginsPage(run []ticket) bool {
 	return true
 }
 
-// readPage reads the entries of a page into its tickets, with one request. It stops at the
-// first that is missing, and at an error: deliver reads the rest, and reports what is wrong.
+// readPage reads the entries of the jobs in page with one request, and stores
+// each entry in its ticket. It stops at the first missing entry or at an error.
+// The caller then passes the remaining tickets to deliver, which reads them
+// again and reports any problem.
 func (q queueStore) readPage(ctx context.Context, page []ticket) {
 	s, first := page[0].s, page[0].path
-	number := first[strings.LastIndexByte(first, '-')+1:] // as a name, it sorts just before its entry
+	number := first[strings.LastIndexByte(first, '-')+1:] // the bare number sorts just before the entry that has it
 	for z, err := range s.SequentialAfter(ctx, q.entries(), number) {
 		e, _ := q.names.parse(zkpath.Base(page[0].path))
 		if err != nil || zkpath.Base(z.Path) != e.name {
@@ -179,8 +199,9 @@ func (q queueStore) readPage(ctx context.Context, page []ticket) {
 	}
 }
 
-// readEach calls read for all items: together on a client, and one by one on a
-// member, whose reads are local.
+// readEach calls read for every item. On a client the calls run concurrently,
+// so that they share round trips. On a member, where reads are local, they run
+// one after another.
 func readEach[E any](s *zk.Session, items []E, read func(i int, item E)) {
 	if s.Member() == nil {
 		together(items, read)
@@ -191,8 +212,8 @@ func readEach[E any](s *zk.Session, items []E, read func(i int, item E)) {
 	}
 }
 
-// together calls fn for all items at the same time, so that their requests share
-// round trips and log entries.
+// together calls fn for all items concurrently, so that their requests share
+// round trips and log entries, and waits for all the calls to return.
 func together[E any](items []E, fn func(i int, item E)) {
 	var all sync.WaitGroup
 	for i, item := range items {

@@ -12,36 +12,40 @@ import (
 	"github.com/zk/zk"
 )
 
-// JobStatus says where a job is in its life.
+// JobStatus is the state of a job, such as waiting, running or done.
 type JobStatus string
 
-// The last three are final. Only a job with EnqueueOptions.Keep is seen in them,
-// and a dead letter as JobFailed.
+// These are the statuses of a job. JobDone, JobFailed and JobCanceled are
+// final, and can be seen only for a job that was enqueued with
+// EnqueueOptions.Keep. The exception is a dead letter, which shows as
+// JobFailed.
 const (
-	JobWaiting  JobStatus = "waiting" // for a worker, for its order key, or for the end of a pause
-	JobDelayed  JobStatus = "delayed" // until Job.Due
+	JobWaiting  JobStatus = "waiting" // waits for a worker, an earlier job with its order key, or a pause to end
+	JobDelayed  JobStatus = "delayed" // cannot run until Job.Due
 	JobRunning  JobStatus = "running"
 	JobDone     JobStatus = "done"
-	JobFailed   JobStatus = "failed"   // it has given up, or has no attempts left
-	JobCanceled JobStatus = "canceled" // by Cancel, Delete or Purge
+	JobFailed   JobStatus = "failed"   // gave up, or has no attempts left
+	JobCanceled JobStatus = "canceled" // removed by Cancel, Delete or Purge
 )
 
-// These select among the jobs whose Job.Status is JobDelayed, in JobsByStatus,
-// RunNow and Purge.
+// JobScheduled and JobRetrying are filters for JobsByStatus, RunNow and Purge.
+// Each selects some of the jobs whose Job.Status is JobDelayed.
 const (
-	JobScheduled JobStatus = "scheduled" // it has had no attempt
-	JobRetrying  JobStatus = "retrying"  // it has had one or more
+	JobScheduled JobStatus = "scheduled" // delayed jobs that have not had an attempt yet
+	JobRetrying  JobStatus = "retrying"  // delayed jobs that have had at least one attempt
 )
 
 // delayed reports whether s selects only delayed jobs.
 func (s JobStatus) delayed() bool { return s == JobDelayed || s == JobScheduled || s == JobRetrying }
 
-// allows reports false if s selects no job with that many attempts.
+// allows reports whether the filter s can match a job that has had the given
+// number of attempts.
 func (s JobStatus) allows(attempts int) bool {
 	return (s != JobScheduled || attempts == 0) && (s != JobRetrying || attempts > 0)
 }
 
-// onJob is onSession for a call about the job with an id. It escapes the id.
+// onJob is like onSession, for methods that address a job by its ID. It
+// validates the ID, and passes it to fn in escaped form.
 func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Session, id string) error) error {
 	return q.onSession(ctx, op, func(s *zk.Session) error {
 		switch {
@@ -54,16 +58,21 @@ func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Sessi
 	})
 }
 
-// Job returns the job that was enqueued with [EnqueueOptions.ID]. Of a job that
-// has ended it returns only ID, Status, Attempts, Error and Result, and only for
-// [EnqueueOptions.Keep]. The answer is current on every member. Its cost does not
-// grow with the backlog.
+// Job looks up the job that was enqueued with the given [EnqueueOptions.ID].
+// The answer is up to date on every member, and its cost does not grow with the
+// backlog.
 //
-// In a dead-letter queue it finds the newest dead letter that had this id, whose
-// Name is for Redrive and Delete. That reads the errors of all dead letters.
+// Once a job has ended, Job finds it only for the duration of
+// [EnqueueOptions.Keep], and fills in only ID, Status, Attempts, Error and
+// Result.
 //
-// Errors: [zk.ErrNoNode] if there is no such job; [*DecodeError], together with the
-// job, if it cannot be decoded; and those of a linearizable read.
+// Called on a dead-letter queue, Job finds the newest dead letter that had this
+// ID in its original queue. You can pass the dead letter's Name to Redrive or
+// Delete. This lookup reads the stored errors of all dead letters.
+//
+// Job returns [zk.ErrNoNode] if there is no such job. If the job cannot be
+// decoded, it returns the job together with a [*DecodeError]. It can also
+// return the errors of a linearizable read.
 func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	err = q.onJob(ctx, "get job", id, func(s *zk.Session, id string) error {
 		for {
@@ -76,7 +85,8 @@ func (q *Queue[T]) Job(ctx context.Context, id string) (job Job[T], err error) {
 	return job, err
 }
 
-// lookUp is one try of Job.
+// lookUp makes one attempt at the lookup for Job. It returns errChanged if Job
+// should try again.
 func (q *Queue[T]) lookUp(ctx context.Context, s *zk.Session, id string) (job Job[T], err error) {
 	orphan, e, err := q.store().findJob(ctx, s, id, zk.Linearizable)
 	if err != nil {
@@ -104,12 +114,17 @@ func (q *Queue[T]) lookUp(ctx context.Context, s *zk.Session, id string) (job Jo
 	return job, err
 }
 
-// errChanged means that a job has come, gone or moved between two reads.
+// errChanged means that a job was added, removed or moved between two reads, so
+// that the lookup must be repeated.
 var errChanged = errors.New("the job has changed")
 
-// readOutcome returns the outcome's znode, which has no Stat if there is none.
-// orphan is the id's record if that has no job, or else nil. A new job replaces
-// the outcome by a record, so both are read from one state.
+// readOutcome reads the znode that stores the outcome of the ended job with the
+// given ID. If there is no such znode, the result has a zero Stat.
+//
+// Enqueuing a new job with the same ID replaces the outcome with an ID record,
+// so readOutcome reads both znodes from one consistent view, and returns
+// errChanged if it finds a new record. orphan is a record that the caller
+// already knows to have no job, or nil.
 func (q queueStore) readOutcome(
 	ctx context.Context, s *zk.Session, id string, orphan *jobRecord,
 ) (z zk.Znode, err error) {
@@ -149,16 +164,18 @@ func (q *Queue[T]) endedJob(ctx context.Context, s *zk.Session, id string, orpha
 	return job, nil
 }
 
-// Cancel ends the job that was enqueued with [EnqueueOptions.ID], and reports false
-// if there is none. It does not find an id of Queue.PutID: use [Queue.Remove] for
-// that.
+// Cancel cancels the job that was enqueued with the given [EnqueueOptions.ID],
+// and returns false if there is no such job. A canceled job is removed from the
+// queue and is not retried. Cancel does not find jobs that were added with
+// [Queue.PutID]; use [Queue.Remove] for those.
 //
-// The job is not retried. If it is running, Work cancels its function's context
-// with the cause [ErrBroken], and an Ack fails with ErrBroken.
-// Cancel does not wait for the function. Until that returns, or calls Ack or Nack,
-// the job still holds its order key and counts towards the limit.
+// If the job is running, Work cancels the handler's context with the cause
+// [ErrBroken], and an Ack of the job fails with ErrBroken. Cancel does not wait
+// for the handler. Until the handler returns, or calls Ack or Nack, the job
+// still holds up later jobs with its order key, and counts towards the queue's
+// concurrency limit.
 //
-// It is one write. Errors: those of every write.
+// Cancel takes one write, and can return the usual write errors.
 func (q *Queue[T]) Cancel(ctx context.Context, id string) (canceled bool, err error) {
 	err = q.onJob(ctx, "cancel job", id, func(s *zk.Session, id string) error {
 		for {

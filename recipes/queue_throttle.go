@@ -17,81 +17,122 @@ import (
 
 const (
 	toleratedDelay = 50 * time.Millisecond
-	sharePerProc   = 4 // runnable goroutines that jobs may add to those of the host
+	sharePerProc   = 4 // runnable goroutines that jobs may add to the host's load, per unit of GOMAXPROCS
 	minPatience    = 1500 * time.Millisecond
-	stalledAfter   = 4 * minPatience // without the end of a job
+	stalledAfter   = 4 * minPatience // jobs count as stalled if none has ended for this long
 
-	minSampleGap = 5 * time.Millisecond   // between the samples that starting jobs ask for
-	growEvery    = 100 * time.Millisecond // while the limit is below the number of loops
-	maxSampleGap = 500 * time.Millisecond // while jobs run, which may compute only later, or the host is busy
+	minSampleGap = 5 * time.Millisecond   // shortest time between the samples that starting jobs request
+	growEvery    = 100 * time.Millisecond // how often the limit may rise while it is below the number of workers
+
+	// maxSampleGap is the longest time between samples while the rest of the
+	// program is busy, or while jobs are running, because those jobs may become
+	// CPU-bound later.
+	maxSampleGap = 500 * time.Millisecond
 )
 
-// throttle keeps the computing jobs of one Work few. More would finish no sooner, and the
-// session's heartbeats wait for a processor behind them all. A session bears a mean wait
-// of a fifteenth of its timeout.
+// throttle limits how many CPU-bound jobs one call of Work runs at a time.
+// Running more of them would not finish them sooner, and the session's
+// heartbeats would have to wait for a CPU behind all of them. A session
+// survives a mean scheduling delay of up to a fifteenth of its timeout.
 //
-// It measures two things. The delay is how long a goroutine waits for a processor, and a
-// lap is one sample of it. The load is the number of goroutines that have or want a
-// processor. While the delay is tolerated, the limit of jobs rises to the number of loops.
-// Otherwise the load may reach a ceiling: the host's own load, and a share for the jobs.
-// Above the ceiling the throttle holds back, which cuts the limit by the excess.
+// # What it measures
 //
-// Go does not tell whose goroutines compute, and the delay alone varies too much: going by
-// it would starve waiting jobs on a busy host. So the throttle estimates the host's load,
-// which shows only while few jobs run. If many run and none ends, it guesses that they wait,
-// and raises the ceiling by a step. Otherwise parents would wait for their children for ever.
-// Its patience is the time before such a guess.
+// The delay is how long a goroutine waits to be scheduled. The throttle samples
+// the delay by yielding and timing how long it takes to run again, and calls
+// one such sample a lap. The load is the number of goroutines that are running
+// or runnable. The host's load is the part of the load that comes from the rest
+// of the program rather than from the jobs.
 //
-// In a synctest bubble a lap takes no time, so the throttle never holds back. Each rule has
-// a test. D74 has the order of the aims, and says why the rules are frozen.
+// # How it sets the limit
+//
+// While the delay is at most 50 ms, the limit on running jobs rises step by
+// step to the number of worker loops. With a longer delay, the load may rise
+// only to a ceiling, which is the host's load plus a share for the jobs of four
+// times GOMAXPROCS. If the load is above the ceiling, the throttle holds back,
+// which means that it lowers the limit by the excess. The limit rises again
+// step by step while no job finishes, or if additional jobs add no load.
+//
+// The throttle does not go by the delay alone, because the delay varies too
+// much: on a busy host, jobs that mostly wait would be starved. It therefore
+// has to estimate the host's load. Go does not report whose goroutines are
+// using the CPUs, so the host's load can be observed only while few jobs are
+// running.
+//
+// If many jobs are running and none finishes, the throttle guesses that they
+// are waiting rather than CPU-bound, and raises the ceiling by one step.
+// Without this guess, jobs that wait for their child jobs would wait forever,
+// because the children could never start. The time that the throttle holds back
+// before it guesses is called its patience.
+//
+// # After a timeout
+//
+// The throttle becomes stricter the first time that a job times out, or fails
+// after running for 6 s or more, while too many jobs are CPU-bound. The jobs
+// that are running at that moment get one free retry: if such a job fails with
+// an error that wraps context.DeadlineExceeded, and would be retried anyway, it
+// is requeued without using up an attempt. See timedOut and attempt.forgives.
+//
+// # Tests
+//
+// In a synctest bubble a lap takes no time, so the throttle never holds back.
+// Each of the throttle's rules has a test. Design decision D74 ranks the
+// throttle's goals, and explains why its rules must not change.
 type throttle struct {
 	loops, share int
-	step         int           // how many jobs the limit rises by, and may run beside the older ones
-	tolerated    time.Duration // a delay at which it does not hold back
-	safe         time.Duration // a delay that is no threat to the session
+	step         int           // how far the limit rises at a time, and how many jobs may run beside olderJobs
+	tolerated    time.Duration // the longest delay at which the throttle does not hold back
+	safe         time.Duration // the longest delay that is no threat to the session
 	scheduler    scheduler
 	log          *slog.Logger
-	wake         chan struct{} // asks run for a sample
-	lastAttempts atomic.Int64  // running jobs that a timeout might delete, or that have no attempt to spare
+	wake         chan struct{} // asks run to take a sample
+	lastAttempts atomic.Int64  // running jobs that are on their last attempt, or that a timeout might delete
 
 	mu    sync.Mutex // guards the fields below
-	limit int        // of jobs
-	jobs  int        // started, and not yet acknowledged or returned
+	limit int        // how many jobs may run; see capacity
+	jobs  int        // jobs that have started, and are not yet acknowledged or requeued
 
-	holdBacks      int       // how often it has begun to hold back
-	olderJobs      int       // those that were there when it last began; they may only be waiting
-	capacityBefore int       // it last began, so that holding back never raises the capacity
-	heldSince      time.Time // or since an older job last ended; zero unless it holds back
-	lowestLoad     int       // while it holds back
+	holdBacks      int       // how many times the throttle has begun to hold back
+	olderJobs      int       // jobs still running from before holding back last began; they may only be waiting
+	capacityBefore int       // capacity when holding back last began, so that holding back never raises it
+	heldSince      time.Time // when holding back began, or an older job last ended; zero unless holding back
+	lowestLoad     int       // the lowest load seen while holding back
 
-	ceiling      int // of the load
+	ceiling      int // the highest load allowed while the delay is too long
 	lastEstimate estimate
-	strictSince  time.Time // when a job first timed out among too many computing ones
+	strictSince  time.Time // when a job first timed out while too many jobs were CPU-bound
 
-	lap, delay  time.Duration // the last ones
-	load        int           // smoothed
-	waitingJobs int           // by how many the running jobs have lately outnumbered the load
-	lapBegan    time.Time     // zero between samples
+	lap, delay  time.Duration // the latest sample, and the scheduling delay derived from the latest samples
+	load        int           // running and runnable goroutines, smoothed
+	waitingJobs int           // recent excess of running jobs over the load; these jobs must be waiting
+	lapBegan    time.Time     // when the current sample began; zero between samples
 
 	sampled, grown, progressed, ended, warned time.Time
 
-	taken int       // slots; above the capacity until enough loops have noticed
-	freed sync.Cond // for loops without a slot
+	// taken is the number of slots that worker loops hold (see loopSlot). After
+	// the limit is lowered, it exceeds the capacity until enough loops have
+	// given up their slots.
+	taken int
+
+	freed sync.Cond // wakes worker loops that wait for a slot
 }
 
-// estimate is what the throttle saw when it last raised the ceiling, or at the lowest load since.
+// estimate records the job counts and the load at the moment when the throttle
+// last raised its ceiling. If the load has been lower since, it records the
+// moment of the lowest load instead. The throttle compares later samples with
+// it to see whether added jobs have added load.
 type estimate struct {
 	jobs, processJobs, load int
-	margin                  int // the ceiling stays within it of the load
+	margin                  int // how far the ceiling may be above the current load
 	patience                time.Duration
 }
 
-// scheduler is Go's, unless a test has put a model into the context of Work.
+// scheduler is the throttle's view of the Go scheduler. A test can substitute a
+// model by putting it into the context that it passes to Work.
 type scheduler interface {
 	Procs() int
 	Yield()
-	Load() int           // without the caller
-	Jobs() *atomic.Int64 // whose functions run, in all calls of Work
+	Load() int           // running and runnable goroutines, not counting the caller
+	Jobs() *atomic.Int64 // handlers that are running, in all calls of Work in the process
 }
 
 type schedulerKey struct{}
@@ -121,14 +162,20 @@ func newThrottle(ctx context.Context, loops int, timeout time.Duration, disabled
 		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(),
 		tolerated: toleratedDelay, safe: timeout / 25,
 	}
-	if disabled { // It still counts the jobs, for a shutdown and for the other calls of Work.
+	// A disabled throttle tolerates any delay. It still counts the running
+	// jobs, because a graceful shutdown and the other calls of Work need that
+	// count.
+	if disabled {
 		t.tolerated = math.MaxInt64
 	}
 	t.freed.L = &t.mu
 	return t
 }
 
-// room returns by how much a load may rise. Jobs that wait make room, unless the session is in danger.
+// room returns how much the given load may still rise, which is negative if the
+// load is already too high. Jobs that appear to be waiting allow a load above
+// the ceiling, unless the scheduling delay is long enough to endanger the
+// session.
 func (t *throttle) room(load int) int {
 	if t.delay > t.safe {
 		return t.ceiling - load
@@ -143,21 +190,23 @@ func (t *throttle) capacity() int {
 	return min(max(t.limit, min(t.olderJobs+t.step, t.capacityBefore)), t.loops)
 }
 
-// workers returns how many loops may work.
+// workers returns how many worker loops may currently run a job.
 func (t *throttle) workers() int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.capacity()
 }
 
-// busy reports whether a job has started or ended just now, or is under way.
+// busy reports whether a job is running, or has started or ended within the
+// last maxHold.
 func (t *throttle) busy() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.jobs > 0 || time.Since(t.progressed) < maxHold
 }
 
-// run samples the delay while there are jobs to limit, until ctx is done.
+// run samples the scheduling delay and adjusts the limit, until ctx is done. It
+// sleeps while there are no jobs to limit.
 func (t *throttle) run(ctx context.Context) error {
 	var due <-chan time.Time
 	for {
@@ -176,22 +225,30 @@ func (t *throttle) run(ctx context.Context) error {
 	}
 }
 
-// adjust sets the limit after a lap. It returns when the next is due, or nil if that
-// can wait for a job to start.
+// adjust updates the limit on running jobs after a new sample of the scheduling
+// delay, lap. It returns a channel that fires when the next sample is due, or
+// nil if no sample is needed until a job starts.
 func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer t.offerSlots()
 	now := time.Now()
-	t.lap, t.delay = lap, max(lap, t.lap) // One lap may be short by luck.
+	// Use the longer of the last two samples, because a single sample may be
+	// short by chance.
+	t.lap, t.delay = lap, max(lap, t.lap)
 	t.lapBegan, t.sampled = time.Time{}, now
 	count := t.scheduler.Load()
 	if t.load <= t.step {
 		t.load = count
 	}
-	t.load = min(count, t.load+1+(count-t.load)/4)         // Goroutines that only wake up cause spikes.
-	running := min(t.jobs, int(t.scheduler.Jobs().Load())) // The others are being acknowledged.
-	// This fades slowly, so that it outlasts a burst of the host.
+	// Follow a rise of the load only gradually, because goroutines that wake up
+	// just briefly cause spikes.
+	t.load = min(count, t.load+1+(count-t.load)/4)
+	// Count only the jobs whose handlers are running. The other jobs are being
+	// acknowledged.
+	running := min(t.jobs, int(t.scheduler.Jobs().Load()))
+	// Let the number of waiting jobs decay slowly, so that a short burst of
+	// load from the rest of the program does not reset it.
 	t.waitingJobs = max(running-count, t.waitingJobs*15/16)
 	t.learn(now)
 	room := t.loops
@@ -202,7 +259,9 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 		room = t.room(count)
 	}
 	t.heldSince = time.Time{}
-	if now.Sub(t.grown) >= growEvery { // It rises slowly, because the new jobs may compute only after a wait.
+	// Raise the limit slowly, because the jobs that it lets start may wait at
+	// first, and become CPU-bound only later.
+	if now.Sub(t.grown) >= growEvery {
 		next := max(t.limit+t.step+t.limit/32, running+1)
 		t.grown, t.limit = now, max(t.limit, min(next, t.jobs+room+1, t.loops))
 	}
@@ -215,7 +274,10 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	return nil
 }
 
-// holdBack cuts the limit by as many jobs as load is too high. It ignores a spike, unless many more jobs could start.
+// holdBack lowers the limit on running jobs by the amount by which load is too
+// high, and reports whether the throttle is holding back. It ignores a spike
+// that does not show in the smoothed load, unless the current limit would let
+// many more jobs start.
 func (t *throttle) holdBack(now time.Time, load int) bool {
 	if t.room(load) >= 0 || t.room(t.load) >= 0 && t.limit <= t.jobs+t.share {
 		return false
@@ -225,21 +287,29 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 		t.holdBacks++
 	}
 	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
-		t.heldSince = now // No job of this Work explains the fall, so another may be giving way.
+		// The load has fallen although no job of this Work has started or
+		// ended, so another call of Work may be reducing its jobs. Restart the
+		// wait before the next guess.
+		t.heldSince = now
 	}
 	t.lowestLoad, t.limit = min(t.lowestLoad, load), min(t.limit, max(t.jobs+t.room(load), 0))
 	return true
 }
 
-// learn estimates the host's own load, and sets the ceiling by it.
+// learn estimates how much of the load comes from the rest of the program (the
+// host), and sets the ceiling on the load accordingly.
 func (t *throttle) learn(now time.Time) {
 	processJobs, last := int(t.scheduler.Jobs().Load()), &t.lastEstimate
 	if t.load < last.load {
 		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
-	// Jobs must not fill the host's gaps. They take only a margin of each, though long ones add up over several.
+	// When the host's load dips, lower the ceiling with it, so that jobs do not
+	// fill the gap. Jobs can take only last.margin of each gap, although long
+	// jobs add up over several gaps.
 	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share)
-	// The jobs of other calls of Work count as the host's up to one share, or the calls would outbid each other.
+	// Count the jobs of other calls of Work as part of the host's load only up
+	// to one share. Otherwise the calls would keep raising their ceilings in
+	// response to each other.
 	host := t.load - max(t.jobs, processJobs-t.share)
 	due, patience := t.patience(processJobs)
 	switch {
@@ -250,26 +320,40 @@ func (t *throttle) learn(now time.Time) {
 		*last = estimate{jobs: t.jobs, processJobs: processJobs, load: t.load, margin: t.share}
 		t.ceiling = host + t.share
 	case t.jobs >= t.capacity() && t.jobs < t.loops && now.Sub(t.heldSince) >= due:
-		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowestLoad-processJobs, 0)/8 // The host's load varies.
+		// Raise the ceiling by one step, on the guess that the running jobs are
+		// waiting. Add a little more, because the host's load varies.
+		margin := min(t.step, t.loops-t.jobs) - 1 + max(t.lowestLoad-processJobs, 0)/8
 		*last = estimate{jobs: t.jobs, processJobs: processJobs, load: t.lowestLoad, margin: margin, patience: patience}
 		t.ceiling, t.heldSince = t.ceiling+margin-t.room(t.lowestLoad), time.Time{}
 	}
 }
 
-// patience returns how long to hold back before a guess, and the patience after that guess.
+// patience returns how long the throttle must hold back before it guesses that
+// the running jobs are only waiting, and lets more jobs start (due). It also
+// returns the patience to remember after that guess (next).
 //
-// While no job ends, it guesses quickly, so that short jobs pass long ones that compute. In return,
-// the host's writes take up to three times as long beside jobs of several seconds.
+// While no job finishes, the throttle guesses quickly, so that short jobs can
+// overtake long CPU-bound jobs. The price is that the rest of the program's
+// writes take up to three times as long while jobs of several seconds are
+// running.
 //
-// A wrong guess adds to the load. So the patience quadruples if the load has risen with the jobs, while
-// jobs end or once more may do harm: the delay nears what the session bears, a job has timed out, or
-// another Work has jobs, whose timeouts it would not see. A job's last attempt is at risk too. Any
-// attempt counts as that if the job has a Timeout and no dead-letter queue.
+// A wrong guess adds to the load. The patience therefore quadruples if the load
+// has risen along with the number of jobs, provided that jobs are finishing or
+// that more jobs could do harm. More jobs could do harm in these cases:
+//
+//   - The scheduling delay is getting close to what the session can survive.
+//   - A job has timed out.
+//   - Another call of Work is running jobs, whose timeouts this throttle would
+//     not see.
+//   - A job is on its last attempt. If a job has a Timeout and no dead-letter
+//     queue, every attempt is treated as its last.
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
 	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.lastAttempts.Load() == 0
 	if harmless && time.Since(t.ended) >= stalledAfter {
-		return minPatience, last.patience // The host may only be pausing.
+		// Leave the remembered patience unchanged, because the rest of the
+		// program may only be pausing.
+		return minPatience, last.patience
 	}
 	d := max(last.patience, minPatience)
 	if added := processJobs - last.processJobs; added > 0 && 2*(t.lowestLoad-last.load) >= added {
@@ -280,9 +364,15 @@ func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	return d, d
 }
 
-// timedOut notes that a job has missed a deadline. The first time that too many jobs compute then,
-// the throttle takes back its guesses. It reports whether the job began before that, and so is not to blame.
-// That happens only once, so a job that hangs still becomes a dead letter.
+// timedOut records that a job, which started at began, has missed a deadline.
+// The first time that this happens while too many jobs are CPU-bound, the
+// throttle becomes strict: it resets its ceiling, which undoes its earlier
+// guesses that jobs were only waiting.
+//
+// timedOut reports whether the job started before the throttle became strict.
+// Such a job is not to blame for its timeout, and may be retried for free.
+// Because the throttle becomes strict only once, a job that hangs still ends up
+// as a dead letter.
 func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -293,13 +383,18 @@ func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	return began.Before(t.strictSince)
 }
 
-// start reports whether a claimed job may start. If so, the caller must pass holdBacks to finish.
-// Many claims can be under way when the first of their jobs fill the processors.
+// start reports whether a job that has been claimed may start. If so, the
+// caller must pass holdBacks to finish when the job has ended.
+//
+// The check is needed even after a claim, because many claims can already be in
+// flight when the first of their jobs saturate the CPUs.
 func (t *throttle) start() (holdBacks int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	if !t.lapBegan.IsZero() { // The end of this lap may come too late.
+	// A sample is in progress, and its result may come too late. The delay is
+	// at least as long as that sample has taken so far.
+	if !t.lapBegan.IsZero() {
 		t.delay = max(t.delay, now.Sub(t.lapBegan))
 	} else if gap := now.Sub(t.sampled); gap >= maxSampleGap || t.jobs >= t.step && gap >= minSampleGap {
 		t.lapBegan = now
@@ -312,7 +407,9 @@ func (t *throttle) start() (holdBacks int, ok bool) {
 		return 0, false
 	}
 	t.jobs, t.progressed = t.jobs+1, now
-	t.lowestLoad++ // The next sample corrects this if the job only waits.
+	// Assume that the new job is CPU-bound. If it only waits, the next sample
+	// corrects the figure.
+	t.lowestLoad++
 	return t.holdBacks, true
 }
 
@@ -324,12 +421,15 @@ func (t *throttle) finish(holdBacks int) {
 	if holdBacks != t.holdBacks {
 		t.olderJobs--
 		if !t.heldSince.IsZero() && t.room(t.load) < 0 && t.jobs >= t.share {
-			t.heldSince, t.ceiling = t.progressed, max(t.ceiling-1, t.share) // It may have counted as host load.
+			// This job may have been counted as part of the host's load, so
+			// lower the ceiling by one now that the job has ended.
+			t.heldSince, t.ceiling = t.progressed, max(t.ceiling-1, t.share)
 		}
 	}
 }
 
-// warn logs that a loop gets no slot, at most once in limitWarningInterval.
+// warn logs that the throttle is keeping a worker loop from claiming jobs. It
+// logs at most once per limitWarningInterval.
 func (t *throttle) warn() {
 	t.mu.Lock()
 	due := t.vacant() <= 0 && t.jobs >= t.step && time.Since(t.warned) >= limitWarningInterval

@@ -1,7 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobs runs several kinds of job in one pool of workers. It is a thin layer
-// on [recipes.Queue], whose guarantees it has: above all, a job runs at least once.
+// Package jobs runs several kinds of job in one pool of workers. It is a thin
+// layer over [recipes.Queue] and has the same guarantees. Above all, each job
+// runs at least once.
+//
+// A [Kind] describes one kind of job: its name, the Go type of its arguments,
+// its attempt limit and its timeout. A [Pool] is the queue that all kinds
+// share. Register a handler for each kind, call [Pool.Work], and enqueue jobs
+// from any instance:
 //
 //	var sendMail = jobs.Kind[Mail]{Name: "mail", Times: 5, Timeout: time.Minute}
 //
@@ -13,14 +19,21 @@
 //
 //	_, err := sendMail.Enqueue(ctx, pool, Mail{To: to}, recipes.EnqueueOptions{})
 //
+// # Unknown kinds
+//
+// If an instance has no handler for a job's kind, or cannot decode the job's
+// arguments, the job may come from a newer release of your program. The
+// instance therefore leaves the job to other instances, without using up an
+// attempt. If no instance has run the job after an hour or two, it becomes a
+// dead letter. For that reason, put kinds that only some of your instances
+// handle into a separate pool with its own path.
+//
+// # Enqueuing from other languages
+//
 // A job is stored as JSON, so programs in any language can enqueue one:
 //
 //	{"kind":"mail","args":{"To":"ada@example.com"}}
 //
-// Without args, the handler gets the zero value. Other fields are ignored.
-//
-// A job whose kind an instance does not handle, or whose args it cannot decode, may
-// come from a newer release. So it is left to other instances and uses no attempt.
-// If none has run it after an hour or two, it becomes a dead letter. Kinds that only
-// some of your instances handle therefore need a pool with another path.
+// If "args" is missing, the handler gets the zero value. Any other fields are
+// ignored.
 package jobs

@@ -12,36 +12,45 @@ import (
 
 type message = recipes.Message[Payload]
 
-// Job is what a handler gets. A unit test can make one up, and needs no member:
+// Job is the job that is passed to a handler, with its arguments decoded into
+// Args.
+//
+// To unit-test a handler without a member, construct a Job yourself:
 //
 //	err := handleMail(ctx, &jobs.Job[Mail]{Args: Mail{To: "ada"}, Attempt: 3})
 //
-// The methods of such a job do nothing, and return nil.
+// The methods of a Job that was constructed in this way do nothing, and return
+// nil.
 type Job[T any] struct {
 	Kind string
 	Args T
 
-	// These are as the methods of recipes.Message return them.
+	// The following fields hold the results of the recipes.Message methods that
+	// have the same names.
 	ID, OrderKey string
-	Attempt      int // from 1
+	Attempt      int // starts at 1
 	LastError    string
 	Token        zk.Token
 
-	// Result is for the handler to set. It is stored as recipes.Message.Result is.
+	// Result is an optional result for the handler to set. Like
+	// recipes.Message.Result, it is stored if the job was enqueued with Keep.
 	Result []byte
 
-	message *message // nil if the job is made up
+	message *message // nil if the user constructed the Job, as in a test
 }
 
 func jobOf[T any](m *message) *Job[T] {
-	args, _ := m.Value.Args.(T) // This fails only for a nil interface, which is the zero value.
+	// The assertion fails only if Args is a nil interface, and then the zero
+	// value is the right result.
+	args, _ := m.Value.Args.(T)
 	return &Job[T]{
 		Kind: m.Value.Kind, Args: args, ID: m.ID(), OrderKey: m.OrderKey(),
 		Attempt: m.Attempt(), LastError: m.LastError(), Token: m.Token(), message: m,
 	}
 }
 
-// Nack snoozes the job, which uses no attempt. See recipes.Message.Nack.
+// Nack snoozes the job: the job runs again once the duration after has passed,
+// without using up an attempt. See recipes.Message.Nack.
 func (j *Job[T]) Nack(ctx context.Context, after time.Duration) error {
 	if j.message == nil {
 		return nil
@@ -49,8 +58,9 @@ func (j *Job[T]) Nack(ctx context.Context, after time.Duration) error {
 	return j.message.Nack(ctx, after)
 }
 
-// AckWith acknowledges the job in one transaction with steps, such as those that
-// enqueue a follow-up job. See recipes.Message.AckWith.
+// AckWith acknowledges the job and commits the operations steps in the same
+// transaction, for example to enqueue a follow-up job. See
+// recipes.Message.AckWith.
 func (j *Job[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if j.message == nil {
 		return nil

@@ -13,25 +13,33 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Kind is a kind of job whose arguments are a T, which encoding/json must be able to
-// store. That keeps only exported fields: see recipes.JSON. A Kind is a plain value.
-// Declare it once, for producers and workers.
+// Kind describes a kind of job whose arguments have type T. A Kind is a plain
+// value, so declare it once, and use it in both producers and workers:
+//
+//	var sendMail = jobs.Kind[Mail]{Name: "mail", Times: 5, Timeout: time.Minute}
+//
+// The arguments are stored with encoding/json, so T must be a type that it can
+// encode, and only exported fields are kept. See recipes.JSON.
 type Kind[T any] struct {
-	// Name is stored with each job. It must not be empty, and is unique in a pool.
+	// Name identifies the kind, and is stored with each job. It must not be
+	// empty, and must be unique within a pool.
 	Name string
-	// Times is the maximum number of attempts before a job becomes a dead letter,
-	// as in recipes.Retry; 0 means no limit. A crash or a panic uses an attempt, and
-	// a graceful shutdown does not.
+	// Times is the maximum number of attempts, after which a job becomes a dead
+	// letter, as in recipes.Retry. Zero means no limit. A crash or a panic uses
+	// up an attempt, but a graceful shutdown does not.
 	Times int
-	// Timeout is the deadline of each attempt's context; 0 means none.
+	// Timeout limits each attempt, by setting a deadline on the handler's
+	// context. Zero means no limit.
 	Timeout time.Duration
 }
 
-// Handle makes do the handler of k's jobs in p. Call it before Pool.Work, which
-// reports an invalid or repeated kind.
+// Handle registers do as the handler for jobs of kind k in the pool p. Call
+// Handle before [Pool.Work]. If the kind is invalid or is registered twice,
+// Pool.Work returns the error.
 //
-// do's result has the same effect as in recipes.Queue.Work: nil acknowledges the
-// job, and an error retries it. See also recipes.RetryAfter and recipes.ErrGiveUp.
+// The handler's result has the same effect as in recipes.Queue.Work: nil
+// acknowledges the job, and an error causes a retry. See also
+// recipes.RetryAfter and recipes.ErrGiveUp.
 func (k Kind[T]) Handle(p *Pool, do func(ctx context.Context, job *Job[T]) error) {
 	h := handler{name: k.Name, times: k.Times, timeout: k.Timeout}
 	h.decode = func(data json.RawMessage) (any, error) {
@@ -52,9 +60,13 @@ func (k Kind[T]) Handle(p *Pool, do func(ctx context.Context, job *Job[T]) error
 	p.handlers = append(p.handlers, h)
 }
 
-// Enqueue adds a job to p. It is p.Queue.Enqueue, with its results and errors, and
-// needs no handler in this process. All kinds of a pool share their keys, ids and order
-// keys. So put the kind's name into a Key or an ID, or another kind's job drops this one.
+// Enqueue adds a job of kind k to the pool p. It calls p.Queue.Enqueue, and has
+// the same results and errors. The kind does not need a handler in this
+// process.
+//
+// All kinds in a pool share the same namespaces for keys, IDs and order keys.
+// Include the kind's name in a Key or an ID, because otherwise this job can be
+// dropped as a duplicate of a job of another kind.
 func (k Kind[T]) Enqueue(ctx context.Context, p *Pool, args T, opt recipes.EnqueueOptions) (added bool, err error) {
 	if err := p.check("enqueue"); err != nil {
 		return false, err
@@ -62,18 +74,22 @@ func (k Kind[T]) Enqueue(ctx context.Context, p *Pool, args T, opt recipes.Enque
 	return p.Queue.Enqueue(ctx, k.Payload(args), opt)
 }
 
-// Payload returns a job for the calls that take Pool.Queue and an item, such as
-// EnqueueOps and zksql.Enqueue.
+// Payload returns a job of kind k in the form that [Pool.Queue] stores. Use it
+// for calls that work on the queue directly, such as EnqueueOps and
+// zksql.Enqueue.
 func (k Kind[T]) Payload(args T) Payload { return Payload{Kind: k.Name, Args: args} }
 
-// Payload is a job as its queue stores it.
+// Payload is a job in the form in which a pool's queue stores it: the name of
+// its kind, and its arguments.
 type Payload struct {
 	Kind string `json:"kind"`
-	// Args is a json.RawMessage in what you read from a pool's queues.
+	// Args holds the job's arguments. In a Payload that you read from one of a
+	// pool's queues, Args is a json.RawMessage.
 	Args any `json:"args"`
 }
 
-// handler is a kind and its function, without their type.
+// handler holds a Kind's settings and its handler function without the type
+// parameter, so that a pool can keep all its kinds together.
 type handler struct {
 	name    string
 	times   int
@@ -82,8 +98,9 @@ type handler struct {
 	run     func(context.Context, *message) error
 }
 
-// payloadCodec leaves the arguments undecoded, so that none of them is changed, as a
-// large integer would be by a float64.
+// payloadCodec is the codec of a pool's queues. It leaves a job's arguments as
+// raw JSON, because decoding them without their type could change them. A large
+// integer, for example, would lose precision as a float64.
 type payloadCodec struct{}
 
 func (payloadCodec) Encode(p Payload) ([]byte, error) {
@@ -93,7 +110,8 @@ func (payloadCodec) Encode(p Payload) ([]byte, error) {
 	return json.Marshal(p)
 }
 
-// JSONArgs lets recipes.Queue.Encode warn of arguments that are stored as {}.
+// JSONArgs exposes the job's arguments to recipes.Queue.Encode, so that Encode
+// can log a warning if they are stored as {}.
 func (payloadCodec) JSONArgs(p Payload) any { return p.Args }
 
 func (payloadCodec) Decode(data []byte) (Payload, error) {
@@ -107,8 +125,9 @@ func (payloadCodec) Decode(data []byte) (Payload, error) {
 	return Payload{Kind: p.Kind, Args: p.Args}, err
 }
 
-// kinds has the handlers of one call of Work, and never changes. It is that call's
-// codec, so that an unknown kind is a job that cannot be decoded.
+// kinds holds the handlers for one call of Work, and never changes after it is
+// built. It also serves as that call's codec, so that the queue treats a job of
+// an unknown kind as a job that cannot be decoded.
 type kinds struct {
 	payloadCodec
 	byName map[string]handler
@@ -130,10 +149,12 @@ func (k *kinds) Decode(data []byte) (Payload, error) {
 	return p, nil
 }
 
-// Kind names a job in the log and the metrics; see recipes.JobPolicy.
+// Kind returns the name of a job's kind, for logs and metrics. See
+// recipes.JobPolicy.
 func (*kinds) Kind(p Payload) string { return p.Kind }
 
-// Kinds lets the metrics of each kind begin at 0; see recipes.JobPolicy.
+// Kinds lists all kinds, so that their metrics start at 0 before any job has
+// run. See recipes.JobPolicy.
 func (k *kinds) Kinds() []string { return slices.Sorted(maps.Keys(k.byName)) }
 
 // TimesAndTimeout implements recipes.JobPolicy.

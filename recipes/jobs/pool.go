@@ -13,38 +13,47 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Pool is a queue for several kinds of job, and their handlers in this process.
-// Make it with NewPool, and set its fields before you use it. It is then safe for
-// concurrent use.
+// Pool is a queue that holds several kinds of job, together with this process's
+// handlers for those kinds. The package comment has an example.
+//
+// Create a Pool with [NewPool], and set its fields before you first use it.
+// After that it is safe for concurrent use.
 type Pool struct {
-	// Queue has the jobs. Use it to follow, cancel, limit or pause them, and with
-	// Kind.Payload to enqueue in a transaction. Do not change its Codec.
+	// Queue is the underlying queue that holds the jobs. Use it to look up or
+	// cancel jobs, to set a concurrency limit or pause the pool, and, with
+	// Kind.Payload, to enqueue jobs in a transaction. Do not change its Codec.
 	Queue *recipes.Queue[Payload]
-	// Failed has the dead letters, by default at the pool's path followed by "-dead".
-	// Use it to list or redrive them. A worker on it deletes those that it acknowledges.
+	// Failed is the dead-letter queue. By default its path is the pool's path
+	// followed by "-dead". Use it to list or redrive dead letters. If you run a
+	// worker on it, the dead letters that the worker acknowledges are deleted.
 	Failed *recipes.Queue[Payload]
 
-	// Grace and Prefetch are as in recipes.Retry. With Prefetch, no kind may have a
-	// Times of 1.
+	// Grace and Prefetch have the same meaning as in recipes.Retry. If Prefetch
+	// is set, no kind may have a Times of 1.
 	Grace    time.Duration
 	Prefetch int
 
-	// DisableThrottle makes Work always run n jobs, as in recipes.Retry. The price: too
-	// many computing jobs cost the process its session.
+	// DisableThrottle makes Work always run up to n jobs, however busy the CPUs
+	// are, as in recipes.Retry. Too many CPU-bound jobs then cause the process
+	// to lose its session.
 	DisableThrottle bool
 
-	// Wrap, if set, is called in place of every handler, for logging, tracing or
-	// recovery. next calls the handler, and Wrap's result counts as the handler's.
-	// job is a copy, whose Args have the kind's type.
+	// Wrap, if set, is middleware that runs around every handler, for example
+	// for logging, tracing or recovery. Wrap calls next to run the handler, and
+	// the error that Wrap returns is treated as the handler's result. job is a
+	// copy of the handler's job, and the dynamic type of its Args is the kind's
+	// argument type.
 	Wrap func(ctx context.Context, job *Job[any], next func(context.Context) error) error
 
 	mu       sync.Mutex // guards handlers
 	handlers []handler
 }
 
-// NewPool returns a pool whose queue is at path. It reads and writes nothing.
-// No plain recipes.Queue may have workers at that path: they would take the pool's jobs
-// for their own.
+// NewPool returns a pool whose queue is at the given path. It does not read or
+// write anything.
+//
+// Do not run workers of a plain recipes.Queue on the same path, because they
+// would mistake the pool's jobs for their own.
 func NewPool(s zk.SessionSource, path string) *Pool {
 	return &Pool{
 		Queue:  &recipes.Queue[Payload]{Session: s, Path: path, Codec: payloadCodec{}},
@@ -52,10 +61,13 @@ func NewPool(s zk.SessionSource, path string) *Pool {
 	}
 }
 
-// Work runs jobs until ctx is done, n at a time for all kinds together. It knows the
-// kinds for which Kind.Handle has been called by then. It is recipes.Queue.Work, with
-// its cost and errors. It also returns zk.ErrBadArguments if there is no kind, or
-// one is invalid or has two handlers.
+// Work runs jobs until ctx is done, up to n at a time for all kinds together.
+// It handles the kinds that were registered with [Kind.Handle] before Work was
+// called.
+//
+// Work calls recipes.Queue.Work, and has the same cost and errors. It also
+// returns zk.ErrBadArguments if no kind is registered, or if a kind is invalid
+// or has two handlers.
 func (p *Pool) Work(ctx context.Context, n int) error {
 	if err := p.check("work"); err != nil {
 		return err
@@ -64,7 +76,8 @@ func (p *Pool) Work(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	// Both queues get the same codec, so that a dead letter has the bytes of its job.
+	// Give both queues the same codec, so that a job's bytes are copied
+	// unchanged when it becomes a dead letter.
 	retry := recipes.Retry[Payload]{
 		Failed: withCodec(p.Failed, known), PerJob: known, Grace: p.Grace, Prefetch: p.Prefetch,
 		DisableThrottle: p.DisableThrottle,
@@ -85,7 +98,8 @@ func (p *Pool) check(op string) error {
 	return nil
 }
 
-// kinds checks the handlers, and returns them by name.
+// kinds validates the registered handlers, and returns them indexed by the name
+// of their kind.
 func (p *Pool) kinds() (*kinds, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,14 +9,15 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Perm is a set of permissions on one znode, which its children do not inherit.
+// Perm is a set of permissions on a single znode. The znode's children do not
+// inherit them.
 //
 // Its method is:
 //
 //	func (Perm) String() string // letters in ZooKeeper's order: cdrwa
 type Perm = state.Perm
 
-// The five permissions and their union.
+// The five permissions that an ACL entry can grant. PermAll is all of them.
 const (
 	PermRead Perm = 1 << iota
 	PermWrite
@@ -26,32 +27,38 @@ const (
 	PermAll = PermRead | PermWrite | PermCreate | PermDelete | PermAdmin
 )
 
-// ACL is one entry of a znode's access control list.
+// ACL is one entry of a znode's access control list. It grants the permissions
+// in Perm to the sessions that match Scheme and ID.
 type ACL struct {
 	Perm   Perm
 	Scheme string // world, auth, digest, ip, x509 or sasl
 	ID     string
 }
 
-// Identity identifies a session's user in one scheme. A session may have
-// several.
+// Identity is the name of a session's user in one authentication scheme, such
+// as digest or x509. A session may have several identities.
 type Identity struct {
 	Scheme string
 	ID     string
 }
 
-// OpenACL is the default: every session may do everything.
+// OpenACL returns the default access control list, which grants every
+// permission to every session.
 func OpenACL() []ACL { return []ACL{{PermAll, state.SchemeWorld, "anyone"}} }
 
-// CreatorACL gives everything to the identities of the session that creates the
-// znode, and nothing to others.
+// CreatorACL returns an access control list that grants every permission to the
+// identities of the session that creates the znode, and none to anyone else.
 func CreatorACL() []ACL { return []ACL{{PermAll, state.SchemeAuth, ""}} }
 
-// ReadACL lets every session read, and none write.
+// ReadACL returns an access control list that lets every session read the
+// znode, and lets no session write to it.
 func ReadACL() []ACL { return []ACL{{PermRead, state.SchemeWorld, "anyone"}} }
 
-// DigestID returns the identity for "user:password" as ZooKeeper computes it.
-// With GODEBUG=fips140=only, which forbids SHA-1, it returns "". No ACL accepts that.
+// DigestID returns the ID for an ACL entry of the digest scheme. It computes
+// the ID from a "user:password" string in the same way as ZooKeeper.
+//
+// The computation uses SHA-1, which GODEBUG=fips140=only forbids. In that mode
+// DigestID returns "", which is not valid in any ACL.
 func DigestID(userPassword string) string {
 	if fips140.Enforced() {
 		return ""
@@ -59,16 +66,22 @@ func DigestID(userPassword string) string {
 	return state.DigestID(userPassword)
 }
 
-// WithACL returns a Session with the same id, paths and checks, which gives acl
-// instead of [OpenACL] to the znodes that it creates, and to their missing parents.
-// That includes those of recipes on it. An Op with an ACL of its own keeps that,
-// and existing znodes keep theirs. If acl is empty or invalid, creates fail with
-// [ErrInvalidACL]. Closing the Session closes s.
+// WithACL returns a Session that uses acl instead of [OpenACL] as the default
+// ACL of new znodes. The default also applies to missing parents that are
+// created along with a znode, and to the znodes of recipes that use the
+// returned Session. An Op that has its own ACL keeps it, and so do existing
+// znodes. If acl is empty or invalid, creating a znode fails with
+// [ErrInvalidACL].
+//
+// The result is another handle to the same session as s, with the same ID, path
+// prefix and guard checks. Closing it closes s.
 func (s *Session) WithACL(acl ...ACL) *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: new(storedACL(acl))}
 }
 
-// withDefaultACL returns step, or a copy with the list of WithACL if it needs one.
+// withDefaultACL applies the default ACL that was set with WithACL. If step
+// creates a znode and has no ACL of its own, it returns a copy of step with the
+// default ACL. Otherwise it returns step itself.
 func (s *Session) withDefaultACL(step *state.Op) *state.Op {
 	if s.acl == nil || s.acl == parentACL || !createsWithoutACL(step) {
 		return step
@@ -82,10 +95,15 @@ func createsWithoutACL(step *state.Op) bool {
 	return step.ACL == nil && (step.Kind == state.Create || step.Kind.Claims())
 }
 
-// GetACL returns a znode's access control list. Without [PermAdmin] the hashes of
-// digest identities are hidden. Of entries that differ only in how they spell a certificate's
-// subject, as [CreatorACL] stores them, it shows the one that package crypto/x509/pkix prints.
-// Errors: [ErrNoNode], [ErrNoAuth].
+// GetACL returns a znode's access control list. It can fail with [ErrNoNode] or
+// [ErrNoAuth].
+//
+// Unless the session has [PermAdmin] on the znode, the password hashes of
+// digest identities are hidden.
+//
+// [CreatorACL] can store several entries for one certificate, which differ only
+// in how they spell its subject. GetACL returns just one of them: the entry
+// with the spelling that package crypto/x509/pkix prints.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := s.target("get acl", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {
@@ -98,8 +116,8 @@ func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([
 	return publicACL(acl), publicStat(&st), nil
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one
-// given, or [AnyVersion].
+// SetACL replaces a znode's access control list, provided that version equals
+// the znode's [Stat.Aversion]. Pass [AnyVersion] to skip that check.
 func (s *Session) SetACL(ctx context.Context, path string, acl []ACL, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSetACL(path, acl, version))
 	return r.Stat, err

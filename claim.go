@@ -9,59 +9,85 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// OpClaim claims the next job of the queue at dir, or joins its waiters if no
-// job is free. The ensemble chooses, so consumers never race for a job. Most
-// programs use recipes.Queue, which defines the layout, and not this.
+// OpClaim returns an operation that claims the next job of the queue at dir. If
+// no job is free, the operation adds the caller to the queue's waiters instead.
+// The ensemble chooses the job, so consumers never race for one. Most programs
+// should use recipes.Queue, which defines the layout of the queue's znodes,
+// rather than OpClaim.
 //
-// Either way it creates an ephemeral znode with data, and its missing parents.
-// [Result.Path] says which: dir/taken/NAME claims the job dir/entries/NAME, and
-// raises its Cversion by two. dir/waiting/w-SEQ is a waiter: call
-// [Session.AwaitTurn], and then delete it and claim again in one transaction.
+// In both cases the operation creates an ephemeral znode that contains data,
+// along with any missing parents. [Result.Path] tells the two cases apart:
 //
-// It chooses among the jobs that were free before its transaction. It needs
-// [PermRead] on dir/entries, [PermCreate] and [PermDelete] on the job, and PermCreate
-// for its znode. Errors: those of a create, and [ErrUnimplemented] until all
-// members run a release that has claims.
+//   - dir/taken/NAME means that the caller has claimed the job
+//     dir/entries/NAME. The claim raises the job's Cversion by two.
+//   - dir/waiting/w-SEQ means that the caller is a waiter. Call
+//     [Session.AwaitTurn] with this path. Then delete the waiter's znode and
+//     claim again, both in one transaction.
+//
+// The operation considers only jobs that were free before its transaction
+// began.
+//
+// The session needs [PermRead] on dir/entries, [PermCreate] and [PermDelete] on
+// the job, and PermCreate on the parent of the ephemeral znode. The operation
+// can fail with the same errors as a create, and fails with [ErrUnimplemented]
+// until all members run a release that supports claims.
 func OpClaim(dir string, data []byte) Op {
 	return Op{&state.Op{Kind: state.Claim, Path: dir, Data: string(data), Null: data == nil}}
 }
 
-// OpClaimRun claims the next jobs of the queue at dir, as repeated OpClaims would,
-// but never adds a waiter. It is what recipes.Retry.Prefetch uses. It must be the
-// last operation of its transaction, and sees what the others have done.
+// OpClaimRun returns an operation that claims a run of consecutive jobs from
+// the queue at dir. It works like repeated calls of [OpClaim], except that it
+// never adds a waiter. The option recipes.Retry.Prefetch is built on it. The
+// operation must be the last one in its transaction, and it sees the effects of
+// the earlier ones.
 //
-// The run may be empty. It skips no free job, and ends:
+// The run may be empty. It never skips a free job, and it stops at the first of
+// these limits:
 //
-//   - after maxJobs, which is from 1 to 1000, or at 64 KiB of names;
-//   - before a job with which it would exceed maxBytes, unless that is its first;
-//   - before a job that has had an attempt: its Cversion/2 is above its Version;
-//   - when the session has three quarters of its MaxEphemerals;
-//   - at the queue's limit, and before a job that has children or that [OpClaim]
-//     would fail on.
+//   - It has maxJobs jobs, or their names have reached 64 KiB. maxJobs must be
+//     between 1 and 1000.
+//   - The next job would bring the total size of the jobs' data above maxBytes.
+//     This limit does not apply to the first job.
+//   - The next job has already used up an attempt, which means that half of its
+//     Cversion is greater than its Version.
+//   - The session owns three quarters of the ephemeral znodes that its
+//     MaxEphemerals setting allows.
+//   - The queue has reached its limit on claimed jobs.
+//   - The next job has children, or OpClaim would fail on it.
 //
-// [Result.Path] is dir/taken, followed by a slash and the name of each job in order.
-// [Result.Stat] has only the Czxid of the claims. A job's Cversion rises by two, which
-// fires no watch.
+// [Result.Path] is dir/taken, followed by a slash and a name for each claimed
+// job, in order, as in dir/taken/NAME1/NAME2. In [Result.Stat] only Czxid is
+// set, to the zxid that created the claims. The Cversion of each claimed job
+// rises by two, and that change fires no watch.
 //
-// It needs [PermRead] on dir/entries. Errors: [ErrBadArguments], also for data of more
-// than 512 bytes, and [ErrUnimplemented] until all members are upgraded. A client of
-// an older member gets [ErrMarshalling].
+// The session needs [PermRead] on dir/entries. The operation fails with
+// [ErrBadArguments] if an argument is invalid or data is longer than 512 bytes,
+// and with [ErrUnimplemented] until all members run a release that supports it.
+// A client that is connected to an older member gets [ErrMarshalling].
 func OpClaimRun(dir string, data []byte, maxJobs, maxBytes int) Op {
 	run := OpClaim(dir, data)
 	run.of.Kind, run.of.N = state.ClaimRun, int64(maxBytes)
-	run.of.Jobs = int32(min(max(maxJobs, 0), state.MaxRunJobs+1)) // A bad number must not wrap to a good one.
+	// Clamp maxJobs, so that the conversion to int32 cannot turn an invalid
+	// value into a valid one.
+	run.of.Jobs = int32(min(max(maxJobs, 0), state.MaxRunJobs+1))
 	return run
 }
 
-// AwaitTurn waits until a waiter that [OpClaim] has created should claim again.
-// With n free jobs, that is true of the first n waiters. A session that does not
-// delete its waiter within 100 ms is passed over, and the next waiter gets a turn
-// too. A turn reserves nothing, so the next claim may get another waiter.
+// AwaitTurn blocks until it is time for a waiting consumer to try [OpClaim]
+// again. The argument waiter is the path of the znode that OpClaim created when
+// no job was free. AwaitTurn also returns nil if that znode is deleted during
+// the wait. It writes nothing.
 //
-// It writes nothing. It also returns nil if the waiter is deleted meanwhile.
-// Errors: [ErrNoNode] if the waiter does not exist; [ErrBadArguments] if it is not a
-// waiter of this session; [ErrUnimplemented] as for OpClaim; and those of every
-// read.
+// If a queue has n free jobs, its first n waiters get a turn. If a session does
+// not delete its waiter within 100 ms of getting a turn, it is passed over, and
+// the next waiter gets a turn too. A turn does not reserve a job, so the next
+// claim may make the caller a waiter again.
+//
+// Besides the usual read errors, AwaitTurn can return:
+//
+//   - [ErrNoNode] if the waiter does not exist.
+//   - [ErrBadArguments] if the znode is not a waiter of this session.
+//   - [ErrUnimplemented] until all members run a release that supports claims.
 func (s *Session) AwaitTurn(ctx context.Context, waiter string) error {
 	at := s.target("await turn", waiter)
 	if err := cmp.Or(s.lease.Check(ctx, at.Op, waiter), at.Check()); err != nil {
@@ -70,5 +96,7 @@ func (s *Session) AwaitTurn(ctx context.Context, waiter string) error {
 	if err := s.lease.Backend.AwaitTurn(ctx, at); err != nil {
 		return public(err)
 	}
-	return public(s.lease.Check(context.Background(), at.Op, waiter)) // the session's end deletes the waiter too
+	// The wait also ends if the waiter was deleted because the session ended.
+	// Check the session again, so that this case is not mistaken for a turn.
+	return public(s.lease.Check(context.Background(), at.Op, waiter))
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Code is a result code and an error. You can compare it, and use it with
-// errors.Is. Values from -1 to -999 are ZooKeeper's own (see the
-// [table of codes]). Values of -1000 and below are ours, and never reach ZooKeeper's
-// clients.
+// Code identifies a kind of failure, such as [ErrNoNode]. A Code is itself an
+// error, so you can pass it to errors.Is, and you can compare codes with ==.
+//
+// The values from -1 to -999 are the same as in ZooKeeper (see the [table of
+// codes]). The values of -1000 and below are specific to zk, and are never sent
+// to ZooKeeper clients.
 //
 // Its methods are:
 //
@@ -25,25 +27,27 @@ import (
 // [table of codes]: https://github.com/zk/zk/blob/main/docs/internals/spec/data-model.md#13-codes
 type Code = state.Code
 
-// ZooKeeper's result codes.
+// These result codes have the same values as in ZooKeeper.
 const (
-	// ErrSystem is an internal error: a bug, or a failed disk. The member stops,
-	// and Member.Err has the cause.
+	// ErrSystem means an internal error, such as a bug or a failed disk. The
+	// member stops, and Member.Err returns the cause.
 	ErrSystem Code = -1
-	// ErrInconsistent is ZooKeeper's result for the operations of a transaction
-	// after the one that failed. Call.Codes has it; a TxnError does not.
+	// ErrInconsistent is ZooKeeper's result code for the operations that follow
+	// the failed operation in a transaction. It appears in Call.Codes, but
+	// never in a TxnError.
 	ErrInconsistent Code = -2
 	// ErrDataInconsistency means that a log, snapshot or backup is damaged.
 	ErrDataInconsistency Code = -3
-	// ErrUnavailable means that no leader, or on a Remote no member, could be
-	// reached before the context was done.
+	// ErrUnavailable means that the context was done before a leader could be
+	// reached. On a Remote, it can also mean that no member could be reached.
 	ErrUnavailable Code = -4
 	// ErrMarshalling means that a request could not be decoded.
 	ErrMarshalling Code = -5
-	// ErrUnimplemented means that the ensemble does not support the request yet,
-	// or that a newer release has written the data.
+	// ErrUnimplemented means that the ensemble does not support the request
+	// yet, or that the stored data was written by a newer release.
 	ErrUnimplemented Code = -6
-	// ErrTimeout matches a deadline that has passed. The error itself is
+	// ErrTimeout is a target for errors.Is. It matches the error of a call
+	// whose deadline has passed. The actual cause in such an error is
 	// context.DeadlineExceeded.
 	ErrTimeout Code = -7
 	// ErrBadArguments means that a path, mode, TTL or configuration is invalid, or
@@ -55,139 +59,161 @@ const (
 	ErrNoQuorumForConfig Code = -13
 	// ErrReconfigInProgress means that another membership change is in progress.
 	ErrReconfigInProgress Code = -14
-	// ErrAPI is ZooKeeper's boundary marker. No function returns it.
+	// ErrAPI is ZooKeeper's marker for the boundary between system errors and
+	// API errors. No function returns it.
 	ErrAPI Code = -100
 	// ErrNoNode means that the znode does not exist. It matches fs.ErrNotExist.
 	ErrNoNode Code = -101
-	// ErrNoAuth means that the session lacks the permission. It matches
-	// fs.ErrPermission.
+	// ErrNoAuth means that an ACL does not give the session the permission that
+	// the call needs. It matches fs.ErrPermission.
 	ErrNoAuth Code = -102
-	// ErrBadVersion means that the znode has another version than the one given.
+	// ErrBadVersion means that the znode's version differs from the version
+	// that the caller passed.
 	ErrBadVersion Code = -103
-	// ErrNoChildrenForEphemerals means that the parent is ephemeral.
+	// ErrNoChildrenForEphemerals means that a znode cannot be created because
+	// its parent is ephemeral, and ephemeral znodes cannot have children.
 	ErrNoChildrenForEphemerals Code = -108
 	// ErrNodeExists means that the znode exists already. It matches fs.ErrExist.
 	ErrNodeExists Code = -110
-	// ErrNotEmpty means that the znode has children.
+	// ErrNotEmpty means that the znode cannot be deleted because it has
+	// children.
 	ErrNotEmpty Code = -111
-	// ErrSessionExpired means that the session is over.
+	// ErrSessionExpired means that the session has ended permanently.
 	ErrSessionExpired Code = -112
 	// ErrInvalidACL means that an ACL is empty, malformed or names an unknown
 	// scheme.
 	ErrInvalidACL Code = -114
-	// ErrAuthFailed means that an identity was refused.
+	// ErrAuthFailed means that the session's credentials were rejected.
 	ErrAuthFailed Code = -115
 	// ErrClosed means that the Member, the Remote or the session was closed. It
 	// matches fs.ErrClosed.
 	ErrClosed Code = -116
-	// ErrSessionMoved means that the session was attached elsewhere.
+	// ErrSessionMoved means that the session has been taken over elsewhere with
+	// Member.Attach, so this Session value can no longer be used.
 	ErrSessionMoved Code = -118
-	// ErrNotReadOnly means that a read-only session was asked for a write, or for
-	// a read that needs a leader.
+	// ErrNotReadOnly means that a read-only session attempted a write, or a
+	// read that needs a leader.
 	ErrNotReadOnly Code = -119
-	// ErrEphemeralOnLocalSession means that a local session was asked for an
-	// ephemeral znode.
+	// ErrEphemeralOnLocalSession means that a local session (see
+	// Member.LocalSession) tried to create an ephemeral znode.
 	ErrEphemeralOnLocalSession Code = -120
 	// ErrNoWatch means that there is no such watch.
 	ErrNoWatch Code = -121
-	// ErrRequestTimeout is ZooKeeper's timeout of a request. This package never
-	// returns it.
+	// ErrRequestTimeout is ZooKeeper's code for a request that has timed out.
+	// This package never returns it.
 	ErrRequestTimeout Code = -122
-	// ErrReconfigDisabled is ZooKeeper's answer while reconfiguration is switched
-	// off. This package never returns it.
+	// ErrReconfigDisabled is ZooKeeper's code for a membership change that is
+	// requested while reconfiguration is disabled. This package never returns
+	// it.
 	ErrReconfigDisabled Code = -123
-	// ErrAuthRequired is ZooKeeper's answer if an authentication scheme is
-	// enforced.
+	// ErrAuthRequired is ZooKeeper's code for a client that has not
+	// authenticated with a scheme that the server requires.
 	ErrAuthRequired Code = -124
 	// ErrQuotaExceeded means that a hard quota would be exceeded.
 	ErrQuotaExceeded Code = -125
-	// ErrThrottled means that a queue is full, or a limit reached. It is temporary,
-	// unless the error also matches ErrLimitReached.
+	// ErrThrottled means that a queue of requests is full, or that a limit has
+	// been reached. The condition is temporary, unless the error also matches
+	// ErrLimitReached.
 	ErrThrottled Code = -127
 )
 
-// Our own codes.
+// These result codes are specific to zk.
 const (
-	// ErrSuspended means that the session's lease has ended. The session may
+	// ErrSuspended means that the session's lease has run out, because the
+	// leader has not acknowledged a heartbeat in time. The session may still
 	// recover.
 	ErrSuspended Code = -1001
 	// ErrClusterMismatch means that a peer belongs to another ensemble, or that
-	// this ensemble has met a larger one (Member.Health). A write gets it on a
-	// member that Member.RecoverQuorum has left behind.
+	// this ensemble has discovered a second, larger ensemble (see
+	// Member.Health). Writes also fail with it on a member that was left out
+	// when Member.RecoverQuorum rebuilt the quorum.
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, ACL or transaction exceeds its limit.
 	ErrTooLarge Code = -1003
-	// ErrRolledBack is the result of an operation of a transaction in which
-	// another has failed, and of a write that the checks of its session refuse
-	// (Session.Guarded).
+	// ErrRolledBack means that an operation was not applied because another
+	// operation in the same transaction failed. A write through a Session from
+	// Session.Guarded also fails with it if the guard's checks do not hold.
 	ErrRolledBack Code = -1004
-	// ErrGuard means that OpCheckCreated, OpCheckAbsent or OpCheckChildren did not
-	// hold.
+	// ErrGuard means that the condition of an OpCheckCreated, OpCheckAbsent or
+	// OpCheckChildren operation did not hold.
 	ErrGuard Code = -1005
 	// ErrNotMember means that this member was removed from the ensemble, or never
 	// was in it.
 	ErrNotMember Code = -1006
-	// ErrWiped means that another member runs with this one's id, or that this
-	// one's directory is an older copy, was replaced, or was left out by
-	// Member.RecoverQuorum. The error says what to do.
+	// ErrWiped means that this member cannot take part in the ensemble with its
+	// current ID and data directory. Either another member is running with the
+	// same ID, or the directory is an older copy, was replaced, or was left out
+	// by Member.RecoverQuorum. The error message says what to do.
 	ErrWiped Code = -1007
-	// ErrViewExpired means that a View was open for so long that the member no
-	// longer keeps its old content, or that a client has lost its connection.
+	// ErrViewExpired means that a View can no longer be read. Either it was
+	// open for so long that the member has discarded the old data that it
+	// needs, or a client has lost its connection.
 	ErrViewExpired Code = -1008
-	// ErrStalled means that a system call on the store has not returned.
+	// ErrStalled means that a system call on the member's storage is hanging.
 	ErrStalled Code = -1009
-	// ErrLocked means that another process, or this one, has the directory open,
-	// or that a member runs on a copy of it.
+	// ErrLocked means that the data directory is already open, in this process
+	// or in another, or that a member is running on a copy of the directory.
 	ErrLocked Code = -1010
-	// ErrStale means that the member is not known to be as current as Fresh asks.
+	// ErrStale means that a read with the Fresh option failed, because the
+	// member could not confirm that its data is recent enough.
 	ErrStale Code = -1011
-	// ErrStream means that the caller's reader or writer failed. The error wraps
-	// that one's own.
+	// ErrStream means that an io.Reader or io.Writer that the caller passed in
+	// has failed. The error wraps the error of that reader or writer.
 	ErrStream Code = -1012
-	// ErrNoSpace means that a write was refused, and has changed nothing,
-	// because the tree is at its size limit or a voter's disk is nearly full.
-	// See Config.MaxDataBytes. From a wire.Client the error also matches
-	// ErrQuotaExceeded, which CodeOf returns.
+	// ErrNoSpace means that a write was rejected because the tree is at its
+	// size limit (see Config.MaxDataBytes), or because a voter's disk is nearly
+	// full. The write has changed nothing. If the error comes from a
+	// wire.Client, it also matches ErrQuotaExceeded, and CodeOf returns
+	// ErrQuotaExceeded.
 	ErrNoSpace Code = -1013
 	// ErrCompacted means that a Feed cannot continue from its cursor, because
-	// the member no longer has all changes after it. Start again with
-	// FeedOptions.Snapshot.
+	// the member no longer has all the changes since that cursor. Open a new
+	// feed with FeedOptions.Snapshot set.
 	ErrCompacted Code = -1014
-	// ErrOtherHistory means that a zxid or a session is from another ensemble,
-	// or from writes that this one lost when it was put back to an older copy or
-	// recovered its quorum. Discard what you have read. A session's error also
-	// matches ErrSessionExpired, and a feed's ErrCompacted; CodeOf returns those.
+	// ErrOtherHistory means that a zxid or a session does not belong to this
+	// ensemble's history. It comes either from another ensemble, or from writes
+	// that this ensemble lost when it was reset to an older copy of its data or
+	// recovered its quorum. Discard the data that you have read so far.
+	//
+	// For a session, the error also matches ErrSessionExpired, and for a feed
+	// it also matches ErrCompacted. CodeOf returns those codes rather than
+	// ErrOtherHistory.
 	ErrOtherHistory Code = -1015
-	// ErrHasQuorum means that Member.RecoverQuorum has changed nothing, because the
-	// ensemble has a leader, or enough voters to elect one.
+	// ErrHasQuorum means that Member.RecoverQuorum changed nothing, because the
+	// ensemble still has a leader, or enough voters to elect one.
 	ErrHasQuorum Code = -1016
-	// ErrLimitReached means that the session has as many watches, feeds or
-	// ephemeral znodes as it may. Trying again does not help until it has fewer.
-	// The error names the limit. It also matches ErrThrottled, which CodeOf
-	// returns.
+	// ErrLimitReached means that the session has reached its limit on watches,
+	// feeds or ephemeral znodes. The error message names the limit. Retrying
+	// does not help until the session has fewer of them. The error also matches
+	// ErrThrottled, and CodeOf returns ErrThrottled.
 	ErrLimitReached Code = -1017
 )
 
-// Error is the error of a call that has failed. errors.Is finds its Code and
-// its cause. [Session.Err] returns a bare Code instead.
+// Error describes a failed call. errors.Is matches an Error against both its
+// Code and its underlying cause, so most callers do not need to inspect the
+// fields. [Session.Err] is an exception in that it returns a bare Code instead
+// of an Error.
 type Error struct {
 	Op   string // the operation, such as "create"
-	Path string // the znode, if there is one
+	Path string // the path of the znode concerned, if any
 	Code Code
 
-	// MaybeApplied is true if, and only if, the outcome of a write is unknown. For
-	// example, the request was on its way when the caller stopped waiting, the
-	// member stopped, or a Remote's session expired. Reads never set it.
+	// MaybeApplied is true if, and only if, the call was a write whose outcome
+	// is unknown. For example, the request was in flight when the caller
+	// stopped waiting, when the member stopped, or when a Remote's session
+	// expired. Reads never set MaybeApplied.
 	MaybeApplied bool
 
-	Err error // the cause, such as a context's error or a disk's, or details that the code does not have; or nil
+	// Err is the underlying cause, such as a context's error or a disk error,
+	// or an explanation that adds detail to Code. It may be nil.
+	Err error
 }
 
 // Error returns "op path: code: cause".
 func (e *Error) Error() string {
 	flat := zkerr.Error(*e)
 	if cause, ok := e.Err.(*Error); ok && cause.Op == "path" && cause.Path == e.Path && cause.Code == e.Code {
-		flat.Err = cause.Err // ValidPath's error would repeat the path and the code
+		flat.Err = cause.Err // avoid repeating the path and code from ValidPath's error
 	}
 	return flat.Error()
 }
@@ -195,16 +221,21 @@ func (e *Error) Error() string {
 // Unwrap returns the code and the cause.
 func (e *Error) Unwrap() []error { return (*zkerr.Error)(e).Unwrap() }
 
-// Is makes errors.Is(err, [ErrTimeout]) true for a deadline that has passed.
+// Is makes errors.Is(err, [ErrTimeout]) report true if the call failed because
+// its deadline passed.
 func (e *Error) Is(target error) bool {
-	if cause, ok := target.(*Error); ok { // such as Member.Err, which a cause may wrap in its internal type
+	// The target may be an *Error, such as the result of Member.Err. The cause
+	// may wrap that same error as a *zkerr.Error, so convert the target before
+	// comparing.
+	if cause, ok := target.(*Error); ok {
 		return errors.Is(e.Err, (*zkerr.Error)(cause))
 	}
 	return target == ErrTimeout && errors.Is(e.Err, context.DeadlineExceeded)
 }
 
-// public gives an error of an internal package, and those that it wraps
-// directly, the type that programs see.
+// public converts a *zkerr.Error, which the internal packages return, to the
+// exported type *Error. It also converts any *zkerr.Error that is directly
+// nested as the cause. Other errors are returned unchanged.
 func public(err error) error {
 	e, ok := err.(*zkerr.Error)
 	if !ok {
@@ -216,8 +247,9 @@ func public(err error) error {
 	return (*Error)(e)
 }
 
-// internalError is the reverse of public, for an error that a program may have
-// wrapped.
+// internalError is the reverse of public. It finds the *Error in err, even if
+// the program has wrapped it, and converts it to a *zkerr.Error. Other errors
+// are returned unchanged.
 func internalError(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return (*zkerr.Error)(e)
@@ -225,7 +257,8 @@ func internalError(err error) error {
 	return err
 }
 
-// reject returns an Error with the reason why, unless that is empty.
+// reject returns an Error with the given code. If why is not empty, it becomes
+// the error's explanation.
 func reject(op, path string, code Code, why string) error {
 	return &Error{Op: op, Path: path, Code: code, Err: zkerr.Reason(why)}
 }
@@ -234,16 +267,17 @@ func badContext(op string) error { return public(zkerr.NilContext(op)) }
 
 func badFunction(op, path string) error { return reject(op, path, ErrBadArguments, "nil function") }
 
-// canceled reports that ctx ended before anything could have happened.
+// canceled returns the error for a call whose context was done before the call
+// could have had any effect.
 func canceled(ctx context.Context, op, path string) error {
 	return public(zkerr.Canceled(ctx, op, path))
 }
 
-// TxnError says which operation of a transaction has failed. errors.Is finds
-// the error of that operation.
+// TxnError reports which operation caused a transaction to fail. It wraps that
+// operation's error, so errors.Is matches the operation's code.
 type TxnError struct {
-	Index int     // of the operation that failed
-	Steps []error // one per operation; ErrRolledBack for all others
+	Index int     // the index of the operation that failed
+	Steps []error // one error per operation; ErrRolledBack for all but the one that failed
 }
 
 // Error names the failing operation and its error.
@@ -254,11 +288,12 @@ func (e *TxnError) Error() string {
 // Unwrap returns the failing operation's error.
 func (e *TxnError) Unwrap() error { return e.Steps[e.Index] }
 
-// CodeOf returns the code in err: 0 for nil, and [ErrSystem] if the error has
-// none.
+// CodeOf returns the [Code] that err contains. It returns 0 if err is nil, and
+// [ErrSystem] if err contains no code.
 func CodeOf(err error) Code { return state.CodeOf(err) }
 
-// MaybeApplied reports whether err says that a write's outcome is unknown.
+// MaybeApplied reports whether err comes from a write whose outcome is unknown,
+// which means that the write may or may not have been applied.
 func MaybeApplied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.MaybeApplied

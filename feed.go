@@ -12,96 +12,128 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// FeedOptions says where a Feed starts, and what it delivers. The zero value
-// delivers the transactions from now on.
+// FeedOptions configures where a [Feed] starts and what it delivers. With the
+// zero value, the feed delivers the transactions that happen after it is
+// opened.
 type FeedOptions struct {
-	// After is the cursor: the feed starts with the first transaction after
-	// this zxid. Take it from an Update or a View, on any member or client of
-	// the ensemble. 0 means now.
+	// After is the cursor to resume from: the feed starts with the first
+	// transaction after this zxid. Use the zxid of an Update or of a View,
+	// which may come from any member or client of the ensemble. Zero means that
+	// the feed starts now.
 	After Zxid
 
-	// Snapshot makes the feed deliver the whole subtree where it has no changes
-	// to continue with: first if After is 0, and in place of ErrCompacted.
+	// Snapshot makes the feed deliver the whole subtree as one Update whenever
+	// it has no position to continue from. That happens at the start if After
+	// is 0, and whenever the feed would otherwise fail with ErrCompacted.
 	Snapshot bool
 
-	// Children adds an EventChildren for the parent after each creation and
-	// deletion, even if the session may read only the parent.
+	// Children makes the feed report an EventChildren for the parent after each
+	// creation or deletion of a znode. The event is reported even if the
+	// session may read only the parent and not the child.
 	Children bool
 
-	// Progress adds Updates without changes, which say that the feed has caught
-	// up with its member. One follows the backlog at the start. While there are
-	// writes elsewhere, more come every few seconds, and keep the cursor of a
-	// quiet subtree from getting too old.
+	// Progress makes the feed also deliver Updates that have no changes, to
+	// signal that it has caught up with the member that serves it. The first
+	// such Update arrives after the initial backlog.
+	//
+	// While other parts of the tree are being written, further Updates of this
+	// kind arrive every few seconds. They advance the cursor, so that it does
+	// not become too old to resume from while the subtree is idle.
 	Progress bool
 }
 
-// Update is what a Feed delivers: usually one whole transaction.
+// Update is one item that a [Feed] delivers. It usually describes one whole
+// transaction.
 type Update struct {
-	// Zxid is the transaction's, and the cursor to resume from.
+	// Zxid is the zxid of the transaction. To resume after this Update, pass it
+	// as FeedOptions.After.
 	Zxid Zxid
 
-	// Changes are in the order of the transaction's operations. They include
-	// implicit parents, each znode of a deleted tree, and the ephemerals of a
-	// session that has ended.
+	// Changes lists the changes in the order of the transaction's operations.
+	// It includes indirect changes: parents that were created implicitly, each
+	// znode of a deleted subtree, and the ephemeral znodes of a session that
+	// has ended.
 	Changes []Change
 
-	// Snapshot says that Changes is the whole subtree at Zxid, and replaces all
-	// that came before. It has an EventCreated for each znode that
-	// Session.Walk would yield.
+	// Snapshot reports that Changes contains the whole subtree as of Zxid, so
+	// the consumer should discard what it has built from earlier Updates.
+	// Changes then has an EventCreated for each znode that Session.Walk would
+	// yield.
 	Snapshot bool
 
-	// Stale says that the member is not known to have been current within three
-	// times Config.Heartbeat, as for Fresh, so the ensemble may have newer
-	// changes. The feed goes on. A Remote that hears nothing from its member
-	// reports Stale when the session's lease ends. Whenever Stale changes there
-	// is an Update, if need be without changes.
+	// Stale reports that the ensemble may have newer changes than the feed has
+	// delivered, because the member is not known to have been up to date within
+	// the last three Config.Heartbeat intervals. The member confirms this in
+	// the same way as for Fresh. A Remote that hears nothing from its member
+	// reports Stale when the session's lease runs out.
+	//
+	// A stale feed keeps running. Whenever the value of Stale changes, the feed
+	// delivers an Update, even if there are no changes to report.
 	Stale bool
 }
 
-// Change is what one operation did to one znode.
+// Change describes what one operation did to one znode.
 type Change struct {
-	// Type is EventCreated, EventChanged, EventDeleted or EventACL, or
-	// EventChildren if FeedOptions asks for it.
+	// Type is EventCreated, EventChanged, EventDeleted or EventACL. If
+	// FeedOptions.Children is set, it can also be EventChildren.
 	Type EventType
 
-	// Znode is as the operation left it; a deleted one is as it was last. Only
-	// its Path is set for EventChildren, and for an EventACL after which the
-	// session may no longer read the znode.
+	// Znode is the state of the znode after the operation or, for a deletion,
+	// its last state before it was deleted. Only Path is set for an
+	// EventChildren, and for an EventACL that takes away the session's
+	// permission to read the znode.
 	Znode
 }
 
-// Gone reports whether a copy of the tree must drop the znode: it was deleted,
-// or the session may no longer read it. A feed reports no further changes of such
-// a znode, not even its deletion, until an [EventACL] makes it readable again.
+// Gone reports whether a consumer that mirrors the tree must remove the znode
+// from its copy, because the znode was deleted or the session may no longer
+// read it.
+//
+// While the session may not read a znode, the feed reports no changes to that
+// znode, not even its deletion. Reports resume with an [EventACL] that makes
+// the znode readable again.
 func (c Change) Gone() bool {
 	return c.Type == EventDeleted || c.Type == EventACL && c.Stat == Stat{}
 }
 
-// Feed is a stream of the changes in a subtree. It delivers each transaction
-// once and in order, or ends with an error. It is safe for concurrent use.
+// Feed is a stream of the changes in a subtree. Open one with [Session.Feed]. A
+// Feed delivers each transaction exactly once and in order, and ends with an
+// error if it cannot do so. It is safe for concurrent use.
 type Feed struct {
 	_       noCopy
 	from    Zxid
 	updates chan Update
 	stop    context.CancelCauseFunc
-	done    chan struct{} // closed once err is set, and before updates is
+	done    chan struct{} // closed after err is set, and before updates is closed
 	err     error
 }
 
-// Feed streams the changes at and below path, which need not exist. Unlike a
-// Watch it carries data, and can resume from a cursor on any member or client.
-// A member that is behind the cursor catches up first. The feed ends with ctx,
-// with Close, or with the session. recipes.Follow continues across sessions.
+// Feed opens a stream of the changes at and below path, which need not exist.
+// Unlike a [Watch], a feed includes the data of the znodes, and can resume from
+// a cursor on any member or client. A member that has not yet reached the
+// cursor catches up first.
 //
-// A change is left out unless the znode's ACL at that time lets the session
-// read it. So is all of /zookeeper. A slow consumer delays no write, but the
-// member keeps only [Config.FeedBytes] of changes.
+// The feed ends when ctx is done, when it is closed, or when the session ends.
+// To keep following changes after a session expires, use recipes.Follow.
 //
-// Errors: [ErrCompacted] if the cursor is too old. It also matches
-// [ErrOtherHistory] if the cursor is from another ensemble, or from writes that
-// this one has lost. [ErrBadArguments] for a path in /zookeeper, [ErrNoAuth] if the
-// session may not read the root of a snapshot, [ErrUnimplemented] if the member
-// keeps no feed, [ErrLimitReached] if a client's session has 1,024 feeds.
+// The feed reports a change only if the znode's ACL at the time of the change
+// lets the session read the znode. It never reports changes at or below
+// /zookeeper.
+//
+// A slow consumer does not delay writes. However, the member keeps only
+// [Config.FeedBytes] of recent changes, so a consumer can fall too far behind
+// to continue.
+//
+// Feed can fail with:
+//
+//   - [ErrCompacted] if the cursor is too old. The error also matches
+//     [ErrOtherHistory] if the cursor comes from another ensemble, or from
+//     writes that this ensemble has lost.
+//   - [ErrBadArguments] if path is at or below /zookeeper.
+//   - [ErrNoAuth] if the feed needs a snapshot and the session may not read
+//     path.
+//   - [ErrUnimplemented] if the member keeps no changes for feeds.
+//   - [ErrLimitReached] if a client's session already has 1,024 feeds.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
 	r := &feedReader{s: s, at: s.target("feed", path), opt: opt, cursor: opt.After}
 	if err := s.beginRead(ctx, &r.at, nil); err != nil {
@@ -138,17 +170,20 @@ func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed
 
 var errFeedClosed = errors.New("the feed was closed")
 
-// Updates returns the channel of updates. It is closed when the feed ends, and
-// Err then says why.
+// Updates returns the channel on which the feed delivers its updates. The
+// channel is closed when the feed ends, and [Feed.Err] then returns the reason.
 func (f *Feed) Updates() <-chan Update { return f.updates }
 
-// From returns the zxid after which the feed delivers every change: the
-// cursor, the zxid at which it was opened, or that of its first snapshot.
+// From returns the zxid at which the feed starts: every change after this zxid
+// is delivered. If the feed starts with a snapshot, From is the snapshot's
+// zxid. Otherwise it is [FeedOptions.After] or, if that was 0, the zxid at
+// which the feed was opened.
 func (f *Feed) From() Zxid { return f.from }
 
-// Err returns why the feed has ended: [ErrCompacted] if the consumer fell too far
-// behind, ctx's error, the session's, or [ErrClosed] after Close. Before that it
-// is nil.
+// Err returns nil while the feed is running, and afterwards the reason why it
+// ended. The reason is [ErrCompacted] if the consumer fell too far behind, the
+// context's error if the context is done, the session's error if the session
+// has ended, or [ErrClosed] after Close.
 func (f *Feed) Err() error {
 	select {
 	case <-f.done:
@@ -158,8 +193,9 @@ func (f *Feed) Err() error {
 	}
 }
 
-// All yields the updates, and at the end the error that ended the feed. If you
-// leave the loop, the feed is closed.
+// All returns an iterator over the feed's updates. When the feed ends, the
+// iterator yields the error that ended it. Breaking out of the loop closes the
+// feed.
 func (f *Feed) All() iter.Seq2[Update, error] {
 	return func(yield func(Update, error) bool) {
 		defer f.Close()
@@ -172,25 +208,27 @@ func (f *Feed) All() iter.Seq2[Update, error] {
 	}
 }
 
-// Close ends the feed, and waits for its goroutine. You may close twice.
+// Close ends the feed and waits for its goroutine to exit. It is safe to call
+// Close more than once.
 func (f *Feed) Close() {
 	f.stop(errFeedClosed)
 	<-f.done
 }
 
-// feedReader turns a backend's pages into updates.
+// feedReader reads changes from the session's backend, one page at a time, and
+// groups them into one Update per transaction.
 type feedReader struct {
 	s   *Session
 	at  session.Target
 	opt FeedOptions
 
 	cursor   Zxid
-	stale    bool // as the last update said
-	caughtUp bool // the last page reached the member's last request
+	stale    bool // the value of Stale in the last Update
+	caughtUp bool // the last page included everything that the member had applied
 }
 
-// start returns where the feed begins, and its first updates. It does not wait
-// for changes.
+// start reads the first page, or the initial snapshot, without waiting for new
+// changes. It returns the zxid at which the feed begins, and the first updates.
 func (r *feedReader) start(ctx context.Context) (from Zxid, first []Update, err error) {
 	from = r.cursor
 	if from == 0 {
@@ -210,13 +248,16 @@ func (r *feedReader) start(ctx context.Context) (from Zxid, first []Update, err 
 	return from, first, nil
 }
 
-// run sends updates, and those that follow them, until there is an error.
+// run sends the given updates to out, and then keeps reading and sending
+// further updates until an error occurs.
 func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Update) (err error) {
 	for ; err == nil; updates, err = r.next(ctx) {
 		for i := range updates {
 			select {
 			case out <- updates[i]:
-				updates[i] = Update{} // a snapshot must not stay in memory while the next call waits
+				// Drop the reference, so that a large snapshot does not stay in
+				// memory while r.next waits for more changes.
+				updates[i] = Update{}
 			case <-ctx.Done():
 				return canceled(ctx, r.at.Op, r.at.Path)
 			case <-r.s.Done():
@@ -227,7 +268,9 @@ func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Updat
 	return err
 }
 
-// next reads one page. It may return no updates.
+// next reads one page of changes and returns it as updates, of which there may
+// be none. If the reader has caught up, next waits for the member to have
+// something new.
 func (r *feedReader) next(ctx context.Context) ([]Update, error) {
 	if err := r.s.lease.Check(ctx, r.at.Op, r.at.Path); err != nil {
 		return nil, public(err)

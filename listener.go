@@ -20,25 +20,32 @@ import (
 	"github.com/zk/zk/internal/watch"
 )
 
-// Listener has what a network listener, such as the ZooKeeper port, needs of a
-// session and applications do not. It says from outside whether a client is
-// alive, moves sessions between members, has watches that belong to a
-// connection, and answers writes in order without a goroutine for each. It
-// works with absolute paths. Its methods are safe for concurrent use.
+// Listener provides the low-level session operations that a protocol server
+// needs. A protocol server, such as wire.Server, gives network clients access
+// to the tree. Applications do not need this type. Get one from
+// [Session.Listener].
+//
+// With a Listener, a server can report whether a client is still alive, move
+// sessions between members, set watches that belong to a connection, and get
+// the results of writes in order without a goroutine for each write.
+//
+// All paths are absolute: a Listener ignores any prefix set with [Session.Sub].
+// Its methods are safe for concurrent use.
 type Listener struct {
-	s *Session        // without a prefix or a guard
+	s *Session        // the session, without any prefix or guard
 	h *hosted.Session // the backend of s; nil on a client
 }
 
-// Listener returns what a network listener needs of the session. Only a member
-// can listen: on a Remote, all methods but Identities fail with
-// [ErrUnimplemented] or do nothing.
+// Listener returns the session's low-level interface for protocol servers. Only
+// the sessions of a member support it. On a Remote, all of its methods except
+// Identities either fail with [ErrUnimplemented] or do nothing.
 func (s *Session) Listener() *Listener {
 	h, _ := s.lease.Backend.(*hosted.Session)
 	return &Listener{&Session{lease: s.lease, member: s.member}, h}
 }
 
-// checkHosted rejects a call for a session that does not live on a member.
+// checkHosted returns ErrUnimplemented unless the session is hosted by a member
+// in this process.
 func (l *Listener) checkHosted(op string) error {
 	if l.h == nil {
 		return reject(op, "", ErrUnimplemented, "this process is not a member")
@@ -46,7 +53,9 @@ func (l *Listener) checkHosted(op string) error {
 	return nil
 }
 
-// checkEvents rejects a watch for a session that cannot get its events.
+// checkEvents returns an error if the session cannot set watches through a
+// Listener, because it has no SessionConfig.Events callback or is not hosted by
+// a member in this process.
 func (l *Listener) checkEvents(op string) error {
 	if l.h != nil && l.h.Events() == nil {
 		return reject(op, "", ErrBadArguments, "the session has no SessionConfig.Events")
@@ -54,7 +63,8 @@ func (l *Listener) checkEvents(op string) error {
 	return l.checkHosted(op)
 }
 
-// Password returns what another member asks for before it attaches the session.
+// Password returns the session's password, which [Member.Attach] requires in
+// order to take the session over.
 func (l *Listener) Password() []byte {
 	if l.h == nil {
 		return []byte{}
@@ -62,21 +72,26 @@ func (l *Listener) Password() []byte {
 	return []byte(l.h.Password())
 }
 
-// Touch says that the client of an External session is alive: the next
-// heartbeat includes the session.
+// Touch reports that the client of a session with [SessionConfig.External] is
+// still alive, so that the member's next heartbeat renews the session.
 func (l *Listener) Touch() {
 	if l.h != nil {
 		l.h.Touch()
 	}
 }
 
-// Renew is [Listener.Touch] with a confirmation: it returns once the leader has extended
-// the session. No leader then expires it within Timeout of the call. Use it
-// before you tell a client how long its session lasts. It costs one round
-// through the leader and no log entry; a local session needs neither. Errors:
-// [ErrSessionExpired] if the session is over, killed or about to expire;
-// [ErrUnavailable] if ctx ends before a leader answers; [ErrSessionMoved];
-// [ErrClosed].
+// Renew is like [Listener.Touch], but blocks until the leader has extended the
+// session. After Renew succeeds, no leader expires the session until its
+// timeout has passed, counted from the call. Use Renew before you tell a client
+// how long its session will last.
+//
+// Renew costs one round of messages through the leader, but writes no log
+// entry. A local session (see [Member.LocalSession]) does not need the leader
+// at all.
+//
+// It fails with [ErrSessionExpired] if the session has ended, has been killed
+// or is about to expire, and with [ErrUnavailable] if ctx is done before a
+// leader answers. It can also fail with [ErrSessionMoved] or [ErrClosed].
 func (l *Listener) Renew(ctx context.Context) error {
 	if err := l.checkHosted("renew"); err != nil {
 		return err
@@ -84,17 +99,19 @@ func (l *Listener) Renew(ctx context.Context) error {
 	return public(l.h.Confirm(ctx))
 }
 
-// Detach releases the session without closing it. The session lives on until
-// its timeout, and may be attached again, here or elsewhere; a local one only
-// here. Its watches are gone.
+// Detach stops hosting the session without closing it, and removes its watches.
+// The session stays alive until its timeout, and until then [Member.Attach] can
+// take it over on this member or on another. A local session can be attached
+// again only on this member.
 func (l *Listener) Detach() {
 	if l.h != nil {
 		l.h.Detach()
 	}
 }
 
-// Ended returns the zxid of the request by which [Session.Close] ended the
-// session; 0 if there was none, as for a local session.
+// Ended returns the zxid of the request with which [Session.Close] ended the
+// session. It returns 0 if there was no such request, for example because the
+// session is local.
 func (l *Listener) Ended() Zxid {
 	if l.h == nil {
 		return 0
@@ -102,13 +119,18 @@ func (l *Listener) Ended() Zxid {
 	return l.h.ClosedAt()
 }
 
-// Upgrade makes a local session known to the ensemble, under the same id and
-// password and with its watches. It may then own ephemerals, and be attached on
-// other members. Upgrade returns at once. Its request comes before all that are
-// made after it has returned. If the request is refused, the session is over.
-// For a session that is not local, Upgrade does nothing. Errors: [ErrThrottled],
-// [ErrUnavailable] while NewSession would wait, and those of a session that is
-// over; the session then stays local.
+// Upgrade turns a local session (see [Member.LocalSession]) into one that the
+// whole ensemble knows. The session keeps its ID, password and watches. It can
+// then own ephemeral znodes, and be attached on other members. If the session
+// is not local, Upgrade does nothing.
+//
+// Upgrade does not wait for the ensemble's answer, but its request is ordered
+// before all requests that are made after it returns. If the ensemble rejects
+// the request, the session ends.
+//
+// Upgrade can fail with [ErrThrottled], with [ErrUnavailable] in situations
+// where NewSession would block, or with the error of a session that has ended.
+// If it returns an error, the session stays local.
 func (l *Listener) Upgrade(ctx context.Context) error {
 	if err := l.checkHosted("upgrade"); err != nil {
 		return err
@@ -116,9 +138,12 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 	return public(l.h.Upgrade(ctx))
 }
 
-// AddAuth adds identities to the session, for all its later requests. It
-// believes what it is given. So a listener may only pass on digest credentials
-// from a client, and has to state the other schemes itself.
+// AddAuth adds identities to the session, which apply to all of its later
+// requests.
+//
+// AddAuth does not verify the identities. A protocol server must therefore pass
+// on only digest credentials from a client. For all other schemes, the server
+// has to establish the client's identity itself.
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	if err := l.checkHosted("auth"); err != nil {
 		return err
@@ -131,49 +156,64 @@ func (l *Listener) Identities() []Identity {
 	return convert(l.s.lease.Identities(), func(id state.Identity) Identity { return Identity(id) })
 }
 
-// Audit writes a record to [Config.Audit] about a change that a listener makes or
-// refuses by itself, without asking the session. Requests to the session or the
-// member have their records already.
+// Audit writes a record to the audit log ([Config.Audit]). Use it for a change
+// that the protocol server makes or rejects on its own, without calling the
+// session. Calls to the session or to the member are audited automatically.
 func (l *Listener) Audit(op string, err error, attrs ...slog.Attr) {
 	l.s.lease.Audit.Call(l.s.lease.Caller(), op, state.Outcome{}, internalError(err), attrs...)
 }
 
-// Call is a write under way, as in net/rpc.
+// Call represents an asynchronous write that was started with [Listener.Go]. It
+// works like the Call of net/rpc.
 type Call struct {
 	Ops     []Op
-	Results []Result // of a transaction that was applied
-	Codes   []Code   // one per step; the failing one's, 0 before it, ErrInconsistent after it
-	Zxid    Zxid     // of the request, applied or refused
-	Error   error
-	Done    chan *Call // receives the call when it is complete
+	Results []Result // set if the transaction was applied
+
+	// Codes has one code per operation. If an operation failed, it has its own
+	// code, the operations before it have 0, and the operations after it have
+	// ErrInconsistent.
+	Codes []Code
+
+	Zxid  Zxid // the request's zxid, whether it was applied or rejected
+	Error error
+	Done  chan *Call // receives the call when it is complete
 }
 
-// pendingCall is a Call with what it needs until it is complete.
+// pendingCall is a Call together with the private state that is needed to
+// complete it.
 type pendingCall struct {
 	Call
 	s     *Session
 	op    string
 	done  chan *Call
-	codes [1]Code // saves most calls an allocation
+	codes [1]Code // backs Codes for a single operation, which saves an allocation
 }
 
-// Go starts a transaction and returns at once. Calls are applied in the order
-// of Go, and sent to done in that order. done must have room: if it is full,
-// the notice is dropped. If a call is refused at once, for example with
-// [ErrThrottled] because a queue is full, it is complete when Go returns, before
-// those that are under way. Go does not touch the request's bytes after it has
-// returned.
+// Go starts a transaction and returns without waiting for its result.
+// Transactions are applied in the order in which Go was called, and each Call
+// is sent to done in that order when it completes. The channel done must have
+// enough buffer space, because the notification is dropped if the channel is
+// full. The caller may reuse the request's buffers once Go has returned.
 //
-// The replicated state checks the paths. A request that it refuses takes a
-// zxid, and gets the code that ZooKeeper's order of checks gives it. A listener
-// may set an undefined bit in a create's mode, for a flag that it does not
-// know. Such a create is refused with [ErrBadArguments] before anything else is
-// checked.
+// If a transaction is rejected immediately, for example with [ErrThrottled]
+// because a queue is full, its Call is already complete when Go returns. It
+// then completes ahead of earlier calls that are still in flight.
 //
-// As in ZooKeeper, only its size limits a transaction. [Config.MaxTxnOps] does
-// not apply. [Config.ZooKeeperLimits] allows longer paths and ACLs.
+// Like every write, Go blocks while the handler of [Config.Audit] is blocked.
 //
-// Like every write, Go waits while the handler of [Config.Audit] is blocked.
+// # Compatibility with ZooKeeper
+//
+// Go leaves the validation of paths to the replicated state. A request that is
+// rejected there uses up a zxid, and fails with the code that ZooKeeper's order
+// of checks would produce.
+//
+// If a client asks to create a znode with a flag that the server does not know,
+// the server may set an undefined bit in the create's mode. Such a create fails
+// with [ErrBadArguments] before anything else is checked.
+//
+// As in ZooKeeper, a transaction is limited only by its size, so
+// [Config.MaxTxnOps] does not apply. [Config.ZooKeeperLimits] allows longer
+// paths and ACLs.
 func (l *Listener) Go(ctx context.Context, done chan *Call, ops ...Op) *Call {
 	if done == nil {
 		done = make(chan *Call, 1)
@@ -210,9 +250,10 @@ func (c *pendingCall) complete(out state.Outcome, err error) {
 	}
 }
 
-// beginRead checks a read, and returns the receiver of its watch if it sets
-// one. It lets the member catch up first, because the client may have seen a
-// write on another member that this one is about to apply.
+// beginRead checks that the session can read. If watched is set, it returns the
+// receiver for the watch that the read is to set. It first lets the member
+// catch up, because the client may have seen a write on another member that
+// this member is about to apply.
 func (l *Listener) beginRead(ctx context.Context, op, path string, watched bool) (r *watch.Receiver, err error) {
 	if err = l.checkHosted(op); err == nil && watched {
 		r, err = l.h.Events(), l.checkEvents(op)
@@ -224,7 +265,8 @@ func (l *Listener) beginRead(ctx context.Context, op, path string, watched bool)
 	return r, public(l.h.Check(ctx, op, path))
 }
 
-// read runs fn on the state, under its read lock.
+// read calls beginRead, and then runs fn on the replicated state while holding
+// the state's read lock.
 func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.State) Code) error {
 	if _, err := l.beginRead(ctx, op, path, false); err != nil {
 		return err
@@ -232,12 +274,14 @@ func (l *Listener) read(ctx context.Context, op, path string, fn func(*state.Sta
 	return public(l.h.Read(ctx, op, path, fn))
 }
 
-// orRoot makes the empty path the root (DM-8).
+// orRoot returns "/" if path is empty, because on the ZooKeeper port every read
+// treats the empty path as the root (DM-8).
 func orRoot(path string) string { return cmp.Or(path, "/") }
 
-// Read reads a znode. If watch is set, it also sets a one-shot watch whose
-// event goes to [SessionConfig.Events]. Null data is nil, and empty data is not.
-// The zxid is that of the state that was read.
+// Read returns a znode's data and Stat, and the zxid of the state that was
+// read. The data is nil if the znode has null data, and non-nil if its data is
+// merely empty. If watch is true, Read also sets a one-shot watch, whose event
+// is passed to [SessionConfig.Events].
 func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []byte, st Stat, z Zxid, err error) {
 	at := session.At("get", orRoot(path))
 	r, err := l.beginRead(ctx, at.Op, at.Path, watch)
@@ -251,8 +295,10 @@ func (l *Listener) Read(ctx context.Context, path string, watch bool) (data []by
 	return n.Copy(), publicStat(&n.Stat), z, nil
 }
 
-// Stat is [Listener.Read] for exists: it sets the watch whether or not the znode exists. A
-// path with a NUL byte is [ErrBadArguments].
+// Stat is like [Listener.Read], but implements ZooKeeper's exists request: it
+// reports whether the znode exists, and returns no data. If watch is true, it
+// sets the watch whether or not the znode exists. It fails with
+// [ErrBadArguments] if path contains a NUL byte.
 func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, ok bool, z Zxid, err error) {
 	at := session.At("exists", orRoot(path))
 	if strings.IndexByte(path, 0) >= 0 {
@@ -269,7 +315,8 @@ func (l *Listener) Stat(ctx context.Context, path string, watch bool) (st Stat, 
 	return publicStat(&stat), true, z, nil
 }
 
-// List is [Listener.Read] for the names of children.
+// List is like [Listener.Read], but returns the names of the znode's children,
+// and its watch is on the children.
 func (l *Listener) List(ctx context.Context, path string, watch bool) (names []string, st Stat, z Zxid, err error) {
 	at := session.At("children", orRoot(path))
 	r, err := l.beginRead(ctx, at.Op, at.Path, watch)
@@ -283,7 +330,8 @@ func (l *Listener) List(ctx context.Context, path string, watch bool) (names []s
 	return names, publicStat(&stat), z, nil
 }
 
-// ACL is [Listener.Read] for the access control list, as [Session.GetACL] shows it.
+// ACL is like [Listener.Read], but returns the znode's access control list, in
+// the same form as [Session.GetACL].
 func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, error) {
 	at := session.At("get acl", orRoot(path))
 	if _, err := l.beginRead(ctx, at.Op, at.Path, false); err != nil {
@@ -296,9 +344,10 @@ func (l *Listener) ACL(ctx context.Context, path string) ([]ACL, Stat, Zxid, err
 	return publicACL(acl), publicStat(&st), z, nil
 }
 
-// Allowed reports whether the session has any of the wanted permissions on a
-// znode. A listener needs it if it does something of its own for a client.
-// Errors: [ErrNoNode], [ErrNoAuth].
+// Allowed checks whether the session has at least one of the permissions in
+// want on a znode. It returns nil if so, [ErrNoAuth] if not, and [ErrNoNode] if
+// the znode does not exist. A protocol server needs this check when it performs
+// an action itself on behalf of a client.
 func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	return l.read(ctx, "allowed", path, func(t *state.State) Code {
 		n := t.Find(orRoot(path))
@@ -312,8 +361,9 @@ func (l *Listener) Allowed(ctx context.Context, path string, want Perm) error {
 	})
 }
 
-// Ephemerals lists the paths of the session's ephemerals that start with
-// prefix, compared as text. The zxid is that of the state that was read.
+// Ephemerals returns the paths of the session's ephemeral znodes that start
+// with prefix, and the zxid of the state that was read. The prefix is compared
+// as a plain string, so it need not end at a path segment.
 func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []string, z Zxid, err error) {
 	err = l.read(ctx, "ephemerals", prefix, func(t *state.State) Code {
 		z = t.Zxid
@@ -327,8 +377,9 @@ func (l *Listener) Ephemerals(ctx context.Context, prefix string) (paths []strin
 	return paths, z, err
 }
 
-// Descendants counts everything below path. The zxid is that of the state that
-// was read. Counting many znodes does not hold up others.
+// Descendants returns the number of znodes below path, at any depth, and the
+// zxid of the state that was read. Counting a large subtree does not block
+// other readers or writers.
 func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Zxid, err error) {
 	if _, err := l.beginRead(ctx, "descendants", orRoot(path), false); err != nil {
 		return 0, 0, err
@@ -337,28 +388,33 @@ func (l *Listener) Descendants(ctx context.Context, path string) (count int, z Z
 	return count, z, public(err)
 }
 
-// ReadRequest asks for a znode's data, or for the names of its children.
+// ReadRequest is one request in a call to [Listener.MultiRead]. It asks for a
+// znode's data or, if Children is set, for the names of its children.
 type ReadRequest struct {
 	Path     string
 	Children bool
 }
 
-// ReadResult answers one [ReadRequest].
+// ReadResult is the answer to one [ReadRequest].
 type ReadResult struct {
 	Data  []byte
 	Names []string
 	Stat  Stat
 	Code  Code // 0, ErrNoNode or ErrNoAuth
 
-	// Uncounted comes with data. It is the multiple of 2^31 creations of children
-	// that Stat.Cversion has lost by overflowing. A copy of the znode needs it to
-	// continue the sequence numbers. ZooKeeper's servers leave it 0.
+	// Uncounted is set in the answer to a request for data. Stat.Cversion has
+	// 32 bits, and overflows after very many children have been created.
+	// Uncounted is the number of creations that were lost in this way, which is
+	// a multiple of 2^31. A tool that copies the znode needs it in order to
+	// continue the sequence numbers. With a ZooKeeper server it is always 0.
 	Uncounted int64
 }
 
-// MultiRead answers all requests from one state, each by itself. The error is
-// [ErrTooLarge] if the answers have more than 64 MiB. Reading many znodes does
-// not hold up others.
+// MultiRead answers several read requests from one consistent state of the
+// tree. Each request succeeds or fails independently, as [ReadResult.Code]
+// reports. The call as a whole fails with [ErrTooLarge] if the answers add up
+// to more than 64 MiB. Reading many znodes does not block other readers or
+// writers.
 func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results []ReadResult, z Zxid, err error) {
 	if _, err := l.beginRead(ctx, "multi read", "", false); err != nil {
 		return nil, 0, err
@@ -380,10 +436,11 @@ func (l *Listener) MultiRead(ctx context.Context, reads ...ReadRequest) (results
 	}), z, nil
 }
 
-// WatchType says which watches to remove or to look for.
+// WatchType selects the watches that [Listener.RemoveWatches] removes or
+// [Listener.CheckWatches] looks for.
 type WatchType uint8
 
-// The types, with ZooKeeper's numbers.
+// The watch types, which have the same values as in ZooKeeper.
 const (
 	WatchTypeChildren            WatchType = 1
 	WatchTypeData                WatchType = 2
@@ -392,7 +449,8 @@ const (
 	WatchTypePersistentRecursive WatchType = 5
 )
 
-// watchKinds has the kinds of watch that each type stands for.
+// watchKinds maps each WatchType to the internal kinds of watch that it
+// selects.
 var watchKinds = map[WatchType][]watch.Kind{
 	WatchTypeChildren:            {watch.OnceChildren},
 	WatchTypeData:                {watch.OnceData},
@@ -401,9 +459,12 @@ var watchKinds = map[WatchType][]watch.Kind{
 	WatchTypeAny:                 {watch.OnceData, watch.OnceChildren, watch.Node, watch.Subtree},
 }
 
-// AddWatch registers a persistent watch, or a persistent recursive one.
-// The path need not exist. As in ZooKeeper it need not even be valid: such
-// a watch counts towards the session's limit, and never fires.
+// AddWatch sets a persistent watch on path. If recursive is true, the watch
+// covers the whole subtree.
+//
+// The path need not exist and, as in ZooKeeper, need not even be valid. A watch
+// on an invalid path never fires, but counts towards the session's limit on
+// watches.
 func (l *Listener) AddWatch(path string, recursive bool) error {
 	if err := l.checkEvents("add watch"); err != nil {
 		return err
@@ -415,20 +476,21 @@ func (l *Listener) AddWatch(path string, recursive bool) error {
 	return public(l.h.AddWatch(path, kind))
 }
 
-// RemoveWatches removes watches on path. The error is [ErrNoWatch] if there were
-// none.
+// RemoveWatches removes the session's watches of type t on path. It returns
+// [ErrNoWatch] if there are none.
 func (l *Listener) RemoveWatches(path string, t WatchType) error {
 	return l.eachWatch(path, t, (*hosted.Session).RemoveWatch)
 }
 
-// CheckWatches returns nil if there is such a watch, and [ErrNoWatch] if there is
-// none.
+// CheckWatches returns nil if the session has a watch of type t on path, and
+// [ErrNoWatch] if it has none.
 func (l *Listener) CheckWatches(path string, t WatchType) error {
 	return l.eachWatch(path, t, (*hosted.Session).HasWatch)
 }
 
-// eachWatch calls try for each kind of t, and fails unless one call finds a
-// watch.
+// eachWatch calls try for each kind of watch that t selects. It returns
+// ErrNoWatch unless at least one call returns true, and ErrMarshalling if t is
+// unknown.
 func (l *Listener) eachWatch(path string, t WatchType, try func(*hosted.Session, string, watch.Kind) bool) error {
 	if err := l.checkHosted("watches"); err != nil {
 		return err
@@ -448,16 +510,23 @@ func (l *Listener) eachWatch(path string, t WatchType, try func(*hosted.Session,
 	return nil
 }
 
-// WatchSet has the watches that a client sets again after a reconnect.
+// WatchSet lists the paths of the watches that a client wants to restore after
+// a reconnect, by type of watch.
 type WatchSet struct {
 	Data, Exist, Child, Persistent, Recursive []string
 }
 
-// SetWatches sets watches again after a reconnect. A change since then is
-// reported at once, with zxid -1, and its watch is not set. If since is of
-// another history, every znode counts as changed. No permission is needed. If
-// the session may not have so many watches, nothing is reported or set, and the
-// error is [ErrThrottled].
+// SetWatches restores a client's watches after a reconnect. The argument since
+// is the last zxid that the client has seen. The session needs no permissions
+// on the watched znodes.
+//
+// If a one-shot watch has missed a change after since, the event is reported
+// immediately, with the zxid -1, and that watch is not set again. If since does
+// not belong to this ensemble's history (see [ErrOtherHistory]), every znode
+// counts as changed.
+//
+// If the watches would exceed the session's limit, SetWatches fails with
+// [ErrThrottled], and neither reports events nor sets watches.
 func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	if err := l.checkEvents("set watches"); err != nil {
 		return err
@@ -465,13 +534,14 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 	return public(l.h.SetWatches(since, watch.Set(set)))
 }
 
-// CheckZxid is for protocol servers. It returns nil once this member has
-// applied z, a zxid that its caller has seen. If the member is behind, it asks
-// the leader and catches up. Call it before you serve a client that comes from
-// another member, or Attach its session.
+// CheckZxid is for protocol servers. It blocks until this member has applied z,
+// which is a zxid that a client has already seen. If the member is behind, it
+// asks the leader and catches up. Call CheckZxid before you serve a client that
+// comes from another member, or before you attach that client's session.
 //
-// Errors: [ErrOtherHistory] if the ensemble has not used z, [ErrUnavailable] if ctx
-// is canceled before the member can tell, [ErrClosed].
+// It fails with [ErrOtherHistory] if the ensemble has not used z, and with
+// [ErrUnavailable] if ctx is done before the member can find out. It can also
+// fail with [ErrClosed].
 func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("check zxid")
@@ -479,76 +549,105 @@ func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
 }
 
-// Attach is for protocol servers. It takes over a session that was opened
-// anywhere in the ensemble. From then on it lives on this member, with these
-// identities. Requests through its former Session fail with [ErrSessionMoved],
-// and a former Session on this member is closed. A local session can only be
-// attached on its own member, and stays local.
+// Attach is for protocol servers. It takes over an existing session, which may
+// have been opened on any member, for example when the session's client
+// reconnects to this member. From then on, this member hosts the session, with
+// the identities in cfg. Requests through the previous Session value fail with
+// [ErrSessionMoved], and if that value is on this member, it is closed.
 //
-// Attach can lengthen the timeout of a session that the ensemble knows, but
-// does not shorten it, even if it exceeds this member's MaxTimeout: the former
-// owner may be partitioned and still rely on its lease. [Session.Timeout] returns
-// the result. For the same reason, if the former Session is not External, Close
-// waits until its member has confirmed the move, or the session has expired.
+// A local session (see [Member.LocalSession]) can be attached only on the
+// member that opened it, and remains local.
 //
-// Errors: [ErrSessionExpired] for an unknown session, [ErrAuthFailed] for a wrong
-// password, ErrSessionMoved if another Attach has already taken it over again.
+// For a session that the ensemble knows, Attach can lengthen the timeout but
+// never shortens it, even if the timeout exceeds this member's MaxTimeout. The
+// reason is that the previous owner may be cut off by a partition and still
+// rely on its lease. [Session.Timeout] returns the resulting timeout.
+//
+// For the same reason, if the previous Session did not have
+// [SessionConfig.External] set, closing the new Session blocks until the
+// previous member has confirmed the move, or until the session has expired.
+//
+// Attach fails with [ErrSessionExpired] if the session is unknown, with
+// [ErrAuthFailed] if the password is wrong, and with ErrSessionMoved if another
+// call to Attach has already taken the session over again.
 func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
 }
 
-// LocalSession is for protocol servers. It opens a session that only this
-// member knows, for a client that needs no ephemerals. Opening, renewing,
-// expiring and closing it costs no log entry. It reads, watches and writes like
-// every session. But creating an ephemeral fails with
-// [ErrEphemeralOnLocalSession], until [Listener.Upgrade] has made the session known
-// to the ensemble.
+// LocalSession is for protocol servers. It opens a local session, which only
+// this member knows, for a client that needs no ephemeral znodes. Opening,
+// renewing, expiring and closing a local session writes no log entry.
 //
-// The session is External. If [Listener.Touch] was not called for its Timeout,
-// this member ends it, at most a third of the shortest timeout later. Until
-// then Attach returns it, but only on this member. It is suspended while no
-// leader confirms its member, and ends with its member. Errors: [ErrAuthFailed],
-// [ErrBadArguments], [ErrTooLarge], [ErrClosed].
+// A local session can read, watch and write like any other session. However,
+// creating an ephemeral znode fails with [ErrEphemeralOnLocalSession] until
+// [Listener.Upgrade] has made the session known to the ensemble.
+//
+// The server must keep the session alive, as with [SessionConfig.External]. If
+// [Listener.Touch] is not called for the length of the session's timeout, this
+// member ends the session, with a delay of at most a third of the shortest
+// timeout. Until then, Attach can take the session over, but only on this
+// member.
+//
+// The session is suspended while no leader acknowledges this member's
+// heartbeats, and it ends when this member stops.
+//
+// LocalSession can fail with [ErrAuthFailed], [ErrBadArguments], [ErrTooLarge]
+// or [ErrClosed].
 func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.OpenLocal(cfg.internal()))
 }
 
-// AttachLocal is for protocol servers. It is [Member.Attach] for when the server has no
-// quorum, so that it cannot ask the ensemble. It returns a session that only
-// this member knows. Errors: [ErrSessionExpired] for a local session that is not
-// here, [ErrUnavailable] for a session that the ensemble may have, [ErrAuthFailed],
-// [ErrBadArguments], [ErrClosed].
+// AttachLocal is for protocol servers. It is a variant of [Member.Attach] for
+// when there is no quorum, so that the ensemble cannot be asked. It can take
+// over only a local session of this member (see [Member.LocalSession]).
+//
+// It fails with [ErrSessionExpired] if id is that of a local session which this
+// member does not have, and with [ErrUnavailable] if the ensemble may know the
+// session. It can also fail with [ErrAuthFailed], [ErrBadArguments] or
+// [ErrClosed].
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
 	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
 }
 
-// ReadOnlySession is for protocol servers. It opens a session that only this
-// member knows, for the clients that a listener serves while there is no
-// quorum. It has no log entry, heartbeat or ephemerals. Reads and watches show
-// what this member has, however old that is. Writes, Sync and Linearizable fail
-// with [ErrNotReadOnly]. It is never suspended. It lives until it or its member
-// is closed, and cannot be attached elsewhere. Its Timeout is negotiated as in
-// [Member.NewSession], and the listener has to enforce it. Errors: [ErrAuthFailed],
-// [ErrBadArguments], [ErrClosed].
+// ReadOnlySession is for protocol servers. It opens a read-only session, so
+// that a server can keep serving clients while there is no quorum. Only this
+// member knows the session, which needs no log entry or heartbeats, and cannot
+// own ephemeral znodes.
 //
-// A member that has not caught up since it started does not know which of its
-// log is committed. Until it has, reads fail with [ErrUnavailable].
+// Reads and watches show this member's copy of the tree, however old that copy
+// is. Writes, Sync and Linearizable reads fail with [ErrNotReadOnly]. Until the
+// member has caught up once since it started, reads fail with [ErrUnavailable],
+// because the member does not know which entries of its log are committed.
+//
+// The session is never suspended, and cannot be attached on another member. It
+// lasts until it or its member is closed. Its timeout is chosen as in
+// [Member.NewSession], but it is up to the server to enforce the timeout.
+//
+// ReadOnlySession can fail with [ErrAuthFailed], [ErrBadArguments] or
+// [ErrClosed].
 func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.OpenReadOnly(cfg.internal()))
 }
 
-// ServeSession is for protocol servers. It hosts the session of a Remote, until
-// the connection fails, the session ends or ctx is canceled. It then closes nc.
-// A session that has not ended lives on, and its client attaches it elsewhere.
-// Most programs use wire.Server, which calls this method.
+// ServeSession is for protocol servers. It serves the session of a [Remote]
+// over the connection nc. Most programs use wire.Server, which calls this
+// method.
 //
-// cfg has what the listener knows of the client: Auth are the identities that
-// it has verified, and Name comes before the client's own name. MaxEphemerals
-// and MaxWatches limit what the client may ask for. The other fields are
-// ignored.
+// ServeSession blocks until the connection fails, the session ends or ctx is
+// done, and then closes nc. A session that has not ended stays alive, so that
+// its client can attach it elsewhere.
 //
-// The error is nil if the session has ended. Otherwise it says why the
-// connection has: [ErrMarshalling] means that the client broke the protocol.
+// The argument cfg carries what the server knows about the client. Only these
+// fields are used:
+//
+//   - Auth lists the identities that the server has verified.
+//   - Name is put in front of the name that the client gives its session.
+//   - MaxEphemerals and MaxWatches limit the values that the client may
+//     request.
+//
+// The result is nil if the session has ended. Otherwise the error says why the
+// connection ended. [ErrMarshalling] means that the client violated the
+// protocol.
 func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfig) error {
 	if ctx == nil || nc == nil {
 		return reject("serve session", "", ErrBadArguments, "nil context or connection")
@@ -558,10 +657,14 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 	return public(remote.Serve(ctx, nc, m.sessions, cfg.internal()))
 }
 
-// AwaitClients is for protocol servers. One that shuts down calls it before it ends the
-// connections of [Member.ServeSession]. It returns at once, except in the second that
-// [Member.Shutdown] gives others to pass a barrier or a latch. It then waits until all clients
-// have hung up, at most for the rest of that second and for half of ctx's time.
+// AwaitClients is for protocol servers. A server that is shutting down calls it
+// before closing the connections that it has passed to [Member.ServeSession].
+//
+// AwaitClients usually returns immediately. The exception is the first second
+// after a barrier or a latch has opened, during which [Member.Shutdown] gives
+// other waiters time to pass it. In that case AwaitClients waits until all
+// clients have disconnected, but no longer than the rest of that second, or
+// half of the time until the deadline of ctx.
 func (m *Member) AwaitClients(ctx context.Context) {
 	if ctx == nil {
 		return
@@ -571,9 +674,13 @@ func (m *Member) AwaitClients(ctx context.Context) {
 	m.awaitHangUps(passing)
 }
 
-// awaitHangUps returns once no call of ServeSession runs, or ctx is canceled. Voters that stop
-// meanwhile stay as they do for jobs: the clients need the quorum, and so does the close of the
-// member's own sessions.
+// awaitHangUps blocks until no call of ServeSession is running, or until ctx is
+// done.
+//
+// While it waits, it registers itself as a worker that is finishing jobs, so
+// that other voters that are shutting down keep the quorum for this member. The
+// clients need the quorum, and the member also needs it to close its own
+// sessions.
 func (m *Member) awaitHangUps(ctx context.Context) {
 	finishing := func() wait.JobState { return wait.FinishingJobs }
 	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), finishing)()
@@ -584,12 +691,14 @@ func (m *Member) awaitHangUps(ctx context.Context) {
 	}
 }
 
-// OfferClientAddr is for protocol servers. It is [Member.SetClientAddr] for a server
-// that knows where it listens, but not whether clients can reach it there. So
-// an address that the program has set with SetClientAddr, in this run or an
-// earlier one, takes precedence. OfferClientAddr only replaces an address that
-// has the same host and another port. If nothing has changed, it costs no log
-// entry.
+// OfferClientAddr is for protocol servers. It is a weaker form of
+// [Member.SetClientAddr], for a server that knows its listening address but
+// does not know whether clients can reach it there.
+//
+// An address that the program has set with SetClientAddr, in this run or in an
+// earlier one, takes precedence. If the member already has a client address,
+// OfferClientAddr replaces it only if the new address has the same host and a
+// different port. If the address does not change, the call writes no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	const op = "offer client address"
 	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))
@@ -603,26 +712,29 @@ func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	}
 	_, err = m.ensemble.Writes.Request(ctx, op, &state.Request{Kind: state.ReqClients, Addr: addr})
 	m.audit.Admin(audit.NameOf(ctx), op, err, slog.String("addr", addr))
-	// SetClientAddr was called meanwhile, and the offer may have overwritten its address.
+	// If SetClientAddr was called in the meantime, the write above may have
+	// overwritten its address, so set that address again.
 	if explicit := m.clientAddr.Load(); explicit != nil {
 		return m.SetClientAddr(ctx, *explicit)
 	}
 	return public(err)
 }
 
-// SessionTimeouts is for protocol servers. It returns the limits for the
-// timeouts of this member's sessions.
+// SessionTimeouts is for protocol servers. It returns the shortest and the
+// longest session timeout that this member allows.
 func (m *Member) SessionTimeouts() (least, most time.Duration) {
 	return m.cfg.MinTimeout, m.cfg.MaxTimeout
 }
 
-// Listed is for protocol servers. It reports whether a session without
-// identities can find a path by listing what is above it, because no access
-// control list hides its name. The path need not exist.
+// Listed is for protocol servers. It reports whether an unauthenticated session
+// could discover path by listing the children of its ancestors, which is the
+// case if no ancestor's ACL hides the names of its children. The path need not
+// exist.
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
 	m.replica.Read(func(t *state.State) {
-		// From the top, so that the missing part of a deep path costs nothing.
+		// Walk down from the root, so that the loop can stop at the first
+		// missing ancestor, however deep the path is.
 		for i := 0; listed && i < len(path) && path != "/"; i++ {
 			if path[i] != '/' {
 				continue

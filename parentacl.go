@@ -14,26 +14,37 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// parentACL takes the place of a list in a Session of WithParentACL.
+// parentACL is a sentinel. If Session.acl has this pointer, the Session came
+// from WithParentACL, and new znodes inherit their parent's ACL.
 var parentACL = new([]state.ACL)
 
-// WithParentACL is like [Session.WithACL], but gives each new znode the list of its parent,
-// or of the nearest ancestor that exists. It is for tools that add to the znodes
-// of a program whose lists they do not know. If that list lets nobody delete, the
-// copy allows it to those that may create: nothing below could ever be removed.
+// WithParentACL is like [Session.WithACL], but gives each new znode a copy of
+// its parent's ACL, or of the ACL of its nearest existing ancestor. It is meant
+// for tools that add znodes to another program's tree without knowing which
+// ACLs that program uses.
 //
-// Each write that creates znodes first reads those lists, with one linearizable
-// read. If the session may not see one in full, its member fills it in. A member of
-// an earlier release cannot, and the write then fails with [ErrNoAuth].
+// If the parent's ACL grants PermDelete to nobody, the copy grants it to
+// everyone who has PermCreate. Otherwise nothing below the new znode could ever
+// be deleted.
+//
+// Each write that creates znodes first reads the ACLs of their parents, which
+// costs one linearizable read. If the session is not allowed to see a parent's
+// ACL in full, the member that serves the session fills in the ACL. A member
+// that runs an earlier release cannot do so, and the write then fails with
+// [ErrNoAuth].
 func (s *Session) WithParentACL() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: parentACL}
 }
 
-// submitInheriting is submit for a Session of WithParentACL.
+// submitInheriting is the variant of submit for a Session from WithParentACL.
+// Before it submits the transaction, it gives the parent's ACL to each
+// operation that creates a znode and has no ACL of its own.
 func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []Op) (state.Outcome, error) {
 	ops = slices.Clone(ops)
 	lists := map[string][]state.ACL{}
-	fresh := []ReadOption{Linearizable} // the operator may just have closed the parent on another member
+	// The first read is linearizable, because an operator may just have
+	// restricted the parent's ACL through another member.
+	fresh := []ReadOption{Linearizable}
 	hidden := false
 	for i, o := range ops {
 		step := *o.step()
@@ -60,8 +71,10 @@ func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []
 	return out, err
 }
 
-// inheritedACL returns the list for a new znode in dir, which is a path of the whole
-// tree. It is nil for the open list.
+// inheritedACL returns the ACL for a new znode in dir. The path dir is relative
+// to the root of the whole tree, not to the session's prefix. The result is nil
+// if the ACL is OpenACL. If the session may not read the ACL in full, the
+// result is a placeholder that asks the member to fill it in.
 func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption) ([]state.ACL, error) {
 	whole := &Session{lease: s.lease, member: s.member}
 	acl, _, err := whole.GetACL(ctx, dir, opt...)

@@ -16,34 +16,38 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// SessionID names a session, as an int64. No other session of the ensemble ever
-// has the same one, and it is never 0.
+// SessionID is an int64 that identifies a session. It is never 0, and an
+// ensemble never gives the same ID to two sessions.
 //
 // Its method is:
 //
 //	func (SessionID) String() string // 0x and lower-case hex, as in ZooKeeper
 type SessionID = state.SessionID
 
-// State is the state of a session, as far as the session knows.
+// State is the state of a session as this process knows it.
 type State uint8
 
-// A session starts Active, may be Suspended and Active again any number of
-// times, and ends Expired or Closed.
+// A session starts in StateActive. It may alternate between StateSuspended and
+// StateActive any number of times, and it ends in StateExpired or StateClosed.
 const (
-	// StateActive: the lease is valid. No leader can expire the session before the
-	// lease ends.
+	// StateActive means that the session's lease is valid. The lease is the
+	// period during which no leader can expire the session, and each
+	// acknowledged heartbeat extends it.
 	StateActive State = iota
-	// StateSuspended: the lease has ended. The session may have expired, or may
-	// recover.
+	// StateSuspended means that the session's lease has run out. The ensemble
+	// may already have expired the session, or the session may become active
+	// again.
 	StateSuspended
-	// StateExpired: the ensemble has ended the session. Final.
+	// StateExpired means that the ensemble has ended the session. This state is
+	// final.
 	StateExpired
-	// StateClosed: the session was closed here, moved elsewhere, or its Member or
-	// Remote was closed. Final.
+	// StateClosed means that this process closed the session, that the session
+	// was moved elsewhere, or that its Member or Remote was closed. This state
+	// is final.
 	StateClosed
 )
 
-// String names the state.
+// String returns the name of the state, such as "active".
 func (s State) String() string {
 	if s <= StateClosed {
 		return [...]string{"active", "suspended", "expired", "closed"}[s]
@@ -51,44 +55,52 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// SessionConfig describes a session. The zero value takes the member's
-// defaults. [Remote.NewSession] says what a client may set.
+// SessionConfig configures a new session. The zero value uses the member's
+// defaults. See [Remote.NewSession] for the fields that a client may set.
 type SessionConfig struct {
-	// Timeout is how long the session lives on without a heartbeat; 0 means
-	// Config.SessionTimeout. A timeout outside Config.MinTimeout and
-	// Config.MaxTimeout is changed to the nearest allowed one. The log mentions
-	// that, and Session.Timeout returns it.
+	// Timeout is how long the session survives without a heartbeat. Zero means
+	// Config.SessionTimeout. A value outside the range from Config.MinTimeout
+	// to Config.MaxTimeout is replaced by the nearest allowed value. That
+	// adjustment is logged, and Session.Timeout returns the adjusted value.
 	Timeout time.Duration
 
-	// Name is shown by Sessions and in logs; at most 256 bytes.
+	// Name labels the session in Member.Sessions and in logs. It can be at most
+	// 256 bytes long.
 	Name string
 
-	// Caller names the user for whom the program opens the session. The session's
-	// records in Config.Audit have it as "caller". It gives no rights. A Remote
-	// ignores it, because a member does not trust its clients.
+	// Caller names the user on whose behalf the program opens the session. It
+	// appears as the attribute "caller" in the session's audit records (see
+	// Config.Audit), and grants no permissions. A Remote ignores Caller,
+	// because a member does not trust its clients.
 	Caller string
 
-	// Auth has the identities for access control lists. A Member does not verify
-	// them, because its program is trusted. A Remote takes only digests.
+	// Auth lists the identities that access control lists are checked against.
+	// A Member does not verify them, because it trusts the program in which it
+	// is embedded. A Remote accepts only the digest scheme.
 	Auth []Auth
 
-	// External leaves it to a listener to say that the session is alive: it lives
-	// as long as Listener.Touch is called.
+	// External is for protocol servers that open a session on behalf of a
+	// network client. If it is set, the member does not keep the session alive
+	// by itself. The session lives only as long as the server keeps calling
+	// Listener.Touch.
 	External bool
 
-	// Events gets the events of watches that a listener sets through
-	// Session.Listener, and EventSession as the last one. It is called in order,
-	// before any read can show the change. That is under the state machine's lock,
-	// so it must not block or call back.
+	// Events is for protocol servers. It receives the events of the watches
+	// that are set through Session.Listener, and an EventSession as the last
+	// event.
+	//
+	// Events is called in order, and before any read can show the change. It
+	// runs while the lock on the member's tree is held, so it must not block or
+	// call back into zk.
 	Events func(Event)
 
-	// MaxEphemerals is how many ephemerals the session may own; 0 means
-	// Config.MaxEphemerals.
+	// MaxEphemerals limits how many ephemeral znodes the session may own. Zero
+	// means Config.MaxEphemerals.
 	MaxEphemerals int
 
-	// MaxWatches is how many watches the session may have; 0 means 1,000,000. Each
-	// counts once more for every 512 bytes of its path, and a persistent one of
-	// WatchNode counts twice.
+	// MaxWatches limits how many watches the session may have. Zero means
+	// 1,000,000. A watch counts as one more for every 512 bytes of its path,
+	// and a persistent watch of the kind WatchNode counts double.
 	MaxWatches int
 }
 
@@ -103,15 +115,19 @@ func (c *SessionConfig) internal() session.Config {
 	return cfg
 }
 
-// Auth is one identity. For digest, Cred is "user:password". For x509, sasl, ip
-// and super it is the identity itself. With GODEBUG=fips140=only, a member refuses
-// a digest with [ErrAuthFailed].
+// Auth is a credential that gives a session one identity. For the scheme
+// digest, Cred is "user:password". For the schemes x509, sasl, ip and super,
+// Cred is the identity itself.
+//
+// With GODEBUG=fips140=only, a member rejects digest credentials with
+// [ErrAuthFailed].
 type Auth struct {
 	Scheme string
 	Cred   []byte
 }
 
-// cloneAuth copies credentials that are kept for later sessions.
+// cloneAuth returns a deep copy of list, for credentials that are stored in
+// order to open sessions later.
 func cloneAuth(list []Auth) []Auth {
 	return convert(list, func(a Auth) Auth { return Auth{a.Scheme, slices.Clone(a.Cred)} })
 }
@@ -120,20 +136,21 @@ func internalAuth(list []Auth) []session.Auth {
 	return convert(list, func(a Auth) session.Auth { return session.Auth(a) })
 }
 
-// SessionInfo describes a session, on whatever member it is.
+// SessionInfo describes one session of the ensemble, which may be hosted on any
+// member. [Member.Sessions] returns it.
 type SessionInfo struct {
 	ID         SessionID
 	Name       string
-	Member     string // the id of the member that hosts it
+	Member     string // the ID of the member that hosts the session
 	Timeout    time.Duration
 	Created    time.Time
 	Ephemerals int
 	Killed     bool
 }
 
-// SessionSource returns the session to work with. A *Member or *Remote returns
-// its shared session, and a new one after an expiry. A *Session returns itself
-// as long as it lives.
+// SessionSource provides the session that a recipe or other code should use. A
+// *Member or *Remote returns its shared session, and opens a new one after that
+// session has expired. A *Session returns itself until it ends.
 type SessionSource interface {
 	Session(ctx context.Context) (*Session, error)
 }
@@ -143,27 +160,43 @@ var (
 	_ SessionSource = (*Member)(nil)
 )
 
-// Session is how a program reads, writes and watches znodes. It owns ephemerals
-// and watches, and the ensemble ends it if it hears nothing of it for its
-// timeout. Sequential calls take effect in order, and a session sees its own
-// writes. It is safe for concurrent use.
+// Session is the handle through which a program reads, writes and watches
+// znodes. Most programs use the shared session that [Member.Session] returns:
 //
-// On a member a session is cheap and has no goroutine. It ends with the
-// member's process, unless a listener attaches it elsewhere in time. On a
-// [Remote] each session has a connection and goroutines of its own, and each
-// read is a round trip. Its member is the one that it is connected to at the
-// moment, whose Config sets its limits. The session outlives that member.
+//	s, err := m.Session(ctx)
+//	if err != nil {
+//		return err
+//	}
+//	data, stat, err := s.Get(ctx, "/app/config")
+//
+// A session owns the ephemeral znodes and the watches that it creates. The
+// ensemble ends the session if it receives no heartbeat for the length of the
+// session's timeout.
+//
+// Calls that are made one after another take effect in that order, and a
+// session always sees its own writes. A Session is safe for concurrent use.
+//
+// # Sessions on members and on clients
+//
+// On a member, a session is cheap and needs no goroutine. It ends with the
+// member's process, unless a protocol server moves it to another member in time
+// (see [Member.Attach]).
+//
+// On a [Remote], each session has its own connection and goroutines, and each
+// read is a round trip. For such a session, "the session's member" means the
+// member that it is currently connected to, and that member's Config sets the
+// session's limits. The session survives if that member stops.
 type Session struct {
 	_      noCopy
-	lease  *session.Lease // shared with the Sessions that Sub, Guarded and WithACL derive
-	member *Member        // only for Session.Member: all calls go to the lease's backend
-	prefix string         // of Sub; "" for the whole tree
-	guard  *session.Guard // of Guarded; nil for most
-	acl    *[]state.ACL   // of WithACL, parentACL or nil; a pointer keeps the type comparable
+	lease  *session.Lease // shared with the Sessions derived by Sub, Guarded and WithACL
+	member *Member        // only for Session.Member; all calls go to the lease's backend
+	prefix string         // set by Sub; "" for the whole tree
+	guard  *session.Guard // set by Guarded; usually nil
+	acl    *[]state.ACL   // set by WithACL, or parentACL, or nil; a pointer keeps Session comparable
 }
 
-// Session returns s itself, or an error once it is over. So a Session is a
-// [SessionSource].
+// Session implements [SessionSource]. It returns s itself, or an error if the
+// session has ended.
 func (s *Session) Session(ctx context.Context) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("session")
@@ -177,15 +210,16 @@ func (s *Session) Session(ctx context.Context) (*Session, error) {
 	return s, nil
 }
 
-// ID returns the session's id.
+// ID returns the session's ID.
 func (s *Session) ID() SessionID { return s.lease.ID }
 
-// Member returns the member on which the session lives, or nil for a session of
-// a process that is not a member.
+// Member returns the member that hosts the session in this process. It returns
+// nil if the session belongs to a client, such as a [Remote].
 func (s *Session) Member() *Member { return s.member }
 
-// ClusterID returns the id of the session's ensemble, as [Member.ClusterID] does. On a
-// Remote it is "" if the member is too old to tell.
+// ClusterID returns the ID of the session's ensemble, like [Member.ClusterID].
+// On a Remote it returns "" if the member runs a release that is too old to
+// report the ID.
 func (s *Session) ClusterID() string {
 	if s.member != nil {
 		return s.member.ClusterID()
@@ -193,28 +227,38 @@ func (s *Session) ClusterID() string {
 	return s.lease.Ensemble
 }
 
-// Logger returns the logger of the session's member or client, which is never
-// nil: see [Config.Logger]. Recipes log to it. Its records share the member's
-// queue, and reach the handler one at a time. So give busy workers of your own
-// another logger.
+// Logger returns the logger of the session's member or client (see
+// [Config.Logger]). It is never nil. Recipes write their log messages to it.
+//
+// Records that are written to this logger share a queue with the member's own
+// records, and reach the slog handler one at a time. Use a different logger for
+// your own code if that code logs heavily.
 func (s *Session) Logger() *slog.Logger { return s.lease.Log }
 
-// Timeout returns the session's timeout after negotiation.
+// Timeout returns the session's effective timeout, which may differ from the
+// timeout that was requested.
 func (s *Session) Timeout() time.Duration { return s.lease.Timeout }
 
-// State returns the state that the session knows, without I/O or waiting. It
-// looks at the clock, so a program that was paused for longer than its lease
-// learns it from the first call.
+// State returns the session's state as this process knows it, without I/O or
+// blocking. It compares the lease with the clock, so if the process was paused
+// for longer than the lease, the very first call afterwards reports that the
+// session is no longer active.
 func (s *Session) State() State { return State(s.lease.State()) }
 
-// Stale reports whether reads may be out of date, without I/O or waiting. That
-// is so unless the session is active, and its member is known to have been
-// current within three times [Config.Heartbeat]. A Remote learns the latter
-// whenever it renews its lease. To bound the age of one read, use Fresh.
+// Stale reports whether the session's reads may be out of date. It does no I/O
+// and does not block. To limit the staleness of an individual read, use
+// [Fresh].
+//
+// Stale returns false only if the session is active and its member is known to
+// have been up to date within the last three [Config.Heartbeat] intervals. A
+// Remote learns whether its member is up to date each time that it renews its
+// lease.
 func (s *Session) Stale() bool { return s.State() != StateActive || s.lease.Backend.Stale() }
 
-// States yields the state, and then every change of it. A slow consumer gets
-// only the newest. It ends after a final state, or with ctx's error.
+// States returns an iterator that yields the session's current state, and then
+// each new state. A slow consumer skips intermediate states and gets only the
+// newest. The iteration ends after a final state, or with the context's error
+// when ctx is done.
 func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 	return func(yield func(State, error) bool) {
 		if ctx == nil {
@@ -238,20 +282,29 @@ func (s *Session) States(ctx context.Context) iter.Seq2[State, error] {
 	}
 }
 
-// Deadline returns when the lease ends if it is not renewed. It moves forward
-// with every heartbeat that the leader has acknowledged.
+// Deadline returns the time at which the session's lease runs out unless it is
+// renewed. Each heartbeat that the leader acknowledges moves the deadline
+// forward.
 func (s *Session) Deadline() time.Time { return s.lease.Deadline() }
 
-// Context returns a context that ends when the lease ends or the session is
-// over. Its cause is the reason. If the session recovers from a suspension, it
-// has a new context, and the old one stays ended.
+// Context returns a context that is canceled when the session is suspended or
+// ends. context.Cause reports the reason. If the session recovers from a
+// suspension, the old context stays canceled, and Context returns a new one.
 func (s *Session) Context() context.Context { return s.lease.Context() }
 
-// ContextWhile returns a context that ends when ctx does, when the lease ends,
-// or as soon as the session learns that the znode created at t is gone. In the
-// last case its cause is [ErrNoNode]. Recipes build their locks and leaderships
-// on it. It starts no goroutine. Call cancel to free it. Errors: ErrNoNode if
-// that znode is not there now, [ErrNoAuth] if the session may not read it.
+// ContextWhile returns a context that stays live only while a particular znode
+// is known to exist. Recipes build their locks and leaderships on it. The znode
+// is identified by its path and by t, the zxid that created it (its
+// Stat.Czxid).
+//
+// The returned context is canceled when ctx is done, when the session's lease
+// runs out, or as soon as the session learns that the znode has been deleted.
+// In the last case, its cause is [ErrNoNode]. Call cancel to release its
+// resources. ContextWhile starts no goroutine.
+//
+// ContextWhile fails with ErrNoNode if path does not currently hold the znode
+// that was created at t, and with [ErrNoAuth] if the session may not read the
+// znode.
 func (s *Session) ContextWhile(
 	ctx context.Context, path string, t Token,
 ) (held context.Context, cancel context.CancelFunc, err error) {
@@ -259,13 +312,16 @@ func (s *Session) ContextWhile(
 	if err := cmp.Or(s.lease.Check(ctx, at.Op, path), at.Check()); err != nil {
 		return nil, nil, public(err)
 	}
-	// A child of the lease ends with it, not soon after. So Close cancels what the
-	// session holds before the ensemble deletes its znodes (HELD-S5).
+	// Derive the result from the lease's context rather than from ctx, so that
+	// it is canceled synchronously with the lease instead of shortly
+	// afterwards. This ensures that Close cancels the contexts of the session's
+	// locks before the ensemble deletes their znodes (HELD-S5).
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}
 	r := &watch.Receiver{Grant: true, Sink: watch.Func(func(ev watch.Event) {
-		// If the session ends instead, the lease cancels the context with its own cause.
+		// Only a deletion needs handling here. If the session ends, the lease
+		// cancels the context with its own cause.
 		if ev.Type == watch.EventDeleted {
 			end(ErrNoNode)
 		}
@@ -291,8 +347,10 @@ func (s *Session) ContextWhile(
 	}, nil
 }
 
-// whileContext ends with the lease and has the values and the deadline of the
-// context it was made for.
+// whileContext is the context that ContextWhile returns. It takes its
+// cancellation from the embedded context, which is derived from the session's
+// lease. It takes its deadline and values from the caller's context, which is
+// in the field of.
 type whileContext struct {
 	context.Context
 	of context.Context
@@ -301,35 +359,47 @@ type whileContext struct {
 func (c *whileContext) Deadline() (time.Time, bool) { return c.of.Deadline() }
 
 func (c *whileContext) Value(key any) any {
-	// This finds the values of the lease's context, such as package context's own.
+	// Ask the lease's context first, so that its values are found, including
+	// the ones that package context uses internally.
 	if v := c.Context.Value(key); v != nil {
 		return v
 	}
 	return c.of.Value(key)
 }
 
-// Done is closed when the session has expired or was closed.
+// Done returns a channel that is closed when the session has expired or has
+// been closed.
 func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 
-// Err returns nil while the session may be alive, then [ErrSessionExpired],
-// [ErrSessionMoved] or [ErrClosed]. The errors of its calls say more: on a Remote
-// they may also match [ErrOtherHistory].
+// Err returns nil as long as the session may still be alive. After the session
+// has ended, it returns [ErrSessionExpired], [ErrSessionMoved] or [ErrClosed].
+// The errors that the session's other methods return have more detail: on a
+// Remote, they may also match [ErrOtherHistory].
 func (s *Session) Err() error { return s.lease.Err() }
 
-// Now returns the ensemble's time as far as the session knows it. That is the
-// time that it last heard from the leader, continued by the local monotonic clock.
-// A Remote takes it from its member's last reply. It never goes back on one
-// member, or in one session of a Remote. So after a time without a leader, or
-// if the leader slows its timestamps down, it can be ahead of them. It then
-// stands still until they have caught up. It goes on during an outage.
+// Now returns the session's estimate of the ensemble's time, which is the time
+// that the members agree on. The estimate is the time that was last heard from
+// the leader, plus the time that has since passed on the local monotonic clock,
+// so it keeps advancing during an outage. A Remote starts from the time in the
+// last reply from its member.
+//
+// The result never goes backwards on one member, or within one session of a
+// Remote. The estimate can get ahead of the leader's timestamps after a period
+// without a leader, or if the leader slows its timestamps down. In that case
+// Now stands still until the leader's timestamps have caught up.
 func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
 // LastZxid returns the zxid of the last request that the session's member has
-// applied. On a Remote it is the newest that a reply has shown, so it can lag.
+// applied. On a Remote it returns the newest zxid seen in a reply, which can
+// lag behind the member.
 func (s *Session) LastZxid() Zxid { return s.lease.Backend.LastZxid() }
 
-// Sub returns a Session with the same id whose paths start below prefix: for
-// Sub("/app") the znode /app/config is /config. Closing it closes the session.
+// Sub returns a Session whose paths are relative to prefix, like a chroot in
+// ZooKeeper. For example, through Sub("/app") the path /config refers to the
+// znode /app/config.
+//
+// The result is another handle to the same session as s, with the same ID.
+// Closing it closes s.
 func (s *Session) Sub(prefix string) *Session {
 	if prefix == "/" {
 		prefix = ""
@@ -337,19 +407,25 @@ func (s *Session) Sub(prefix string) *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix + prefix, guard: s.guard, acl: s.acl}
 }
 
-// target maps a path of this Session to the tree's.
+// target pairs a path as the caller gave it with the corresponding path in the
+// whole tree, which includes the prefix set by Sub.
 func (s *Session) target(op, path string) session.Target {
 	return session.Target{Op: op, Path: path, Full: state.AddPrefix(s.prefix, path)}
 }
 
-// local maps a path of the tree to this Session's.
+// local converts a path in the whole tree to the path that callers of this
+// Session see, by removing the prefix set by Sub.
 func (s *Session) local(path string) string { return state.TrimPrefix(s.prefix, path) }
 
-// Close ends the session. Before it returns, its ephemerals are deleted and its
-// watches closed. It waits at most for the session's timeout, after which the
-// ensemble ends the session by itself. An error means that the session and its
-// ephemerals may live on until then, because no leader was reached, the member
-// has stopped, or a listener has detached the session. You may close twice.
+// Close ends the session. The session's ephemeral znodes are deleted and its
+// watches are closed before Close returns. It is safe to call Close more than
+// once.
+//
+// Close blocks for at most the session's timeout, after which the ensemble ends
+// the session by itself. If Close returns an error, the session and its
+// ephemeral znodes may remain until that timeout. This happens if no leader
+// could be reached, if the member has stopped, or if the session was detached
+// with [Listener.Detach].
 func (s *Session) Close() error {
 	if s.guard != nil {
 		return nil
@@ -359,7 +435,7 @@ func (s *Session) Close() error {
 	return public(s.lease.Backend.Close(ctx))
 }
 
-// Sessions lists all sessions of the ensemble, by id.
+// Sessions lists all sessions of the ensemble, sorted by ID.
 func (m *Member) Sessions(ctx context.Context) ([]SessionInfo, error) {
 	if err := m.awaitReadable(ctx, "sessions"); err != nil {
 		return nil, err
@@ -380,8 +456,9 @@ func sessionsOf(st *state.State) (list []SessionInfo) {
 	return list
 }
 
-// Ephemerals lists the ephemerals of a session, on whatever member it is, by
-// path. Error: [ErrUnknownSession].
+// Ephemerals returns the sorted paths of the ephemeral znodes that a session
+// owns. The session may be hosted on any member. Ephemerals fails with
+// [ErrUnknownSession] if there is no such session.
 func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, err error) {
 	if err := m.awaitReadable(ctx, "ephemerals"); err != nil {
 		return nil, err
@@ -395,10 +472,14 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 	return paths, err
 }
 
-// KillSession ends a session from outside. Its heartbeats are no longer
-// acknowledged, so its owner is suspended, and the session expires a full
-// timeout after the last one that was. So the holder of a lock notices before
-// another session gets it. Error: [ErrUnknownSession].
+// KillSession forces a session to expire, without the cooperation of the
+// process that owns it. It fails with [ErrUnknownSession] if there is no such
+// session.
+//
+// The session does not end immediately. The leader stops acknowledging its
+// heartbeats, so the session is first suspended, and expires a full timeout
+// after its last acknowledged heartbeat. If the session holds a lock, the
+// holder therefore notices the loss before another session gets the lock.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	const op = "kill session"
 	return m.adminCall(ctx, op, "", func() error {

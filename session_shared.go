@@ -7,24 +7,30 @@ import (
 	"sync"
 )
 
-// sharedSession is the session that all parts of a program share. The zero
-// value has none yet.
+// sharedSession holds the session that all parts of a program share, and opens
+// a new one when it is needed. The zero value is ready to use, and has no
+// session yet.
 type sharedSession struct {
-	mu      sync.Mutex // guards the fields below, and those of opening
+	mu      sync.Mutex // guards the fields below, and the fields of the opening struct
 	current *Session
-	opening *opening // nil while nobody opens one
+	opening *opening // the attempt in progress, or nil
 }
 
-// opening is an attempt to open the shared session.
+// opening tracks an attempt to open the shared session, so that concurrent
+// callers can wait for it instead of opening sessions of their own.
 type opening struct {
-	done    chan struct{}      // closed when it ends
-	waiting int                // callers besides the one that has begun it
-	cancel  context.CancelFunc // set once the attempt continues only for the waiting callers
+	done    chan struct{}      // closed when the attempt ends
+	waiting int                // number of waiting callers, excluding the one that started the attempt
+	cancel  context.CancelFunc // set once the attempt runs in the background for the waiting callers
 }
 
-// get returns the session, and calls open if there is none or it has ended.
-// Concurrent callers wait for that call, unless stop is closed first. If their
-// context ends, explain says what the call was waiting for.
+// get returns the shared session. If there is none yet, or it has ended, get
+// calls open to create one.
+//
+// Only one call to open runs at a time. Concurrent callers wait for that call,
+// unless stop is closed or their context is done first. If a waiting caller's
+// context is done, get calls explain for an error that says what open was
+// waiting for.
 func (ss *sharedSession) get(
 	ctx context.Context, stop <-chan struct{},
 	open func(context.Context) (*Session, error), explain func(context.Context) error,
@@ -60,8 +66,13 @@ func (ss *sharedSession) get(
 	}
 }
 
-// attempt calls open. If its caller gives up, it goes on for as long as any other waits.
-// Otherwise callers with short deadlines could fail in turn, and keep a patient one waiting.
+// attempt calls open and stores the result.
+//
+// If open fails after the caller's context is done, and other callers are still
+// waiting, attempt calls open again in the background for as long as any of
+// them waits. Otherwise callers with short deadlines could take turns at
+// starting an attempt and failing, and keep a caller with a long deadline
+// waiting.
 func (ss *sharedSession) attempt(ctx context.Context, open func(context.Context) (*Session, error)) (*Session, error) {
 	s, err := open(ctx)
 	ss.mu.Lock()
@@ -77,7 +88,9 @@ func (ss *sharedSession) attempt(ctx context.Context, open func(context.Context)
 	return s, err
 }
 
-// leave notes that a caller has stopped waiting. The last one ends what goes on for it.
+// leave records that a caller has stopped waiting for the attempt o. If that
+// was the last waiting caller and the attempt is running in the background,
+// leave cancels the attempt and waits for it to end.
 func (ss *sharedSession) leave(o *opening) {
 	ss.mu.Lock()
 	o.waiting--

@@ -13,24 +13,30 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Znode is a znode as a read or a write has left it.
+// Znode is the state of one node of the tree, as a read found it or as a write
+// left it.
 type Znode struct {
 	Path string
-	Data string // immutable and shared: never copied
+	Data string // a string, so that it can be shared without being copied
 	Stat Stat
 }
 
-// Stat is a znode's metadata, as in ZooKeeper. Version counts the changes of its
-// data, Cversion those of its children, and Aversion those of its ACL.
+// Stat is a znode's metadata, with the same fields as in ZooKeeper. Version
+// counts the changes to the znode's data, Cversion the changes to its set of
+// children, and Aversion the changes to its ACL.
 type Stat struct {
-	Czxid, Mzxid, Pzxid         Zxid // of its creation, its last Set, the last change of its children
+	// Czxid is the zxid that created the znode, Mzxid is the zxid that last set
+	// its data, and Pzxid is the zxid that last changed its set of children.
+	Czxid, Mzxid, Pzxid Zxid
+
 	Ctime, Mtime                time.Time
 	Version, Cversion, Aversion int32
 	EphemeralOwner              SessionID
 	DataLength, NumChildren     int
 }
 
-// publicStat takes a pointer, because a copy would add 5 % to a local read.
+// publicStat converts a state.Stat to the exported type. It takes a pointer
+// because copying the argument would make a local read 5 % slower.
 func publicStat(s *state.Stat) Stat {
 	return Stat{
 		Czxid: s.Czxid, Mzxid: s.Mzxid, Pzxid: s.Pzxid, Ctime: time.UnixMilli(s.Ctime), Mtime: time.UnixMilli(s.Mtime),
@@ -39,19 +45,23 @@ func publicStat(s *state.Stat) Stat {
 	}
 }
 
-// publicZnode gives a backend's znode the path that a caller below prefix knows
-// it by.
+// publicZnode converts a backend's znode to the exported type, and removes the
+// session's prefix from its path.
 func publicZnode(prefix string, n *session.Node) Znode {
 	return Znode{state.TrimPrefix(prefix, n.Path), n.Data, publicStat(&n.Stat)}
 }
 
-// Zxid is an int64 that orders every write of the ensemble. It is the
-// replicated state's own counter, and every write request takes one, even if it
-// fails. It never repeats and never goes back, not even when a backup is
-// restored. With each new leader it jumps to the time in microseconds, so that
-// an ensemble which is put back to an older copy does not use the lost ones
-// again. That fails while it is ahead of the clock, as after a wrong time was
-// corrected: [the manual] has the steps for that case.
+// Zxid is a transaction ID: an int64 that orders all writes of the ensemble. It
+// comes from a counter in the replicated state, and every write request uses up
+// a zxid, even if the request fails. Zxids never repeat and never decrease, not
+// even when a backup is restored.
+//
+// Each time that a new leader takes over, the counter jumps to the current time
+// in microseconds. This prevents an ensemble that was reset to an older copy of
+// its data from reusing the zxids of the writes that it lost. The protection
+// does not work while the counter is ahead of the clock, for example after a
+// wrong clock has been corrected. See [the manual] for the steps to take in
+// that case.
 //
 // Its method is:
 //
@@ -60,9 +70,10 @@ func publicZnode(prefix string, n *session.Node) Znode {
 // [the manual]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 type Zxid = state.Zxid
 
-// Token is the zxid that created a znode, used as a fencing token. It strictly
-// increases from one holder of a lock to the next, for ever. It is an int64
-// without methods, so it prints in decimal.
+// Token is a fencing token: the zxid that created a znode, such as the znode of
+// a lock's holder. Each holder of a lock always has a greater token than the
+// holder before it, so another system can use tokens to reject requests from a
+// former holder. A Token is an int64 without methods, so it prints in decimal.
 type Token = state.Token
 
 // CreateMode says what kind of znode to create.
@@ -72,23 +83,27 @@ type Token = state.Token
 //	func (CreateMode) String() string // such as "ephemeral|sequential"
 type CreateMode = state.CreateMode
 
-// Modes can be combined: Ephemeral|Sequential|Parents. Container combines with
-// Parents alone. The parents that Parents creates are deleted like containers,
-// until they are written to.
+// Modes can be combined, as in Ephemeral|Sequential|Parents, except that
+// Container can be combined only with Parents.
+//
+// A parent that the Parents mode has created is deleted automatically when it
+// becomes empty, like a container, unless it has been written to since.
 const (
 	Persistent CreateMode = 0
-	Ephemeral  CreateMode = 1 << (iota - 1) // is deleted when its session ends
-	Sequential                              // a number from the parent is appended to the name
-	Container                               // is deleted, with its data, once it has lost its last child
-	Parents                                 // creates missing parents in the same transaction
+	Ephemeral  CreateMode = 1 << (iota - 1) // the znode is deleted when its session ends
+	Sequential                              // the parent's next sequence number is appended to the name
+	Container                               // the znode and its data are deleted after its last child
+	Parents                                 // missing parents are created in the same transaction
 )
 
-// AnyVersion matches every version, where a call takes one.
+// AnyVersion can be passed in place of an expected version, to make a call
+// apply whatever the znode's current version is.
 const AnyVersion int32 = -1
 
-// ValidPath reports whether path names a znode: absolute, without a trailing
-// slash, empty, "." or ".." segments, and without the characters ZooKeeper
-// refuses. The error is [ErrBadArguments].
+// ValidPath returns nil if path is a valid znode path, and an error that
+// matches [ErrBadArguments] otherwise. A valid path is absolute and has no
+// trailing slash, no empty, "." or ".." segments, and none of the characters
+// that ZooKeeper forbids.
 func ValidPath(path string) error {
 	if why := state.BadPath(path); why != "" {
 		return reject("path", path, ErrBadArguments, why)
@@ -96,16 +111,23 @@ func ValidPath(path string) error {
 	return nil
 }
 
-// Sequence returns the number at the end of a sequential znode's name. It is
-// false if the name does not end in at least ten digits.
+// Sequence returns the sequence number at the end of a sequential znode's name.
+// The result ok is false if the name does not end in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) { return zkpath.Sequence(path) }
 
-// Create creates a znode and returns it. Its path includes the sequence number,
-// if you asked for one. Data is copied, and nil is stored as null. The ACL is
-// [OpenACL]. For another ACL, or a time to live, use [OpCreate] and Do. Errors:
-// [ErrNodeExists], [ErrNoNode] (parent), [ErrNoChildrenForEphemerals], [ErrNoAuth],
-// [ErrQuotaExceeded], [ErrTooLarge], [ErrThrottled], [ErrBadArguments], [ErrNoSpace], and
-// those of every write.
+// Create creates a znode and returns it. With the [Sequential] mode, the
+// returned path includes the sequence number. Create copies data. A nil slice
+// is stored as null data, which Get returns as nil.
+//
+// The znode gets the session's default ACL, which is [OpenACL] unless the
+// Session came from [Session.WithACL] or [Session.WithParentACL]. To set
+// another ACL or a time to live, pass an [OpCreate] to [Session.Do].
+//
+// Create fails with [ErrNodeExists] if the znode exists, with [ErrNoNode] if
+// its parent does not exist, and with [ErrNoChildrenForEphemerals] if its
+// parent is ephemeral. It can also return the usual write errors, including
+// [ErrNoAuth], [ErrQuotaExceeded], [ErrTooLarge], [ErrThrottled],
+// [ErrBadArguments] and [ErrNoSpace].
 func (s *Session) Create(ctx context.Context, path string, data []byte, mode CreateMode) (Znode, error) {
 	o := OpCreate(path, data, mode)
 	r, err := s.Do(ctx, o)
@@ -115,25 +137,33 @@ func (s *Session) Create(ctx context.Context, path string, data []byte, mode Cre
 	return Znode{Path: r.Path, Data: o.step().Data, Stat: r.Stat}, nil
 }
 
-// Set replaces a znode's data if its version is the one given, or [AnyVersion].
-// Errors: [ErrNoNode], [ErrBadVersion], [ErrNoAuth], [ErrQuotaExceeded], [ErrTooLarge],
-// [ErrNoSpace], and those of every write.
+// Set replaces a znode's data, provided that version equals the znode's current
+// [Stat.Version]. Pass [AnyVersion] to skip that check.
+//
+// Set fails with [ErrNoNode] if the znode does not exist, and with
+// [ErrBadVersion] if the version does not match. It can also return the usual
+// write errors, including [ErrNoAuth], [ErrQuotaExceeded], [ErrTooLarge] and
+// [ErrNoSpace].
 func (s *Session) Set(ctx context.Context, path string, data []byte, version int32) (Stat, error) {
 	r, err := s.Do(ctx, OpSet(path, data, version))
 	return r.Stat, err
 }
 
-// Delete removes a znode without children if its version is the one given, or
-// [AnyVersion]. Errors: [ErrNoNode], [ErrNotEmpty], [ErrBadVersion], [ErrNoAuth], and
-// those of every write.
+// Delete deletes a znode, provided that version equals the znode's current
+// [Stat.Version]. Pass [AnyVersion] to skip that check.
+//
+// Delete fails with [ErrNoNode] if the znode does not exist, with [ErrNotEmpty]
+// if it has children, and with [ErrBadVersion] if the version does not match.
+// It can also return the usual write errors, including [ErrNoAuth].
 func (s *Session) Delete(ctx context.Context, path string, version int32) error {
 	_, err := s.Do(ctx, OpDelete(path, version))
 	return err
 }
 
-// DeleteTree removes a znode and everything below it in one transaction, so no
-// reader sees a part of it. It refuses more than 100,000 znodes with
-// [ErrTooLarge], because readers have to wait meanwhile.
+// DeleteTree deletes a znode and everything below it in one transaction, so no
+// reader sees a partly deleted subtree. Because readers have to wait during the
+// deletion, DeleteTree fails with [ErrTooLarge] if the subtree has more than
+// 100,000 znodes.
 func (s *Session) DeleteTree(ctx context.Context, path string) error {
 	if s.guard != nil {
 		return s.deleteTreeGuarded(ctx, path)
@@ -142,36 +172,47 @@ func (s *Session) DeleteTree(ctx context.Context, path string) error {
 	return err
 }
 
-// ReadOption says how fresh a read must be. The zero value is [ReadYourWrites].
+// ReadOption specifies how up to date the result of a read must be. The zero
+// value is [ReadYourWrites].
 type ReadOption time.Duration
 
 const (
-	// ReadYourWrites is the default: it reads the state of the session's member,
-	// which is never behind this session's writes and events. It needs no quorum,
-	// except that a member that has restarted must have caught up once. On a
-	// Remote it waits for a connection.
+	// ReadYourWrites is the default. It reads the copy of the tree on the
+	// session's member, which always reflects the session's own writes and the
+	// watch events that the session has received.
+	//
+	// Such a read works without a quorum, except that a member must have caught
+	// up with the ensemble once since it restarted. On a Remote, the read waits
+	// until there is a connection.
 	ReadYourWrites ReadOption = iota
 	// Local is the same as ReadYourWrites.
 	//
 	// Deprecated: pass no option.
 	Local
-	// Linearizable reads what is current: it reflects every write that was
-	// acknowledged anywhere before the read began. It costs one message round
-	// through the leader, no log entry.
+	// Linearizable makes a read reflect every write that was acknowledged, on
+	// any member, before the read began. It costs one round of messages through
+	// the leader, but writes no log entry.
 	Linearizable
 )
 
-// Fresh makes a read reflect every write that was acknowledged more than d
-// before it began, or fail with [ErrStale]. A member confirms with a quorum that
-// it is current once every [Config.Heartbeat]. If that was longer ago than d, the
-// read asks again, and waits for at most [Config.Election]. On a Remote it also
-// fails if no member answers within d, or within a sixth of the session's
-// timeout if that is longer.
+// Fresh returns a ReadOption that limits how stale a read can be. The read
+// reflects every write that was acknowledged more than d before the read began,
+// or else it fails with [ErrStale].
+//
+// A member confirms with a quorum that it is up to date once every
+// [Config.Heartbeat]. If the last confirmation is older than d, the read
+// requests a new one, and waits for it for at most [Config.Election].
+//
+// On a Remote, the read also fails if no member answers within d, or within a
+// sixth of the session's timeout if that is longer.
 func Fresh(d time.Duration) ReadOption { return -ReadOption(max(d, 1)) }
 
-// beginRead maps and checks the path of a read, and waits until the backend is
-// as fresh as opts demand. It sets at.Full in place, because copying a Target
-// that was just built costs a local read several percent.
+// beginRead prepares a read. It adds the session's prefix to the path,
+// validates the path, and waits until the backend is as up to date as opts
+// require.
+//
+// It sets at.Full in place, because copying a newly built Target would slow a
+// local read down by several percent.
 func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []ReadOption) error {
 	at.Full = state.AddPrefix(s.prefix, at.Path)
 	if err := at.Check(); err != nil {
@@ -180,14 +221,14 @@ func (s *Session) beginRead(ctx context.Context, at *session.Target, opts []Read
 	return s.awaitFresh(ctx, at, opts)
 }
 
-// awaitFresh checks ctx and the session, and applies the options of a read in
-// order.
+// awaitFresh fails if ctx is done or the session has ended. Otherwise it waits
+// until the backend satisfies each of the read options in turn.
 func (s *Session) awaitFresh(ctx context.Context, at *session.Target, opts []ReadOption) error {
 	if err := s.lease.Check(ctx, at.Op, at.Path); err != nil {
 		return public(err)
 	}
 	for _, opt := range opts {
-		if opt == ReadYourWrites || opt == Local { // every read is that fresh
+		if opt == ReadYourWrites || opt == Local { // every read already meets this guarantee
 			continue
 		}
 		if err := s.lease.Backend.Sync(ctx, *at, session.ReadOption(opt)); err != nil {
@@ -197,14 +238,16 @@ func (s *Session) awaitFresh(ctx context.Context, at *session.Target, opts []Rea
 	return nil
 }
 
-// Sync returns once the session's member has applied everything that was
-// acknowledged anywhere before the call. A read after it is linearizable.
+// Sync blocks until the session's member has applied every write that was
+// acknowledged, on any member, before the call. A read that follows Sync is
+// therefore linearizable.
 func (s *Session) Sync(ctx context.Context) error {
 	return s.awaitFresh(ctx, &session.Target{Op: "sync"}, []ReadOption{Linearizable})
 }
 
-// Get returns a copy of a znode's data, or nil if it is null, and its Stat.
-// Errors: [ErrNoNode], [ErrNoAuth].
+// Get returns a copy of a znode's data, and its Stat. The data is nil if the
+// znode has null data, which is what writing a nil slice stores. Get can fail
+// with [ErrNoNode] or [ErrNoAuth].
 func (s *Session) Get(ctx context.Context, path string, opt ...ReadOption) ([]byte, Stat, error) {
 	return s.get(ctx, path, opt, nil)
 }
@@ -221,7 +264,8 @@ func (s *Session) get(ctx context.Context, path string, opts []ReadOption, r *wa
 	return data, publicStat(&st), nil
 }
 
-// GetString is [Session.Get] without the copy.
+// GetString is like [Session.Get], but returns the data as a string, which
+// avoids copying it.
 func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption) (string, Stat, error) {
 	at := session.Target{Op: "get", Path: path}
 	if err := s.beginRead(ctx, &at, opt); err != nil {
@@ -234,8 +278,8 @@ func (s *Session) GetString(ctx context.Context, path string, opt ...ReadOption)
 	return n.Data, publicStat(&n.Stat), nil
 }
 
-// Exists returns a znode's Stat. It is false if there is no such znode. Error:
-// [ErrNoAuth].
+// Exists reports whether a znode exists, and returns its Stat if it does. A
+// missing znode is not an error. Exists can fail with [ErrNoAuth].
 func (s *Session) Exists(ctx context.Context, path string, opt ...ReadOption) (Stat, bool, error) {
 	return s.exists(ctx, path, opt, nil)
 }
@@ -252,9 +296,12 @@ func (s *Session) exists(ctx context.Context, path string, opts []ReadOption, r 
 	return publicStat(&st), true, nil
 }
 
-// Children returns the names of a znode's children in byte order, and its Stat.
-// Errors: [ErrNoNode], [ErrNoAuth], and on a Remote [ErrTooLarge] above 64 MiB of
-// names. For large directories use [Session.ChildrenSeq].
+// Children returns the names of a znode's children, sorted in byte order, and
+// the znode's Stat. If there are very many children, use [Session.ChildrenSeq]
+// instead.
+//
+// Children can fail with [ErrNoNode] or [ErrNoAuth]. On a Remote it fails with
+// [ErrTooLarge] if the names add up to more than 64 MiB.
 func (s *Session) Children(ctx context.Context, path string, opt ...ReadOption) ([]string, Stat, error) {
 	return s.children(ctx, path, opt, nil)
 }
@@ -273,13 +320,17 @@ func (s *Session) children(
 	return names, publicStat(&st), nil
 }
 
-// ChildrenSeq yields the names of a znode's children in byte order, from the
-// one after the name after, or all for "". It reads them in pages. So it may or
-// may not show changes that are made meanwhile, but it yields every child that
-// is there all the time, once.
+// ChildrenSeq returns an iterator over the names of a znode's children, sorted
+// in byte order. It starts with the first name that sorts after the argument
+// after. Pass "" to get all names.
+//
+// The names are read one page at a time, so children that are created or
+// deleted during the iteration may or may not appear. A child that exists
+// throughout the iteration is yielded exactly once.
 func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
-		// Copies, because the caller may range over the sequence again.
+		// Work on copies of the arguments, because the loop changes them and
+		// the caller may range over the iterator again.
 		at, after, opt := s.target("children", path), after, opt
 		for buf := []string(nil); ; {
 			if err := s.beginRead(ctx, &at, opt); err != nil {
@@ -304,19 +355,24 @@ func (s *Session) ChildrenSeq(ctx context.Context, path, after string, opt ...Re
 	}
 }
 
-// FullPath returns what a valid path of this Session is called in the whole tree: it
-// adds the prefixes of [Session.Sub].
+// FullPath converts a path that is relative to this Session to the
+// corresponding path in the whole tree, by adding the prefixes set with
+// [Session.Sub]. The path must be valid.
 func (s *Session) FullPath(path string) string { return state.AddPrefix(s.prefix, path) }
 
-// Sequential yields the children of a znode that have a sequence number, in the
-// order of these numbers, whatever their names start with. It reads them in
-// pages, as [Session.ChildrenSeq] does, and leaves out those that the session may not read.
+// Sequential returns an iterator over those children of a znode whose names end
+// in a sequence number. It yields them in the order of their sequence numbers,
+// regardless of how the names begin, and omits children that the session may
+// not read.
+//
+// Like [Session.ChildrenSeq], it reads the children one page at a time.
 func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return s.SequentialAfter(ctx, path, "", opt...)
 }
 
-// SequentialAfter is [Session.Sequential] from the child that follows the name after.
-// No child need have that name any more. With "" it yields all children.
+// SequentialAfter is like [Session.Sequential], but starts with the child that
+// follows the child named after. That child does not have to exist any more. If
+// after is "", the iteration starts with the first child.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		at, after, opt := s.target("children", path), after, opt
@@ -344,12 +400,21 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 	}
 }
 
-// Preceding returns the nearest sibling before path, in the order of sequence
-// numbers, whose name matches. It is false if there is none. If the nearest one
-// matches, it takes O(log n), or one round trip on a Remote. On a member match
-// runs under the state's lock, so it must only look at the name. If the session
-// may not read the sibling, it gets only its path, which Children shows too.
-// Errors: [ErrNoNode] if path is gone, [ErrNoAuth].
+// Preceding finds the predecessor of a sequential znode, as a lock's waiter
+// does to find the znode that it should watch. Among the siblings of path that
+// come before it in the order of sequence numbers, it returns the nearest one
+// for whose name match returns true. The boolean result is false if there is no
+// such sibling.
+//
+// On a member, match runs while the lock on the tree is held, so it must do
+// nothing but examine the name. If match accepts the nearest sibling, Preceding
+// takes O(log n) time, or one round trip on a Remote.
+//
+// If the session may not read the sibling, only the Path of the result is set,
+// which reveals no more than Children does.
+//
+// Preceding fails with [ErrNoNode] if path does not exist, and can fail with
+// [ErrNoAuth].
 func (s *Session) Preceding(
 	ctx context.Context, path string, match func(name string) bool, opt ...ReadOption,
 ) (Znode, bool, error) {
@@ -370,10 +435,11 @@ func (s *Session) Preceding(
 	return publicZnode(s.prefix, &n), true, nil
 }
 
-// Walk yields root and everything below it as it was at one zxid, with the
-// children of each directory in order. If the session may not read a znode, it
-// leaves out that znode and everything below it. It reads a View, and so can
-// fail with [ErrViewExpired].
+// Walk returns an iterator over root and all znodes below it, as they were at a
+// single zxid. The children of each znode are yielded in order. If the session
+// may not read a znode, Walk omits that znode and everything below it.
+//
+// Walk reads from a [View], so it can fail with [ErrViewExpired].
 func (s *Session) Walk(ctx context.Context, root string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		if err := s.View(ctx, func(v *View) error { return v.walk(ctx, root, yield) }, opt...); err != nil {

@@ -12,13 +12,15 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Op is one step of a transaction. Build it with the functions below; the zero
-// Op is invalid. An Op is a plain value and may be used again.
+// Op is one operation of a transaction. Build it with a function such as
+// [OpCreate] or [OpSet], and pass it to [Session.Txn] or [Session.Do]. The zero
+// Op is invalid. An Op is an immutable value, so it can be reused.
 type Op struct {
-	of *state.Op // It never changes. A pointer keeps an Op cheap to copy.
+	of *state.Op // never modified; a pointer keeps an Op cheap to copy
 }
 
-// step is what the Op does.
+// step returns the internal form of the operation. For the zero Op it returns
+// an empty operation, which is rejected as invalid when it is submitted.
 func (o Op) step() *state.Op {
 	if o.of == nil {
 		return &state.Op{}
@@ -26,49 +28,56 @@ func (o Op) step() *state.Op {
 	return o.of
 }
 
-// OpCreate creates a znode. Data is copied; nil is stored as null. The default
-// ACL is [OpenACL], or that of [Session.WithACL] or [Session.WithParentACL].
+// OpCreate returns an operation that creates a znode. It copies data, and a nil
+// slice is stored as null data. Unless you call [Op.WithACL], the znode gets
+// [OpenACL], or the session's default ACL if one was set with [Session.WithACL]
+// or [Session.WithParentACL].
 func OpCreate(path string, data []byte, mode CreateMode) Op {
 	return Op{&state.Op{Kind: state.Create, Path: path, Data: string(data), Null: data == nil, Mode: mode}}
 }
 
-// OpSet replaces a znode's data if its version is the one given, or [AnyVersion].
+// OpSet returns an operation that replaces a znode's data, provided that
+// version equals the znode's current version. Pass [AnyVersion] to skip that
+// check.
 func OpSet(path string, data []byte, version int32) Op {
 	return Op{&state.Op{Kind: state.Set, Path: path, Data: string(data), Null: data == nil, Version: version}}
 }
 
-// OpDelete removes a znode without children if its version is the one given, or
-// [AnyVersion].
+// OpDelete returns an operation that deletes a znode, provided that the znode
+// has no children and that version equals its current version. Pass
+// [AnyVersion] to skip the version check.
 func OpDelete(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Delete, Path: path, Version: version}}
 }
 
-// OpCheck fails the transaction unless the znode exists with that version, or
-// [AnyVersion].
+// OpCheck returns an operation that fails the transaction unless the znode
+// exists and has the given version. With [AnyVersion], the znode only has to
+// exist.
 func OpCheck(path string, version int32) Op {
 	return Op{&state.Op{Kind: state.Check, Path: path, Version: version}}
 }
 
-// OpCheckCreated fails the transaction with [ErrGuard] unless the znode exists
-// and was created at t. So it notices if the znode was deleted and created
-// again.
+// OpCheckCreated returns an operation that fails the transaction with
+// [ErrGuard] unless the znode exists and was created at the zxid t. Unlike a
+// version check, it detects that the znode has been deleted and created again.
 func OpCheckCreated(path string, t Token) Op {
 	return Op{&state.Op{Kind: state.CheckCreated, Path: path, Token: t}}
 }
 
-// OpCheckAbsent fails the transaction with [ErrGuard] if the znode exists.
+// OpCheckAbsent returns an operation that fails the transaction with [ErrGuard]
+// if the znode exists.
 func OpCheckAbsent(path string) Op {
 	return Op{&state.Op{Kind: state.CheckAbsent, Path: path}}
 }
 
-// Cmp says how to compare a number with a limit.
+// Cmp is a comparison operator for [OpCheckChildren].
 //
 // Its method is:
 //
 //	func (Cmp) String() string // the operator, such as "<="
 type Cmp = state.Cmp
 
-// The comparisons of OpCheckChildren.
+// The comparison operators that OpCheckChildren accepts.
 const (
 	Less Cmp = iota
 	LessEq
@@ -77,75 +86,93 @@ const (
 	Greater
 )
 
-// OpCheckChildren fails the transaction with [ErrGuard] unless the number of the
-// znode's children compares with n as cmp says. A missing znode has none.
+// OpCheckChildren returns an operation that compares the number of a znode's
+// children with n, and fails the transaction with [ErrGuard] if the comparison
+// is false. For example, OpCheckChildren(path, Less, 10) requires fewer than 10
+// children. A znode that does not exist counts as having no children.
 func OpCheckChildren(path string, cmp Cmp, n int) Op {
 	return Op{&state.Op{Kind: state.CheckChildren, Path: path, Cmp: cmp, N: int64(n)}}
 }
 
-// OpSetACL replaces a znode's access control list if its aversion is the one
-// given, or [AnyVersion].
+// OpSetACL returns an operation that replaces a znode's access control list,
+// provided that version equals the znode's [Stat.Aversion]. Pass [AnyVersion]
+// to skip that check.
 func OpSetACL(path string, acl []ACL, version int32) Op {
 	return Op{&state.Op{Kind: state.SetACL, Path: path, Version: version, ACL: storedACL(acl)}}
 }
 
-// OpAdvanceSequence gives the next sequential child of a znode at least the
-// number next, which is from 0 to 10^15, or to 10^10 until all members are
-// upgraded. It is for copies of a tree, so that no number is used twice. It never
-// lowers the counter, and fires no watch. Cversion rises by two for each skipped
-// number.
+// OpAdvanceSequence returns an operation that raises a znode's sequence
+// counter, so that its next sequential child gets a number of at least next. It
+// is meant for tools that copy a tree, so that the copy does not reuse sequence
+// numbers.
 //
-// It needs [PermCreate] on the znode. Errors: [ErrNoNode],
-// [ErrNoChildrenForEphemerals], [ErrBadArguments] also for /zookeeper and below, and
-// [ErrUnimplemented] until all members are upgraded. A client of an older member gets
-// [ErrMarshalling].
+// The operation never lowers the counter, and fires no watch. The znode's
+// Cversion rises by two for each number that is skipped. The value of next must
+// be between 0 and 10^15. Until all members are upgraded, the upper limit is
+// 10^10.
+//
+// The session needs [PermCreate] on the znode. The operation can fail with:
+//
+//   - [ErrNoNode] or [ErrNoChildrenForEphemerals].
+//   - [ErrBadArguments], which includes any path at or below /zookeeper.
+//   - [ErrUnimplemented] until all members run a release that supports the
+//     operation. A client that is connected to an older member gets
+//     [ErrMarshalling].
 func OpAdvanceSequence(path string, next int64) Op {
 	return Op{&state.Op{Kind: state.Advance, Path: path, N: next}}
 }
 
-// WithTTL gives a create a time to live. The znode is deleted once it has no
-// children and has not been Set for d, which is between one millisecond and 34
-// years. The leader deletes it within a second of that time. It works only with
-// Persistent and Sequential.
+// WithTTL returns a copy of a create operation that gives the new znode a time
+// to live (TTL). The znode is deleted once it has no children and its data has
+// not been set for the duration d. The leader deletes it within a second of
+// that time. The duration must be between one millisecond and 34 years, and
+// only the modes Persistent and Sequential can have a TTL.
 //
-// The znode may be late by the time for which all voters were down. If they
-// crashed, that normally adds up to a minute. It is early only if their clocks
-// were set forward meanwhile. In a backup, it is as old as at the last write.
+// If all voters are down for a while, the deletion may be delayed by the length
+// of that outage. If the voters crashed, there is normally a further delay of
+// up to a minute. The znode is deleted early only if the voters' clocks were
+// set forward during the outage. In a backup, the znode has the age that it had
+// at the time of the backup's last write.
 //
-// With OpCheckChildren, OpAdvanceSequence and OpClaimRun it is ErrBadArguments. All
-// other steps ignore it: a set neither adds a time to live nor changes its length.
+// WithTTL makes an OpCheckChildren, OpAdvanceSequence or OpClaimRun fail with
+// ErrBadArguments. All other operations ignore it. In particular, an OpSet can
+// neither add a TTL to a znode nor change the length of its TTL.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	switch step.Kind {
 	case state.Create:
 		step.N, step.HasTTL = d.Milliseconds(), true
 	case state.CheckChildren, state.Advance, state.ClaimRun:
-		step = state.Op{Path: step.Path, HasTTL: true} // a step without a kind is refused
+		step = state.Op{Path: step.Path, HasTTL: true} // validation rejects an operation without a Kind
 	}
 	return Op{&step}
 }
 
-// WithACL gives a create or a claim its access control list, and replaces that of
-// [OpSetACL]. All other steps ignore it: a set does not change who has access.
+// WithACL returns a copy of the operation that uses the given access control
+// list. For a create or a claim, acl becomes the ACL of the new znode. For
+// [OpSetACL], it replaces the list that was passed to that function. All other
+// operations ignore it. In particular, an OpSet never changes who has access to
+// a znode.
 func (o Op) WithACL(acl ...ACL) Op {
 	step := *o.step()
 	step.ACL = storedACL(acl)
 	return Op{&step}
 }
 
-// Path returns the path that the step is about.
+// Path returns the path that the operation applies to.
 func (o Op) Path() string { return o.step().Path }
 
-// Name says what the step does: "create", "set", "delete", "check", "check
-// created", "check absent", "check children", "set acl", "claim", "claim run" or
-// "advance sequence"; "op" for the zero Op.
+// Name returns the kind of the operation: "create", "set", "delete", "check",
+// "check created", "check absent", "check children", "set acl", "claim", "claim
+// run" or "advance sequence". For the zero Op it returns "op".
 func (o Op) Name() string { return o.step().Kind.String() }
 
-// Mode returns the mode of a create.
+// Mode returns the [CreateMode] of a create operation.
 func (o Op) Mode() CreateMode { return o.step().Mode }
 
-// Data returns a copy of what a create, a set or a claim writes. It is nil for
-// null, and for all other steps.
+// Data returns a copy of the data that a create, set or claim operation writes.
+// It returns nil if the operation writes null data, and for all other kinds of
+// operation.
 func (o Op) Data() []byte {
 	step := o.step()
 	if step.Null || step.Kind != state.Create && step.Kind != state.Set && !step.Kind.Claims() {
@@ -154,10 +181,11 @@ func (o Op) Data() []byte {
 	return []byte(step.Data)
 }
 
-// AppendText appends everything that makes up the step, as one line. The line
-// is the same in all versions of this package, so you can make checksums of it
-// and compare it. It never fails. The line has the data in it, so do not log
-// it.
+// AppendText appends a complete description of the operation to b, as one line
+// of text. The format is the same in all versions of this package, so you can
+// compare such lines or compute checksums of them. The error is always nil.
+//
+// The line includes the operation's data, so do not write it to a log.
 func (o Op) AppendText(b []byte) ([]byte, error) {
 	step := o.step()
 	b = append(b, step.Kind.String()...)
@@ -200,10 +228,10 @@ func (o Op) AppendText(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// Result is the outcome of one step of a transaction.
+// Result is the outcome of one operation of a transaction.
 type Result struct {
-	Path string // final path, sequence included
-	Stat Stat   // after the step; zero for deletes and checks
+	Path string // the znode's final path, including any sequence number
+	Stat Stat   // the znode's Stat after the operation; zero for deletes and checks
 }
 
 // Do performs a single operation, such as an [OpCreate] with a time to live.
@@ -215,28 +243,37 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 	return results[0], nil
 }
 
-// Txn performs all steps or none, under one zxid. Each step is checked against
-// what the earlier ones would leave, and no reader sees a part of the
-// transaction. If a step fails, errors.AsType finds a [*TxnError]. A transaction
-// may have no steps, and has at most [Config.MaxTxnOps]. They create at most
-// 20,000 missing parents, and each counts once more for every 512 bytes of its
-// path.
+// Txn applies several operations atomically: either all of them take effect,
+// under one zxid, or none does. Each operation is checked against the state
+// that the earlier operations would produce, and no reader sees a partly
+// applied transaction. If an operation fails, the error wraps a [*TxnError]
+// that identifies the operation. Use errors.AsType to get it.
+//
+// A transaction may be empty, and can have at most [Config.MaxTxnOps]
+// operations. Together, its operations can create at most 20,000 missing
+// parents. For this limit, a parent counts as one more for every 512 bytes of
+// its path.
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }
 
-// TxnLate is [Session.Txn] for callers that have to clean up after themselves. If ctx
-// ends while the transaction's outcome is unknown, TxnLate returns as Txn does,
-// with MaybeApplied, and the transaction goes on. When it is over, the session
-// calls late once, on a goroutine of its own, with what Txn would have
-// returned. In all other cases it does not call late.
+// TxnLate is like [Session.Txn], but still reports the outcome if the caller
+// stops waiting for it. It is for callers that must clean up if the transaction
+// is applied after all, for example by deleting a znode that it created.
 //
-// On a Remote, the reason for a refusal may be lost with a connection. late then
-// gets [ErrUnavailable] without MaybeApplied.
+// If ctx is done while the outcome is unknown, TxnLate returns an error for
+// which [MaybeApplied] is true, as Txn does, and the transaction continues in
+// the background. When the transaction finishes, the session calls late once,
+// on a separate goroutine, with the values that Txn would have returned. In all
+// other cases, late is not called.
 //
-// [Member.Close] waits for late, within its limit, so late must not close the member.
-// Once the member is stopping, writes in late are refused with [ErrClosed].
-// [Remote.Close] does not wait for late.
+// On a Remote, a broken connection can lose the reason why a transaction was
+// rejected. The function late then gets [ErrUnavailable], and MaybeApplied is
+// false for that error.
+//
+// [Member.Close] waits for late to return, up to its own time limit, so late
+// must not close the member. Once the member is stopping, any writes that late
+// makes fail with [ErrClosed]. [Remote.Close] does not wait for late.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {
@@ -253,7 +290,8 @@ func (s *Session) transact(ctx context.Context, op string, ops ...Op) ([]Result,
 	return s.write(ctx, &session.Write{Op: op, Path: onlyPath(ops)}, ops)
 }
 
-// onlyPath returns the path of a transaction with one step, and otherwise "".
+// onlyPath returns the path of the operation if ops has exactly one, and ""
+// otherwise.
 func onlyPath(ops []Op) string {
 	if len(ops) == 1 {
 		return ops[0].Path()
@@ -281,8 +319,9 @@ func (s *Session) submit(ctx context.Context, w *session.Write, ops []Op) (state
 	return s.lease.Write(ctx, w, len(ops), func(i int) *state.Op { return s.withDefaultACL(ops[i].step()) })
 }
 
-// results turns an outcome into what the caller sees. With explain, the error
-// of a step that has failed gives the reason.
+// results converts the outcome of a transaction to the results or the error
+// that the caller gets. If explain is set, the error of a failed operation
+// includes an explanation in addition to its code.
 func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) ([]Result, error) {
 	out = s.guard.Strip(out)
 	switch {
@@ -303,10 +342,15 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) 
 	return results, nil
 }
 
-// txnError returns the error of a transaction that the state has refused.
+// txnError builds the error for a transaction that the replicated state has
+// rejected. For a call of Txn, the error wraps a TxnError if the outcome has a
+// result for each operation.
 func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool) error {
 	stepError := func(op string, o Op) error {
-		if out.Code == ErrThrottled && len(out.Steps) > 0 { // without steps, too many writes are under way
+		// ErrThrottled from an operation means that the session has too many
+		// ephemeral znodes. If the outcome has no operations, the code instead
+		// means that too many writes are in flight.
+		if out.Code == ErrThrottled && len(out.Steps) > 0 {
 			return public(s.lease.RejectEphemeral(op, o.Path()))
 		}
 		why := ""
@@ -334,23 +378,34 @@ func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool
 	return e
 }
 
-// Guarded returns a Session with the same id and for the same paths. Each
-// write through it depends on checks: [OpCheck], [OpCheckCreated], [OpCheckAbsent]
-// and [OpCheckChildren]. If s has checks already, they count too. They are the
-// first steps of the write's own transaction, so nothing can come in between.
-// The write's results, the index of a [TxnError], and [Config.MaxTxnOps] do not
-// count them. Reads and watches do not depend on them.
+// Guarded returns a Session whose writes are applied only if the given checks
+// hold. It is a way to fence writes, for example so that they fail once a lock
+// has been lost. Each of steps must be an [OpCheck], [OpCheckCreated],
+// [OpCheckAbsent] or [OpCheckChildren]. If s is already guarded, its checks
+// apply too. Reads and watches are not affected.
 //
-// If the checks refuse a write, it fails with [ErrRolledBack], so that no retry loop
-// takes it for a conflict. The error wraps what lost returns.
+// The checks run as the first operations of each write's own transaction, so no
+// other write can come between the checks and the write. They do not appear in
+// the write's results, and do not count towards the index of a [TxnError] or
+// towards [Config.MaxTxnOps].
 //
-// lost may be nil, and must not block. It is called before each write, since it may
-// know earlier than the ensemble that the checks will fail. The write goes ahead if
-// it returns nil.
-// After the checks have failed it is called with refused set to true.
+// If a check fails, the write fails with [ErrRolledBack] instead of the check's
+// own error, so that a retry loop does not mistake the failure for a version
+// conflict.
 //
-// Through such a Session [Session.DeleteTree] deletes at most Config.MaxTxnOps znodes.
-// Close does nothing, because the session belongs to the caller of Guarded.
+// The function lost lets the caller supply the reason for the failure, which
+// the write's error then wraps. It may be nil, and must not block. It is called
+// at two points:
+//
+//   - Before each write, with refused set to false, because the caller may know
+//     earlier than the ensemble that the checks will fail. The write is sent
+//     only if lost returns nil.
+//   - After the checks have failed, with refused set to true.
+//
+// The result is another handle to the same session as s, with the same ID and
+// path prefix. Its Close method does nothing, because the session belongs to
+// the caller of Guarded. Its [Session.DeleteTree] method can delete at most
+// Config.MaxTxnOps znodes.
 func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	if lost == nil {
 		lost = func(bool) error { return nil }
@@ -380,15 +435,17 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: g, acl: s.acl}
 }
 
-// Unguarded returns a Session with the same id and for the same paths,
-// without the checks of Guarded. Use it to release something after the checks
-// have stopped holding.
+// Unguarded returns a handle to the same session as s, with the same ID and
+// path prefix, but without the checks that [Session.Guarded] added. Use it to
+// release a resource after the checks have stopped holding.
 func (s *Session) Unguarded() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, acl: s.acl}
 }
 
-// deleteTreeGuarded deletes each znode by a step of its own, because the state
-// allows no check in one transaction with a DeleteTree step.
+// deleteTreeGuarded implements DeleteTree for a guarded Session. The replicated
+// state does not allow checks in the same transaction as a DeleteTree
+// operation, so this function lists the subtree and deletes it in a transaction
+// with one OpDelete per znode.
 func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 	for last := 0; ; {
 		var steps []Op
@@ -404,10 +461,12 @@ func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 		switch CodeOf(err) {
 		case 0:
 			slices.Reverse(steps)
-		case ErrViewExpired: // as when a client has moved
+		case ErrViewExpired: // for example, the client has reconnected to another member
 			continue
 		case ErrNoNode, ErrNoAuth:
-			steps = []Op{OpDelete(path, AnyVersion)} // the delete returns the same error, unless a guard fails first
+			// Submit a delete anyway. It fails with the same error, unless one
+			// of the guard's checks fails first.
+			steps = []Op{OpDelete(path, AnyVersion)}
 		default:
 			return err
 		}
@@ -418,6 +477,9 @@ func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 			}
 			return err
 		}
-		last = len(steps) // the tree has changed meanwhile: retry, unless its size is the same again
+		// The subtree changed between the listing and the transaction, so try
+		// again. Remember its size, in order to give up if the next attempt
+		// fails with the same number of znodes.
+		last = len(steps)
 	}
 }

@@ -11,19 +11,24 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// View is the tree as it was at one zxid. You can use it inside the function
-// that it is given to. Opening it takes constant time, and does not hold up
-// others. While it is open, the member keeps the old content of whatever
-// changes. All Views of a member together may keep 256 MiB of that. Beyond it
-// the oldest View ends, and its methods fail with [ErrViewExpired]. A View is for
-// one goroutine, except that calls of Get may overlap each other.
+// View is a consistent, read-only snapshot of the tree at one zxid. Get one
+// from [Session.View] or [Member.View], and use it only inside the function
+// that you pass to those methods. A View is not safe for concurrent use, except
+// that calls of Get may run concurrently with each other.
 //
-// On a Remote the member holds the View, and reading it takes round trips. It
-// also ends when its connection does, with an error that matches ErrViewExpired
-// and [ErrUnavailable].
+// Opening a View takes constant time and does not block other readers or
+// writers. While it is open, the member keeps the old content of every znode
+// that changes. All Views on a member can keep 256 MiB of old content in total.
+// Beyond that limit the oldest View expires, and its methods fail with
+// [ErrViewExpired].
+//
+// On a Remote, the snapshot stays on the member, so reading from it takes round
+// trips. Such a View also expires if its connection is lost, and its methods
+// then fail with an error that matches both ErrViewExpired and
+// [ErrUnavailable].
 type View struct {
 	source session.View
-	prefix string // of the Session, see Session.Sub
+	prefix string // the Session's path prefix; see Session.Sub
 	done   atomic.Bool
 }
 
@@ -42,9 +47,10 @@ func (s *Session) View(ctx context.Context, fn func(*View) error, opt ...ReadOpt
 	return (&View{source: source, prefix: s.prefix}).run(fn)
 }
 
-// View calls fn with a snapshot of the whole tree. It checks no permissions, so
-// it is for trusted code. After a start it waits until the member has caught
-// up, and fails with [ErrUnavailable] if there is no leader.
+// View calls fn with a snapshot of the whole tree. It ignores ACLs, so it is
+// only for trusted code. If the member has not yet caught up with the ensemble
+// since it started, View waits for that, and fails with [ErrUnavailable] if
+// there is no leader.
 func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if ctx != nil && fn == nil {
 		return badFunction("view", "")
@@ -61,8 +67,8 @@ func (v *View) run(fn func(*View) error) error {
 	return fn(v)
 }
 
-// checkOpen rejects a call after the function that was given the View has
-// returned.
+// checkOpen returns ErrClosed if the View is used after the callback that
+// received it has returned.
 func (v *View) checkOpen(op, path string) error {
 	if v.done.Load() {
 		return &Error{Op: op, Path: path, Code: ErrClosed}
@@ -74,11 +80,11 @@ func (v *View) target(op, path string) session.Target {
 	return session.Target{Op: op, Path: path, Full: state.AddPrefix(v.prefix, path)}
 }
 
-// Zxid returns the zxid whose state the View shows.
+// Zxid returns the zxid at which the snapshot was taken.
 func (v *View) Zxid() Zxid { return v.source.Zxid() }
 
-// Get returns a znode. Errors: [ErrNoNode], [ErrNoAuth], [ErrViewExpired],
-// [ErrBadArguments].
+// Get returns the znode at path as it was in the snapshot. It can fail with
+// [ErrNoNode], [ErrNoAuth], [ErrViewExpired] or [ErrBadArguments].
 func (v *View) Get(path string) (z Znode, err error) {
 	if err := v.checkOpen("get", path); err != nil {
 		return Znode{}, err
@@ -90,7 +96,8 @@ func (v *View) Get(path string) (z Znode, err error) {
 	return publicZnode(v.prefix, &n), nil
 }
 
-// Children yields the names of a znode's children in byte order.
+// Children returns an iterator over the names of a znode's children, sorted in
+// byte order.
 func (v *View) Children(path string) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for at, after := v.target("children", path), ""; ; {
@@ -115,8 +122,8 @@ func (v *View) Children(path string) iter.Seq2[string, error] {
 	}
 }
 
-// Prev returns the name of the child of path that comes before name in byte
-// order. It is false if there is none.
+// Prev returns the name of the child of path that directly precedes name in
+// byte order. The result ok is false if there is no such child.
 func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
 	if err := v.checkOpen("prev", path); err != nil {
 		return "", false, err
@@ -125,9 +132,9 @@ func (v *View) Prev(path, name string) (prev string, ok bool, err error) {
 	return prev, ok, public(err)
 }
 
-// Walk yields root and everything below it, parents before their children, with
-// the children of each directory in byte order. If the session may not read a
-// znode, it leaves out that znode and everything below it.
+// Walk returns an iterator over root and all znodes below it. It yields parents
+// before their children, and the children of each znode in byte order. If the
+// session may not read a znode, Walk omits that znode and everything below it.
 func (v *View) Walk(root string) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		if err := v.walk(context.Background(), root, yield); err != nil {
@@ -136,8 +143,8 @@ func (v *View) Walk(root string) iter.Seq2[Znode, error] {
 	}
 }
 
-// walk yields the znodes of Walk until ctx is canceled. It returns an error
-// instead of yielding it.
+// walk implements View.Walk and Session.Walk. It stops when ctx is done. It
+// returns any error instead of passing it to yield.
 func (v *View) walk(ctx context.Context, root string, yield func(Znode, error) bool) error {
 	w := v.source.Walk(v.target("walk", root))
 	for {

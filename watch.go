@@ -16,28 +16,31 @@ import (
 // EventType says what happened to a znode.
 type EventType uint8
 
-// What an Event reports. The first four are ZooKeeper's, with its numbers.
+// The types of [Event]. The first four also exist in ZooKeeper, and have the
+// same values there.
 const (
 	EventCreated EventType = iota + 1
 	EventDeleted
-	EventChanged  // data
+	EventChanged  // the znode's data was set
 	EventChildren // a child was created or deleted
 
-	// EventOverflow says that events may be missing: read again, then continue.
-	// Either the consumer or its connection was too slow, or a client had no
-	// connection while something changed.
+	// EventOverflow means that events may have been lost. Read the watched
+	// znodes again, and then continue to receive events. It is sent if the
+	// consumer or its connection was too slow, or if something changed while a
+	// client was disconnected.
 	EventOverflow
 
-	// EventSession says that the session is over, in the State the event carries.
-	// It is the last event.
+	// EventSession means that the session has ended. Event.State says whether
+	// it expired or was closed. It is the last event of a watch.
 	EventSession
 
-	// EventACL says that the ACL was set. A Feed reports it, and in some cases
-	// a watch with WatchAccess.
+	// EventACL means that the znode's ACL was set. A Feed reports it, and so
+	// does a watch with the WatchAccess flag in the cases that WatchAccess
+	// describes.
 	EventACL
 )
 
-// String names the type.
+// String returns the name of the event type, such as "created".
 func (t EventType) String() string {
 	if t >= EventCreated && t <= EventACL {
 		return [...]string{"created", "deleted", "changed", "children", "overflow", "session", "acl"}[t-1]
@@ -45,13 +48,19 @@ func (t EventType) String() string {
 	return "none"
 }
 
-// Event is one change that a watch has seen. It carries no data. Read again:
-// the read shows at least this event's zxid.
+// Event notifies a watch of one change. It does not include the znode's data,
+// so read the znode to get its new state. A read that follows the event
+// reflects at least the event's zxid.
 type Event struct {
-	Type  EventType
-	Path  string
-	Zxid  Zxid  // of the transaction, or of the snapshot that replaced the tree; -1 from Listener.SetWatches
-	State State // of EventSession
+	Type EventType
+	Path string
+
+	// Zxid is the zxid of the transaction that made the change or, if the
+	// member caught up from a snapshot, the zxid of that snapshot. It is -1 in
+	// the events that Listener.SetWatches reports.
+	Zxid Zxid
+
+	State State // the session's final state; only for EventSession
 }
 
 func publicEvent(ev watch.Event) Event {
@@ -64,12 +73,13 @@ func publicEvent(ev watch.Event) Event {
 	return e
 }
 
-// eventFunc is a program's function as a watch.Sink.
+// eventFunc adapts a caller's callback to the watch.Sink interface.
 type eventFunc func(Event)
 
 func (f eventFunc) Send(ev watch.Event) { f(publicEvent(ev)) }
 
-// eventChan is a program's channel as a watch.Channel.
+// eventChan adapts the channel from which a caller receives events to the
+// watch.Channel interface.
 type eventChan chan Event
 
 func (c eventChan) Send(ev watch.Event) { c <- publicEvent(ev) }
@@ -77,7 +87,8 @@ func (c eventChan) Len() int            { return len(c) }
 func (c eventChan) Cap() int            { return cap(c) }
 func (c eventChan) Close()              { close(c) }
 
-// eventQueue is the queue of a recipes.Cache as a watch.Channel.
+// eventQueue adapts the event queue of a recipes.Cache to the watch.Channel
+// interface.
 type eventQueue struct {
 	*watchqueue.Queue[Event]
 	room int
@@ -89,23 +100,36 @@ func (q eventQueue) Cap() int            { return q.room + watch.Reserve }
 // WatchKind says which events a persistent watch receives.
 type WatchKind uint8
 
-// The kinds of watch. WatchSubtree also gets EventChildren where a snapshot has
-// hidden children that were created and deleted again.
+// The kinds of persistent watch.
+//
+// A WatchSubtree watch normally gets no EventChildren. The exception is when
+// its member catches up from a snapshot: the watch then gets an EventChildren
+// for a znode whose children were created and deleted again in the meantime.
 const (
-	WatchNode     WatchKind = iota // created, deleted, changed, children of the path
-	WatchSubtree                   // created, deleted, changed at the path and below
-	WatchChildSet                  // children of the path only
+	WatchNode     WatchKind = iota // the znode is created, deleted or changed, or its set of children changes
+	WatchSubtree                   // the znode or any znode below it is created, deleted or changed
+	WatchChildSet                  // only changes to the znode's set of children
 )
 
-// WatchAccess is a flag for any kind of a [Session]'s watch, as in WatchNode|WatchAccess. A
-// watch gets no events of a znode that its session may not read. With this flag it gets
-// an [EventACL] when reads of its path begin or cease to fail with [ErrNoAuth]. A subtree
-// watch also gets one when a new ACL opens a znode below. A member of an earlier release
-// sends none to its clients. The watch gets an [EventOverflow] if the session's identities
-// change, as when a client reconnects with a new password.
+// WatchAccess is a flag that makes a watch also report changes to what its
+// [Session] is allowed to read. Combine it with any kind of watch, as in
+// WatchNode|WatchAccess. It is useful because a watch gets no events for a
+// znode that the session may not read.
+//
+// With this flag, a watch additionally gets:
+//
+//   - An [EventACL] when reads of the watched path start or stop failing with
+//     [ErrNoAuth].
+//   - For a subtree watch, an EventACL when a new ACL makes a znode below the
+//     watched path readable.
+//   - An [EventOverflow] when the session's identities change, for example when
+//     a client reconnects with a new password.
+//
+// A member that runs an earlier release sends no EventACL to the watches of its
+// clients.
 const WatchAccess WatchKind = 1 << 4
 
-// String names the kind.
+// String returns the name of the kind, such as "subtree".
 func (k WatchKind) String() string {
 	if k&WatchAccess != 0 && k&^WatchAccess <= WatchChildSet {
 		return (k &^ WatchAccess).String() + "|access"
@@ -121,12 +145,17 @@ func (s *Session) oneShot() (*watch.Receiver, <-chan Event) {
 	return &watch.Receiver{Sink: ch, Once: true, Prefix: s.prefix}, ch
 }
 
-// GetW is [Session.Get] with a one-shot watch on the znode's data. The channel yields one
-// event and is then closed. The event comes when the znode is changed or
-// deleted; if the session ends first, it is [EventSession]. On a Remote it may be
-// [EventOverflow] after a reconnect. When ctx ends, the channel is closed without
-// an event. So it is if an ACL hides the event, for which a Remote yields
-// EventOverflow. If Get fails, no watch is left.
+// GetW is like [Session.Get], but also sets a one-shot watch on the znode's
+// data. If the read fails, no watch is set.
+//
+// When the znode is changed or deleted, the returned channel delivers one event
+// and is then closed. The other possible outcomes are:
+//
+//   - If the session ends first, the event is an [EventSession].
+//   - If ctx is done first, the channel is closed without an event.
+//   - If an ACL keeps the session from seeing the event, a member closes the
+//     channel without an event, whereas a Remote delivers an [EventOverflow].
+//   - On a Remote, the event may also be an EventOverflow after a reconnect.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r, events := s.oneShot()
 	data, st, err := s.get(ctx, path, nil, r)
@@ -136,12 +165,15 @@ func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan E
 	return data, st, events, nil
 }
 
-// ExistsW is [Session.Exists] with a one-shot watch, which it sets whether or not the
-// znode exists. The channel yields one event when the znode is created, changed
-// or deleted. On a Remote it may be [EventOverflow], if the znode may have come
-// and gone while there was no connection. A member that catches up from a
-// snapshot does not report a znode that came and went meanwhile. Otherwise it
-// works as [Session.GetW].
+// ExistsW is like [Session.Exists], but also sets a one-shot watch, whether or
+// not the znode exists. The returned channel delivers one event when the znode
+// is created, changed or deleted. In other respects the watch behaves like that
+// of [Session.GetW].
+//
+// On a Remote, the event may be an [EventOverflow] if the znode could have been
+// created and deleted again while the client was disconnected. A member that
+// catches up from a snapshot sends no event for a znode that was created and
+// deleted again while the member was behind.
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r, events := s.oneShot()
 	st, ok, err := s.exists(ctx, path, nil, r)
@@ -151,9 +183,10 @@ func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan 
 	return st, ok, events, nil
 }
 
-// ChildrenW is [Session.Children] with a one-shot watch on the znode's children. The
-// channel yields one event when a child is created or deleted, or the znode
-// itself is deleted. Otherwise it works as [Session.GetW].
+// ChildrenW is like [Session.Children], but also sets a one-shot watch on the
+// znode's children. The returned channel delivers one event when a child is
+// created or deleted, or when the znode itself is deleted. In other respects
+// the watch behaves like that of [Session.GetW].
 func (s *Session) ChildrenW(ctx context.Context, path string) ([]string, Stat, <-chan Event, error) {
 	r, events := s.oneShot()
 	names, st, err := s.children(ctx, path, nil, r)
@@ -163,9 +196,11 @@ func (s *Session) ChildrenW(ctx context.Context, path string) ([]string, Stat, <
 	return names, st, events, nil
 }
 
-// Watch is a persistent watch. It survives a change of leader, and the deletion
-// and creation of its path. It ends with its context, with Close, or with its
-// session. It is safe for concurrent use.
+// Watch is a persistent watch, which keeps delivering events until it ends.
+// Create one with [Session.Watch]. It survives changes of leader, and continues
+// if the watched znode is deleted and created again. It ends when its context
+// is done, when it is closed, or when its session ends. A Watch is safe for
+// concurrent use.
 type Watch struct {
 	_      noCopy
 	lease  *session.Lease
@@ -175,14 +210,20 @@ type Watch struct {
 	from   Zxid
 }
 
-// Watch reports what happens to path, which need not exist. It ends with ctx,
-// with Close, or with the session. At most [Config.WatchBuffer] events wait for a
-// slow consumer, which then gets an [EventOverflow].
+// Watch sets a persistent watch on path, which need not exist. The argument
+// kind selects the events that the watch reports. The watch ends when ctx is
+// done, when it is closed, or when the session ends.
 //
-// A member that has fallen far behind catches up from a snapshot, and reports
-// only how the tree differs. A znode that came and went meanwhile gets no event,
-// and no EventOverflow. A watch on its parent gets an [EventChildren], if the parent
-// has stayed. A [Feed] reports every gap.
+// Up to [Config.WatchBuffer] events are buffered for a slow consumer. If the
+// buffer fills up, the consumer gets an [EventOverflow] in place of the events
+// that it missed.
+//
+// A member that has fallen far behind catches up from a snapshot, and then
+// reports only the differences between its old tree and the new one. A znode
+// that was created and deleted again in the meantime causes neither an event
+// nor an EventOverflow. A watch on that znode's parent does get an
+// [EventChildren], provided that the parent existed throughout. If you must
+// know about every gap in the changes, use a [Feed].
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
 	var events eventChan
 	var sink watch.Channel
@@ -199,12 +240,17 @@ func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watc
 	return &Watch{lease: s.lease, ctx: ctx, r: r, events: events, from: from}, nil
 }
 
-// WatchFunc is Watch without a buffer that could overflow. It calls fn with
-// each event, in order, before any read can show the change. It does so under
-// the state machine's lock, or on a Remote on the goroutine of its connection.
-// So fn must not block or call back. Soon after ctx has ended, or after
-// [EventSession], fn is called no more. On a Remote fn can still get an
-// [EventOverflow], for what a lost or slow connection has missed.
+// WatchFunc is like [Session.Watch], but calls fn for each event instead of
+// buffering events in a channel, so there is no buffer that could overflow. On
+// a Remote, fn can still get an [EventOverflow] if events were missed because
+// the connection was lost or slow.
+//
+// The function fn is called in the order of the events, and before any read can
+// show the change. On a member it runs while the lock on the tree is held, and
+// on a Remote it runs on the connection's goroutine. It therefore must not
+// block or call back into zk.
+//
+// Calls to fn stop soon after ctx is done, or after an [EventSession].
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
 	if fn == nil {
 		return badFunction("watch", path)
@@ -230,25 +276,29 @@ func (s *Session) watch(
 	return r, from, public(err)
 }
 
-// Events returns the channel of events, in the order of zxids. An event is left out
-// if it has the type and path of the previous one, and that is still unread.
+// Events returns the channel on which the watch delivers its events, in zxid
+// order. An event is omitted if the previous event has the same type and path
+// and has not been received from the channel yet.
 //
-// The watch closes the channel: after an [EventSession] if the session is over, and
-// without one if the caller has ended the watch.
+// The channel is closed when the watch ends. If the session has ended, an
+// [EventSession] is delivered first. If the caller ended the watch, through its
+// context or with Close, there is no such event.
 func (w *Watch) Events() <-chan Event { return w.events }
 
 // From returns the zxid after which the watch reports changes.
 func (w *Watch) From() Zxid { return w.from }
 
-// Err returns why Events was closed: ctx's error, the session's, or [ErrClosed]
-// after Close. Before that it is nil.
+// Err returns nil while the watch is running, and afterwards the reason why the
+// Events channel was closed. The reason is the context's error if the context
+// is done, the session's error if the session has ended, or [ErrClosed] after
+// Close.
 func (w *Watch) Err() error {
 	ended, lost := w.lease.Backend.WatchEnded(w.r)
 	switch {
 	case !ended:
 		return nil
 	case lost:
-		<-w.lease.Done() // the lease ends a moment after its watches
+		<-w.lease.Done() // the session's watches end just before its lease records the reason
 		code, cause := w.lease.Ended()
 		return &Error{Op: "watch", Code: code, Err: cause}
 	case w.ctx.Err() != nil:
@@ -257,8 +307,9 @@ func (w *Watch) Err() error {
 	return &Error{Op: "watch", Code: ErrClosed}
 }
 
-// All yields the events, and at the end the error that ended the watch. If you
-// leave the loop, the watch is closed.
+// All returns an iterator over the watch's events. When the watch ends, the
+// iterator yields the error that ended it. Breaking out of the loop closes the
+// watch.
 func (w *Watch) All() iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		defer w.Close()
@@ -274,11 +325,12 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 	}
 }
 
-// Close ends the watch. You may close twice.
+// Close ends the watch. It is safe to call Close more than once.
 func (w *Watch) Close() { w.lease.Backend.Unwatch(w.r) }
 
-// awaitEvent waits for an event of any type but skip, and takes all that have
-// piled up. It reports false if the watch has ended.
+// awaitEvent blocks until an event arrives whose type is not skip, and then
+// drains the events that are already buffered. It returns false if the watch
+// has ended.
 func (w *Watch) awaitEvent(skip EventType) bool {
 	for found := false; ; {
 		var ev Event
@@ -299,11 +351,17 @@ func (w *Watch) awaitEvent(skip EventType) bool {
 	}
 }
 
-// WatchValue yields a znode as it is now, and again after it has changed. You
-// only get the newest state: a slow consumer skips states, and never falls
-// behind. [Stat.Czxid] is 0 if the znode does not exist. The loop ends with ctx
-// or the session, and yields their error. If an ACL closes the znode later, it
-// yields [ErrNoAuth], and yields the znode again once that is over.
+// WatchValue returns an iterator that yields the current state of a znode, and
+// yields the new state after each change. A slow consumer skips intermediate
+// states and gets only the newest, so it never falls behind. While the znode
+// does not exist, the yielded [Stat.Czxid] is 0.
+//
+// When ctx is done or the session ends, the iterator yields the corresponding
+// error and stops.
+//
+// If a change to the ACL makes the znode unreadable during the iteration, the
+// iterator yields [ErrNoAuth] but does not stop. It yields the znode again once
+// the session may read it.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	return subscribe(ctx, s, path, EventChildren, func(ctx context.Context) (Znode, revision, error) {
 		data, st, err := s.GetString(ctx, path)
@@ -314,9 +372,10 @@ func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, 
 	})
 }
 
-// WatchChildren yields the names of a znode's children in byte order, and
-// yields them again after every change, as [Session.WatchValue] does. A missing znode has
-// none.
+// WatchChildren returns an iterator that yields the names of a znode's
+// children, sorted in byte order, and yields the new list after each change. A
+// znode that does not exist is reported as having no children. In other
+// respects it behaves like [Session.WatchValue].
 func (s *Session) WatchChildren(ctx context.Context, path string) iter.Seq2[[]string, error] {
 	return subscribe(ctx, s, path, EventChanged, func(ctx context.Context) ([]string, revision, error) {
 		names, st, err := s.Children(ctx, path)
@@ -327,15 +386,18 @@ func (s *Session) WatchChildren(ctx context.Context, path string) iter.Seq2[[]st
 	})
 }
 
-// revision identifies a state of a znode. The config znode may change more than
-// once at one zxid.
+// revision identifies one state of a znode, so that subscribe can tell whether
+// the znode has changed. It includes the data because /zookeeper/config can
+// change more than once at the same zxid.
 type revision struct {
 	zxid Zxid
 	data string
 }
 
-// subscribe turns events into states. It reads once the watch is set, and again
-// after events of any type but skip. It yields no state twice.
+// subscribe implements WatchValue and WatchChildren. It sets a watch on path,
+// calls read for the initial state, and calls read again after each event whose
+// type is not skip. It yields a result only if its revision differs from the
+// previous one.
 func subscribe[T any](
 	ctx context.Context, s *Session, path string, skip EventType, read func(context.Context) (T, revision, error),
 ) iter.Seq2[T, error] {
@@ -368,17 +430,20 @@ func subscribe[T any](
 	}
 }
 
-// WatchInfo is one watch on this member. Watches are not replicated: each
-// member knows only those of its own sessions.
+// WatchInfo describes one watch on this member. Watches are not replicated, so
+// each member knows only the watches of the sessions that it hosts.
 type WatchInfo struct {
 	Path    string
 	Session SessionID
 	Type    WatchType // data, children, persistent or recursive
 }
 
-// Watches lists the watches on this member by path, session and type, each
-// once. ZooKeeper's own commands leave out those of type [WatchTypeChildren]. It
-// is for operators: the list is as long as there are watches.
+// Watches lists the watches on this member, sorted by path, session and type,
+// and without duplicates. It is meant for operators: the list is not paginated,
+// so it grows with the number of watches.
+//
+// The list includes watches of the type [WatchTypeChildren], which ZooKeeper's
+// own monitoring commands omit.
 func (m *Member) Watches(ctx context.Context) ([]WatchInfo, error) {
 	if err := m.checkCall(ctx, "watches"); err != nil {
 		return nil, err

@@ -22,285 +22,474 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Config describes a member. The zero value works: it is an ensemble of one, in
-// memory and without a socket. Open reads a Config and never changes it.
+// Config configures a member. Pass it to [Open], which never modifies it. The
+// zero value is valid, and gives a single-member ensemble that keeps its data
+// in memory and opens no socket.
+//
+// Most programs set only Dir, Addr, Secret and Discover, and give all instances
+// the same values:
+//
+//	cfg := zk.Config{
+//		Dir:      "/var/lib/app/zk",
+//		Addr:     "0.0.0.0:7000",
+//		Secret:   transport.Secret(os.Getenv("ZK_SECRET")),
+//		Discover: discover.Names("app.example:7000"),
+//	}
+//
+// # Choosing between Discover, Peers and Join
+//
+// A new member needs a way to find the other members. Set at most one of these
+// three fields:
+//
+//   - Discover is the usual choice. The instances look each other up, for
+//     example in DNS, and zk manages the membership as instances come and go.
+//   - Peers is for a fixed list of members whose IDs and addresses you know in
+//     advance.
+//   - Join is for adding a member to an ensemble that is already running. It
+//     cannot start a new ensemble.
+//
+// With Peers or Join, you retire and replace voters yourself, unless you also
+// set Voters. To run a program alone without changing these fields, for example
+// on a laptop, set Standalone.
+//
+// # Voters and observers
+//
+// Every member holds all the data and offers the whole API. A voter also votes
+// in Raft, whereas an observer does not. The ensemble can commit writes only
+// while a quorum, meaning a majority of the voters, is available.
 type Config struct {
-	// ID is this member's name, which never changes. If you give none, it is
-	// generated once, and kept in Dir. With Peers every member needs one, because
-	// the list names them. With Join or Discover a generated one will do, unless
-	// certificates of your own name the members. It has at most 128 bytes, and no
-	// spaces, control characters or =.
+	// ID is this member's permanent name in the ensemble. It can be at most 128
+	// bytes long, and must not contain spaces, control characters or "=". If ID
+	// is empty, the member generates an ID on its first start and stores it in
+	// Dir.
 	//
-	// A member that has a generated name, and is the only one of its ensemble,
-	// takes the first ID that you give it together with Peers. So it can grow.
+	// With Peers, you must set ID on every member, because the list identifies
+	// members by ID. With Join or Discover, a generated ID is enough, unless
+	// you use your own TLS certificates and they name the members.
+	//
+	// To grow a single-member ensemble whose member has a generated ID, restart
+	// that member with ID and Peers. It adopts the first ID that it is given
+	// this way.
 	ID string
 
-	// Dir is the directory where the member keeps its state. With "" it keeps it
-	// in memory, and after a restart gets it from the others again. Then
-	// everything is lost if all members stop at once.
+	// Dir is the directory in which the member stores its state. If Dir is
+	// empty, the member keeps its state only in memory, and fetches it from the
+	// other members again after a restart. An ensemble of such members loses
+	// all its data if they all stop at the same time.
 	Dir string
 
-	// EphemeralDir says that Dir outlives the process but not the instance, as an
-	// emptyDir in Kubernetes or the disk of a spot instance does. The member then
-	// hands over its vote at Shutdown, as one without a Dir does. It stays listed as
-	// an observer for an hour, because its process may only be restarted. EphemeralDir
-	// needs Voters or Discover.
+	// EphemeralDir declares that Dir survives a restart of the process, but is
+	// lost when the machine or pod is replaced. Set it if Dir is on a
+	// Kubernetes emptyDir or on the disk of a spot instance, for example. It
+	// requires Voters or Discover.
+	//
+	// With EphemeralDir, the member hands over its vote during Shutdown, as a
+	// member without a Dir does, so that the quorum does not depend on a disk
+	// that may never return. The member stays listed as an observer for an
+	// hour, in case its process is merely being restarted.
 	EphemeralDir bool
 
-	// Addr is where this member listens for the others, as "host:port". Without a
-	// host it is loopback, and port 0 means any free port. "" means the address
-	// that Peers has for this member. With neither that nor a Transport, there is
-	// no network, but an ensemble of one.
+	// Addr is the address on which this member listens for the other members,
+	// as "host:port". If the host is omitted, the member listens on the
+	// loopback interface only. Port 0 selects any free port.
+	//
+	// If Addr is empty, the member uses its own address from Peers. If Peers
+	// has no such address and Transport is nil too, the member runs without a
+	// network, as a single-member ensemble.
 	Addr string
 
-	// Secret admits only the members that have the same one. They speak TLS 1.3 on
-	// Addr, or inside the connections of Transport, and authenticate each other without
-	// certificates. Without a Secret, any process that reaches Addr can join and read
-	// everything. Give each ensemble its own, because their instances may reuse
-	// each other's addresses.
+	// Secret is a shared secret that keeps other processes out of the ensemble.
+	// Members that have the same Secret authenticate each other without
+	// certificates, and encrypt their traffic with TLS 1.3, either on Addr or
+	// inside the connections of Transport. Without a Secret, any process that
+	// can reach Addr can join the ensemble and read everything.
 	//
-	// It is a transport.Secret, such as transport.Secret(os.Getenv("ZK_SECRET")).
-	// Make one with zkctl secret or openssl rand -hex 32; one that could be
-	// guessed is refused. See transport.Secret for how to rotate it.
+	// The usual value is a transport.Secret, such as
+	// transport.Secret(os.Getenv("ZK_SECRET")). Generate the secret with "zkctl
+	// secret" or "openssl rand -hex 32". Open rejects a secret that could be
+	// guessed. See transport.Secret for how to rotate it.
 	//
-	// An httpport.Port carries the members over the HTTP server at Addr instead, and
-	// a zkgrpc.Port over the gRPC server.
+	// Give each ensemble its own secret, because an instance of one ensemble
+	// may be assigned an address that an instance of another ensemble used
+	// before.
+	//
+	// If you do not want a separate port for zk, set Secret to an httpport.Port
+	// or a zkgrpc.Port instead. The members then communicate through your HTTP
+	// or gRPC server at Addr.
 	Secret Secret
 
-	// Transport carries the connections between members. If it is nil, they use Addr,
-	// with TLS if there is a Secret, and plain TCP otherwise. For certificates of your
-	// own use transport.TLS. The member closes it, and so may an Open that fails: give
-	// each Open a new one.
+	// Transport carries the connections between members. If it is nil, the
+	// member listens on Addr, and uses TLS if Secret is set and plain TCP
+	// otherwise. To use your own certificates, set Transport to the result of
+	// transport.TLS.
+	//
+	// The member closes the Transport when it stops, and a failed Open may
+	// close it too, so create a new Transport for each call to Open.
 	Transport Transport
 
-	// Advertise is the address under which other members reach this one; "" means
-	// Transport.Addr. If it has no port, that is the port of Transport.Addr. If it
-	// has no host, or means all interfaces, the host is found: its IPv4 address,
-	// or that of IPv6 if it has none. An instance with Discover neither bootstraps
-	// nor joins while the others cannot reach it there, and the log says so.
-	// An address of another form, such as a URL or a path, stays as it is.
+	// Advertise is the address that the other members dial to reach this
+	// member. Set it if that differs from the listen address, for example
+	// because the port is forwarded. The default is the listen address
+	// (Transport.Addr).
+	//
+	// An incomplete address is filled in:
+	//
+	//   - If the port is missing, the member uses the port of the listen
+	//     address.
+	//   - If the host is missing, or stands for all interfaces as 0.0.0.0 does,
+	//     the member uses the machine's IPv4 address, or its IPv6 address if it
+	//     has no IPv4 address.
+	//   - An address in another form, such as a URL or a path, is used
+	//     unchanged.
+	//
+	// With Discover, an instance neither bootstraps nor joins an ensemble while
+	// the other instances cannot reach it at the advertised address. It reports
+	// the problem in its log.
 	Advertise string
 
-	// Peers are the first members of a new ensemble, including this one. Give all
-	// of them the same list. They bootstrap the ensemble once all its voters have
-	// answered, or a majority has waited 10 s for the others. Later the list only
-	// helps to find them, unless FollowPeers is set.
+	// Peers lists the initial members of a new ensemble, including this member.
+	// Give all of them the same list. They bootstrap the ensemble as soon as
+	// all voters on the list have responded, or after a majority of the voters
+	// has waited 10 s for the rest. From then on, the list only helps the
+	// members to find each other, unless FollowPeers is set.
 	//
-	// If some of them already belong to an ensemble, and have the same Peers, they
-	// add this member. So an ensemble can grow from one to three. The one that has
-	// the data must start within 10 s of the others: otherwise two new ones
-	// bootstrap an ensemble without it, and it does not start alongside them. With
-	// Discover there is no such limit, nor once they have reached it. If they have
-	// other Peers, this member waits until AddMember adds it.
+	// If some of the listed members already belong to an ensemble, a new member
+	// joins that ensemble instead of bootstrapping. The existing members add it
+	// automatically if they have the same Peers. If their Peers differ, the new
+	// member waits until you add it with Member.AddMember.
+	//
+	// To grow an ensemble from one member to three, give all three the same
+	// Peers, and start the existing member no later than 10 s after the new
+	// ones. Otherwise the two new members bootstrap an ensemble without the
+	// existing data, and the existing member then refuses to start alongside
+	// them. The time limit no longer applies once the new members have reached
+	// the existing member. With Discover there is no such limit.
 	Peers []Peer
 
-	// FollowPeers lets you change the members as in ZooKeeper: edit Peers, and
-	// restart the members in turn. A list counts once every running member on it
-	// has it, and those are a majority of its voters and of the present ones. The
-	// leader then gives and takes votes as it says. To drop half of the voters or
-	// more, first list them as observers, in their own Peers too.
+	// FollowPeers lets you change the membership by editing Peers and
+	// restarting the members one at a time, as you would with ZooKeeper. Set it
+	// on all members. It requires Peers, and cannot be combined with Voters.
 	//
-	// A member that you take off the list observes while it runs, and is removed
-	// 10 s after it has stopped. It may return with its Dir. One that was never on
-	// the list stays as it is. Set FollowPeers on all members. It excludes Voters.
+	// A new Peers list takes effect once every running member on that list has
+	// been started with it, provided that those members are a majority both of
+	// the new list's voters and of the current voters. The leader then promotes
+	// and demotes members to match the list. To drop half of the voters or
+	// more, first list them as observers on every member, including the ones to
+	// be dropped.
+	//
+	// A member that you take off the Peers list becomes an observer for as long
+	// as it keeps running, and is removed from the ensemble 10 s after it
+	// stops. It can rejoin later with its existing Dir. A member that was never
+	// on the list is not affected.
 	FollowPeers bool
 
-	// Join are addresses of members of a running ensemble. A new member asks them
-	// to add it. Later they only help to find the others. The member gets a vote
-	// when it is up to date. From then on it counts for the quorum until it is
-	// removed, even while it is gone. So call Leave on an instance that will not
-	// come back.
+	// Join lists the addresses of members of a running ensemble. A new member
+	// asks those members to add it to the ensemble. Once it has been added, the
+	// addresses only help it to find the other members.
+	//
+	// A member that joins becomes a voter when it has caught up (but see Voters
+	// and NonVoter). From then on it counts towards the size of the quorum
+	// until it is removed, even while it is down. Therefore, call Member.Leave
+	// on an instance that will not come back.
 	Join []string
 
-	// Voters is how many members should have a vote, the same on all of them; 0
-	// leaves that to you. A member that joins when there are enough is an
-	// observer. A voter that has been unreachable for a minute loses its vote to
-	// an observer that is up to date, and is an observer when it comes back. An
-	// observer that has been unreachable for an hour is removed until it comes
-	// back. AddMember and RemoveMember still work. Use an odd number, at most 15.
-	// In a large fleet use 5, because instances often crash together.
+	// Voters is the number of members that should have a vote. If it is set,
+	// the leader assigns the votes automatically. If it is 0, you manage the
+	// voters yourself, except that with Discover it defaults to 3.
 	//
-	// With Voters all instances can have the same Config but for ID: one that
-	// Peers does not list joins through those that it does.
+	// Set the same value on all members. Use an odd number, at most 15. In a
+	// large fleet use 5, because instances often crash together.
+	//
+	// When Voters is set, the leader applies these rules, although you can
+	// still call Member.AddMember and Member.RemoveMember:
+	//
+	//   - A member that joins when there are already enough voters becomes an
+	//     observer, which has all the data but no vote.
+	//   - A voter that has been unreachable for a minute loses its vote to an
+	//     observer that is up to date. If the former voter returns, it is an
+	//     observer.
+	//   - An observer that has been unreachable for an hour is removed from the
+	//     ensemble. It rejoins if it returns.
+	//
+	// Voters also lets all instances share the same Peers list, so that their
+	// Configs differ only in ID. An instance that is not on the list joins
+	// through the members that are.
 	Voters int
 
 	// Zone names this instance's failure domain, such as its availability zone,
-	// rack or Kubernetes node. The leader gives the votes to members in different
-	// zones, if there are Voters and the members name their zones.
+	// rack or Kubernetes node. If Voters is set and the members name their
+	// zones, the leader spreads the votes across different zones.
 	Zone string
 
-	// Discover finds the other instances, so that all can have the same Config,
-	// without names and without a list: give it discover.Names("app:7000"), where
-	// app is a name in the DNS that has all their addresses. Voters is 3 then if
-	// it is 0. Once as many instances are there, and every discovered address has
-	// answered, they bootstrap the ensemble, and all others join it. It excludes
-	// Peers and Join. If it returns only a few instances, those need a Dir that lasts.
+	// Discover finds the addresses of the other instances, so that all
+	// instances can use the same Config, with no IDs and no list of members.
+	// The usual value is discover.Names("app:7000"), where app is a DNS name
+	// that resolves to the addresses of all instances. Discover cannot be
+	// combined with Peers or Join.
+	//
+	// With Discover, Voters defaults to 3. The first instances bootstrap the
+	// ensemble once their number has reached Voters, and every discovered
+	// address has responded. All other instances then join that ensemble.
+	//
+	// If Discover returns only a few of the instances, those instances need a
+	// Dir on persistent storage. Otherwise they could bootstrap a second
+	// ensemble after they all restart with empty directories.
 	Discover Discovery
 
-	// Standalone runs this member alone, so that a program that is configured for
-	// several instances also runs on a laptop or in a test. The member is an
-	// ensemble of one and opens no socket: Addr, Secret, Advertise, Peers, Join,
-	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir are ignored. A
-	// Transport that relies on Secret admits nobody. Its state is still kept in Dir.
-	// Open refuses a Dir that belongs to a larger ensemble.
+	// Standalone runs this member as a single-member ensemble that opens no
+	// socket, so that a program that is configured for several instances can
+	// also run on a laptop or in a test. Never set it on a service that really
+	// has several instances, because each instance would grant the same locks
+	// independently.
 	//
-	// Never set it on an instance of a service that has several: each would grant
-	// the same locks.
+	// A standalone member ignores Addr, Secret, Advertise, Peers, Join,
+	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir. If both
+	// Transport and Secret are set, the member rejects every incoming
+	// connection of the Transport. The member still stores its state in Dir,
+	// but Open fails if that directory belongs to a larger ensemble.
 	Standalone bool
 
-	// NonVoter makes a joining member a permanent observer: it has all data and
-	// all functions, and no vote.
+	// NonVoter makes a joining member a permanent observer. An observer has all
+	// the data and the whole API, but does not vote, and so does not count
+	// towards the quorum.
 	NonVoter bool
 
-	SessionTimeout time.Duration // default 10 s
-	MinTimeout     time.Duration // of a session, default 1 s
-	MaxTimeout     time.Duration // of a session, default 2 min
+	// SessionTimeout is the default timeout of this member's sessions,
+	// including the shared session that recipes use. If the leader hears
+	// nothing from a session for this long, the session expires, which deletes
+	// its ephemeral znodes and releases its locks. The default is 10 s.
+	SessionTimeout time.Duration
 
-	// LeaseMargin is how long before the ensemble may expire a session the
-	// session's own lease ends. It must be longer than the clocks of two members
-	// can drift apart in one timeout. Default: a tenth of the timeout, but at
-	// least 100 ms and at most half.
+	MinTimeout time.Duration // the shortest timeout that a session can have; default 1 s
+	MaxTimeout time.Duration // the longest timeout that a session can have; default 2 min
+
+	// LeaseMargin is a safety margin that makes a session stop relying on its
+	// locks before the ensemble can give them to someone else. A session that
+	// cannot reach the leader considers its lease over, and becomes suspended,
+	// this long before the ensemble may expire it.
+	//
+	// The margin must be longer than the clocks of two members can drift apart
+	// during one session timeout. The default is a tenth of the session's
+	// timeout, but at least 100 ms and at most half of the timeout.
 	LeaseMargin time.Duration
 
-	Heartbeat time.Duration // raft's heartbeat timeout; default 1 s, at least 500 ms
-	Election  time.Duration // raft's election timeout; default 1 s or Heartbeat, and at least Heartbeat
+	Heartbeat time.Duration // Raft's heartbeat timeout; default 1 s, minimum 500 ms
+	Election  time.Duration // Raft's election timeout; at least Heartbeat; default max(1 s, Heartbeat)
 
-	// DiskTimeout is how long one call of the disk may hang before the member
-	// stops; default 2 min, at least 1 s. From 5 s on the member is stalled: it is
-	// not ready, and leads only if no other voter can. That ends with the next
-	// quicker write. While it is 5 s behind the others, it renews no session. An
-	// error of the disk stops the member at once.
+	// DiskTimeout is how long a single disk operation may hang before the
+	// member stops itself. The default is 2 min, and the minimum is 1 s. A disk
+	// error, as opposed to a hang, stops the member immediately.
+	//
+	// Once a disk operation has hung for 5 s, the member is considered stalled
+	// until a later write completes in less time. A stalled member reports that
+	// it is not ready, and acts as the leader only if no other voter can. While
+	// the member is 5 s behind the other members, it also does not renew its
+	// sessions.
 	DiskTimeout time.Duration
 
-	// MaxValueSize is in bytes; default 1 MiB, at most 32 MiB. Until all members are
-	// upgraded, a write of 2 MiB or more fails with ErrTooLarge.
+	// MaxValueSize is the maximum size of a znode's data, in bytes. The default
+	// is 1 MiB, and the maximum is 32 MiB. Until all members have been upgraded
+	// to a release that supports large writes, a write of 2 MiB or more fails
+	// with ErrTooLarge.
 	MaxValueSize int
 
-	MaxTxnOps       int // operations of a transaction, except on the ZooKeeper port; default 1024, at most 65,536
-	MaxQueuedWrites int // requests that wait on this member; default 65,536
-	MaxQueuedBytes  int // bytes of these requests; default 64 MiB, at least twice MaxValueSize
-	WatchBuffer     int // unread events that a watch has room for, 40 bytes each; default 128, at most 2^20
+	// MaxTxnOps is the maximum number of operations in a transaction. It does
+	// not apply to clients of the ZooKeeper port. The default is 1024, and the
+	// maximum is 65,536.
+	MaxTxnOps int
 
-	// MaxEphemerals is how many ephemerals a session may have, unless its
-	// SessionConfig says otherwise. It also limits the shared session, which
-	// recipes use. Default 10,000.
+	// MaxQueuedWrites is the maximum number of write requests that can be
+	// waiting on this member. The default is 65,536.
+	MaxQueuedWrites int
+
+	// MaxQueuedBytes is the maximum total size of the write requests that are
+	// waiting on this member. The default is 64 MiB. It must be at least twice
+	// MaxValueSize.
+	MaxQueuedBytes int
+
+	// WatchBuffer is the number of unread events that a watch can buffer. Each
+	// slot in the buffer takes 40 bytes. The default is 128, and the maximum is
+	// 2^20.
+	WatchBuffer int
+
+	// MaxEphemerals is the maximum number of ephemeral znodes that a session
+	// may own, unless its SessionConfig sets another limit. It also applies to
+	// the shared session, which recipes use. The default is 10,000.
 	MaxEphemerals int
 
-	// SnapshotBytes is how much log is written between snapshots. The default is
-	// 64 MiB, or as much as a snapshot takes if that is more. After a snapshot the
-	// newest entries stay in the log, for members that restart or are a little
-	// behind: a quarter of the snapshot's size, and at least 128 entries. The
-	// leader keeps more for a member that is catching up. Where the disk is short
-	// of space, snapshots come sooner and fewer entries stay. A member also takes
-	// one when the tree has shrunk to half, and by 16 MiB or more.
+	// SnapshotBytes is how many bytes of Raft log the member writes between two
+	// snapshots of the tree. The default is 64 MiB, or the size of a snapshot
+	// if that is larger. A member also takes a snapshot when the tree has
+	// shrunk to half its size, if it has shrunk by at least 16 MiB.
 	//
-	// Without Dir and Storage a snapshot shares the tree's memory and costs
-	// little. Then this is the memory that the log takes between snapshots, 4 MiB
-	// by default. The leader keeps more while a member is behind.
+	// After a snapshot, the member keeps the newest log entries, so that
+	// members that restart or lag slightly can catch up from the log. It keeps
+	// entries worth a quarter of the snapshot's size, and at least 128 entries.
+	// The leader keeps more while a member is catching up. When disk space is
+	// short, the member takes snapshots sooner and keeps fewer entries.
+	//
+	// On a member that has neither Dir nor Storage, a snapshot shares memory
+	// with the tree and costs little. SnapshotBytes is then the amount of
+	// memory that the log uses between snapshots, and defaults to 4 MiB. Here
+	// too, the leader keeps more log while a member is behind.
 	SnapshotBytes int64
 
-	// MaxDataBytes limits the size of the tree: its paths, data and ACLs, with 64
-	// bytes for each znode and 256 for each session. Writes that would exceed it
-	// fail with ErrNoSpace. Reads, deletes, sessions, locks and writes that do not
-	// grow the tree continue. The smallest limit among the voters counts.
+	// MaxDataBytes limits the size of the tree. The size is the total of all
+	// paths, data and ACLs, plus 64 bytes for each znode and 256 bytes for each
+	// session. If the voters have different limits, the smallest applies.
 	//
-	// A disk sets a limit too, because it has to hold two snapshots and some log:
-	// about 400 MiB on a volume of 1 GiB.
+	// A write that would take the tree over its size limit fails with
+	// ErrNoSpace. Reads, deletes, sessions, locks and writes that do not grow
+	// the tree keep working.
 	//
-	// With the default, 0, so does the member's memory: its cgroup's limit, or else
-	// GOMEMLIMIT. Of what exceeds 100 MiB, the tree may take half, or a third without
-	// Dir and Storage, and always 32 MiB. That leaves nothing for the program's own
-	// heap, so set MaxDataBytes if that is large. With neither, a member on Linux goes by
-	// the machine's memory and swap. The tree may then take half of what exceeds 70 MiB,
-	// even without Dir, and more if GOGC is below 100.
+	// The size of the disk limits the tree too, because the disk must hold two
+	// snapshots and part of the log. For example, a 1 GiB volume allows a tree
+	// of about 400 MiB.
+	//
+	// If MaxDataBytes is 0, which is the default, the member derives a limit
+	// from its memory. That limit does not allow for your program's own heap,
+	// so set MaxDataBytes if that heap is large. The limit is derived as
+	// follows:
+	//
+	//   - The member takes the memory limit of its cgroup, or else GOMEMLIMIT,
+	//     and subtracts 100 MiB. The tree may use half of the rest, or a third
+	//     if the member has neither Dir nor Storage. The tree may always use
+	//     32 MiB.
+	//   - If there is no cgroup limit and no GOMEMLIMIT, a member on Linux
+	//     takes the machine's memory plus swap, and subtracts 70 MiB. The tree
+	//     may use half of the rest, even without a Dir, and more than half if
+	//     GOGC is below 100.
 	MaxDataBytes int64
 
-	// FeedBytes is how much memory the member keeps recent changes in, for
-	// Session.Feed. A change takes its path, its data and about 150 bytes. A
-	// transaction that takes more than half of it, such as the deletion of a
-	// large tree, ends the feeds of that subtree with ErrCompacted. Default
-	// 16 MiB, or four times MaxValueSize if that is more. At least 64 KiB; -1
-	// turns the feed off.
+	// FeedBytes is the size of the in-memory buffer in which the member keeps
+	// recent changes for Session.Feed. Each change uses the size of its path
+	// and data, plus about 150 bytes. The default is 16 MiB, or four times
+	// MaxValueSize if that is larger. The minimum is 64 KiB, and -1 disables
+	// feeds.
+	//
+	// If a single transaction needs more than half of the buffer, as the
+	// deletion of a large subtree can, the feeds of that subtree end with
+	// ErrCompacted.
 	FeedBytes int64
 
-	// ReapInterval is how often the leader deletes empty containers; default 1 min.
-	// One that never had a child stays for 5 min. TTL znodes do not wait for it.
-	// A new leader counts it from the creation or last set of the oldest empty one.
+	// ReapInterval is how often the leader deletes container znodes that have
+	// no children. The default is 1 min. A container that has never had a child
+	// is kept for 5 min. The interval does not affect when TTL znodes are
+	// deleted.
+	//
+	// A new leader measures its first interval from the time at which the
+	// oldest empty container was created or last set, so that changes of leader
+	// do not postpone the deletion.
 	ReapInterval time.Duration
 
-	// EnforceQuota makes hard quotas refuse writes. The leader's setting counts.
-	// Once all members are upgraded, consumers can drain a queue that is at its quota.
-	// Their claims count as usage, which may so exceed the limit.
+	// EnforceQuota makes writes fail if they would exceed a hard quota. The
+	// setting of the current leader applies to the whole ensemble.
+	//
+	// Consumers can still drain a job queue that has reached its quota, once
+	// all members have been upgraded to a release that supports this. The
+	// znodes with which consumers claim jobs count towards the quota's usage,
+	// so the usage may exceed the limit.
 	EnforceQuota bool
 
-	// RefuseTTL makes creates with a time to live fail with ErrUnimplemented. The
-	// leader's setting counts.
+	// RefuseTTL disables znodes with a time to live (TTL): creating one fails
+	// with ErrUnimplemented. The setting of the current leader applies to the
+	// whole ensemble.
 	RefuseTTL bool
 
-	// ZooKeeperLimits lets the clients of this member's ZooKeeper port do what
-	// ZooKeeper allows by default, once all members are upgraded. A path may then have
-	// 1 MiB and 4,096 levels, an ACL 1 MiB, and a session 4,096 identities. A Session
-	// keeps its limits, so it cannot name such a path.
+	// ZooKeeperLimits raises the limits for ZooKeeper clients that connect to
+	// this member, to match what Apache ZooKeeper allows by default. A path may
+	// then be 1 MiB long and 4,096 levels deep, an ACL may take 1 MiB, and a
+	// session may have 4,096 identities. The setting takes effect once all
+	// members have been upgraded to a release that supports it.
+	//
+	// A Session in your Go program keeps zk's normal limits, so it cannot name
+	// a path that only ZooKeeperLimits allows.
 	ZooKeeperLimits bool
 
-	// Auth has the identities of the shared session, as in SessionConfig, so that
-	// recipes can use znodes that an ACL closes. Other sessions do not get them. If
-	// one is invalid, Member.Session fails with ErrAuthFailed.
+	// Auth lists the credentials of the member's shared session, in the same
+	// form as SessionConfig.Auth. Set it so that recipes can use znodes that
+	// are protected by an ACL. Other sessions do not get these credentials. If
+	// any of them is invalid, Member.Session fails with ErrAuthFailed.
 	Auth []Auth
 
-	// SuperDigest makes a session with this digest identity a super user. It is
-	// "user:base64hash", as DigestID returns it. With anything else, such as the
-	// password itself, there is no super user, and Open warns of it.
+	// SuperDigest names the super user, to whom ACLs do not apply. A session
+	// that authenticates with this digest identity is a super user. The value
+	// must have the form "user:base64hash", as returned by DigestID. If it has
+	// any other form, for example if it is the plain password, there is no
+	// super user and Open logs a warning.
 	SuperDigest string
 
-	// DisableCommitNotice lets followers learn of a commit only from raft, up to
-	// 80 ms later. For tests.
+	// DisableCommitNotice is for tests. It turns off the extra message with
+	// which the leader tells followers about a commit, so that they learn of
+	// the commit only through Raft's own messages, up to 80 ms later.
 	DisableCommitNotice bool
 
-	// Storage replaces the files under Dir. Fields that are nil get a default.
+	// Storage lets you supply your own storage in place of the files under Dir.
+	// Any field of Storage that is nil keeps its default implementation.
 	Storage Storage
 
-	// Resolve finds a member's address. If it is nil or fails, the address is the
-	// one that the member announced last, or that of Peers.
+	// Resolve optionally looks up the address of the member with the given ID.
+	// If Resolve is nil or returns an error, zk uses the address that the
+	// member last announced, or else its address in Peers.
 	Resolve func(ctx context.Context, id string) (string, error)
 
-	// Now is this member's wall clock; default time.Now. Znodes' times follow the
-	// median of the voters' clocks. If it runs ahead of the monotonic clock, the
-	// member asks the leader whether its sessions are alive.
+	// Now returns this member's wall-clock time. The default is time.Now. The
+	// timestamps of znodes follow the median of the voters' clocks.
+	//
+	// If the wall clock advances further than the monotonic clock, the machine
+	// may have been paused, so the member asks the leader whether its sessions
+	// are still alive.
 	Now func() time.Time
 
-	// Logger gets the log. If it is nil, warnings and errors go to slog.Default,
-	// and the rest is dropped. A handler that blocks does not stop the member. It
-	// holds up only the workers of recipes that log a failure.
+	// Logger receives the member's log. If it is nil, warnings and errors go to
+	// slog.Default, and all other records are dropped.
+	//
+	// A log handler that blocks does not block the member. It only holds up the
+	// workers of recipes when they log a failure.
 	Logger *slog.Logger
 
-	// Audit gets a record for each change that a caller asks this member for, even
-	// if it is refused. It says who wanted what, the path and the outcome, but has
-	// neither data nor passwords. Digests are in it with their hashes, as in ACLs,
-	// since their names prove nothing. Set it on all members, because only one of
-	// them records that an ephemeral ended with its session. Its handler should be
-	// quick, because writes wait for it. Nil means no records.
+	// Audit receives the audit log. If it is nil, there is no audit log. Writes
+	// wait for its handler, so the handler should be fast.
 	//
-	// Backup and Compact have records too. The attribute "caller" has the user of
-	// package admin, or the name from SessionConfig.Caller or WithCaller.
+	// The member writes an audit record for each change that a caller requests
+	// from it, even if the change is rejected, and also for calls to Backup and
+	// Compact. A record says who requested what, on which path, and with what
+	// outcome. Its "caller" attribute holds the user that package admin has
+	// authenticated, or the name from SessionConfig.Caller or WithCaller.
+	//
+	// Audit records contain neither znode data nor passwords. They do contain
+	// digest identities with their hashes, as ACLs do, because the user name of
+	// a digest identity proves nothing by itself.
+	//
+	// Set Audit on all members. When an ephemeral znode is deleted because its
+	// session has ended, only one of the members records the deletion.
 	Audit *slog.Logger
 
+	// Hooks holds optional callbacks for events such as a change of leader.
 	Hooks Hooks
 }
 
-// LogValue gives log/slog the fields that are set. It hides Secret, Auth and
-// SuperDigest, and shows only the type of an interface, a pointer or a function.
+// LogValue implements [slog.LogValuer], so that a Config can be logged safely.
+// It returns the fields that are set, but hides the values of Secret, Auth and
+// SuperDigest. For an interface, a pointer or a function, it shows only the
+// type.
 func (c Config) LogValue() slog.Value { return logging.Config(c, "Secret", "Auth", "SuperDigest") }
 
-// Peer is a member's name and address.
+// Peer identifies a member by its ID and by the address at which the other
+// members reach it.
 type Peer struct {
-	ID    string
-	Addr  string
-	Voter bool // false makes it an observer; in Config.Peers, if all are false, all have a vote
+	ID   string
+	Addr string
+
+	// Voter is true for a member that has a vote, and false for an observer. As
+	// a special case, if Voter is false for every entry of Config.Peers, all of
+	// those members are voters.
+	Voter bool
 }
 
-// Discovery finds the addresses of the other members. Do not implement it: use
-// discover.Names, or discover.Func for a function of yours.
+// Discovery finds the addresses of the other members, for [Config.Discover]. Do
+// not implement this interface yourself. Use discover.Names, or use
+// discover.Func to supply your own lookup function.
 type Discovery interface {
 	Gathering() (ensemble.Gathering, error)
 }
@@ -317,7 +506,8 @@ func orDefault[T comparable](v *T, d T) {
 	}
 }
 
-// withDefaults fills in a copy and checks it.
+// withDefaults returns a copy of c with the defaults filled in. It returns an
+// error if the resulting configuration is invalid.
 func (c Config) withDefaults() (Config, error) {
 	orDefault(&c.SessionTimeout, 10*time.Second)
 	orDefault(&c.MinTimeout, min(time.Second, c.SessionTimeout))
@@ -338,7 +528,10 @@ func (c Config) withDefaults() (Config, error) {
 		c.Now = time.Now
 	}
 	if c.Standalone {
-		if c.Secret != nil && c.Transport != nil { // without it the Transport would admit anyone
+		// Standalone clears the Secret below. A Transport that relied on the
+		// Secret for authentication would then admit anyone, so reject all its
+		// connections.
+		if c.Secret != nil && c.Transport != nil {
 			c.Transport = refusingTransport{c.Transport}
 		}
 		c.Addr, c.Secret, c.Advertise, c.FollowPeers, c.EphemeralDir = "", nil, "", false, false
@@ -347,7 +540,9 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Discover != nil {
 		orDefault(&c.Voters, 3)
 	}
-	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Voter }) { // an ensemble needs a voter
+	// An ensemble needs at least one voter, so if no peer is marked as a voter,
+	// make them all voters.
+	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Voter }) {
 		c.Peers = slices.Clone(c.Peers)
 		for i := range c.Peers {
 			c.Peers[i].Voter = true
@@ -370,9 +565,10 @@ func (c Config) withDefaults() (Config, error) {
 	return c, nil
 }
 
-// validate checks a configuration that has its defaults.
+// validate checks a configuration whose defaults have already been filled in.
 func (c *Config) validate() error {
-	// These messages begin with the name of a field, and so in upper case.
+	// The error messages start with a capital letter because they begin with
+	// the name of a field.
 	bad := func(format string, args ...any) error { return fmt.Errorf(format, args...) }
 	if len(c.ID) > maxIDBytes {
 		return bad("ID is longer than %d bytes", maxIDBytes)
@@ -430,7 +626,7 @@ func (c *Config) validate() error {
 	case (len(c.Join) > 0 || len(c.Peers) > 1 || c.Discover != nil) && c.Addr == "" && c.Transport == nil:
 		return bad("an ensemble of several members needs an Addr or a Transport")
 	}
-	if c.Secret != nil { // refused here, before anything is opened
+	if c.Secret != nil { // reject a bad secret before any file or socket is opened
 		if err := c.Secret.Check(); err != nil {
 			return bad("Secret: %w", err)
 		}
@@ -455,8 +651,9 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// marginOf is by how much a lease ends before the timeout, so that its owner
-// stops before the leader can expire the session (D28).
+// marginOf returns the lease margin for a session with the given timeout. The
+// session's lease ends this much earlier than the timeout, so that the
+// session's owner stops working before the leader can expire the session (D28).
 func (c *Config) marginOf(timeout time.Duration) time.Duration {
 	if c.LeaseMargin > 0 {
 		return c.LeaseMargin
@@ -479,7 +676,8 @@ func (c *Config) forSessions() hosted.Config {
 	}
 }
 
-// forEnsemble returns the ensemble's part of the configuration.
+// forEnsemble returns the part of the configuration that package ensemble
+// needs.
 func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 	a := ensemble.Config{
 		ID: c.ID, Dir: c.Dir, EphemeralDir: c.EphemeralDir, Advertise: c.Advertise, Join: c.Join, Resolve: c.Resolve,
@@ -494,7 +692,7 @@ func (c *Config) forEnsemble(log *slog.Logger) ensemble.Config {
 		a.Transport = c.Transport
 	}
 	if c.Discover != nil {
-		a.Discover, _ = c.Discover.Gathering() // its error was returned already
+		a.Discover, _ = c.Discover.Gathering() // validate has already checked the error
 	}
 	if names, ok := c.Discover.(discover.Names); ok {
 		a.DiscoverNames = strings.Fields(string(names))

@@ -1,112 +1,164 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zk embeds a ZooKeeper in your own process.
+// Package zk lets the instances of a Go service coordinate with each other
+// without a separate server. It embeds a ZooKeeper in your own process: a
+// small, replicated data store on which locks, leader elections and job queues
+// are built.
 //
-// Every instance of a service opens a [Member], and together the members keep
-// one tree of znodes, replicated by Raft:
+// The data is a tree of znodes. A znode is like a file that can also have
+// children, and is named by a path such as "/app/config". Every instance of the
+// service opens a [Member], which holds a full copy of the tree. Together the
+// members form an ensemble, and replicate the tree with Raft. A program reads
+// and writes the tree through a [Session]:
 //
 //	m, err := zk.Open(ctx, zk.Config{Dir: "data"})
 //	s, err := m.Session(ctx)
 //	z, err := s.Create(ctx, "/greeting", []byte("hello"), zk.Persistent)
 //
-// Most programs need [Open], [Member.Shutdown] and package recipes, which has
-// distributed locks, leader election, cron jobs, job queues, shards and
-// configuration. The methods of [Session] read, write and watch znodes
-// directly.
+// Most programs need only [Open], [Member.Shutdown] and package recipes, which
+// provides distributed locks, leader election, cron jobs, job queues, shards
+// and configuration. Use the methods of [Session] when you want to read, write
+// and watch znodes directly.
 //
 // # Run several instances
 //
-// Give all instances the same [Config], with Addr, Secret and Discover. They
-// find each other and bootstrap an ensemble. [Member.Ready] waits for that.
-// Call [Member.Shutdown] when the process stops: it releases the locks and
-// hands over leadership. [Member.Close] acts like a crash.
+// Give all instances the same [Config], with the fields Addr, Secret and
+// Discover set. The members then find each other and bootstrap (form) an
+// ensemble. To wait until a member is usable, call [Member.Ready].
+//
+// When the process stops, call [Member.Shutdown], which releases the member's
+// locks and hands over the Raft leadership. [Member.Close] stops the member
+// without these steps, so to the other members it looks like a crash.
 //
 // # Connect without being a member
 //
-// A tool or a worker can be a client. wire.Open returns a [Remote], which gives
-// out the same sessions as a Member and works with every recipe. A client holds
-// no copy of the tree, so each of its reads is a round trip to a member.
+// A tool or a worker can use the ensemble as a client instead of joining it.
+// The function Open of package wire returns a [Remote], which provides the same
+// kind of session as a Member and works with every recipe. A client holds no
+// copy of the tree, so each of its reads is a round trip to a member.
 //
 // # Read and write znodes
 //
-// A znode has a path, data of up to 1 MiB by default, a [Stat], an [ACL] and
-// children. Use [Session.Create], [Session.Get], [Session.Set],
-// [Session.Children] and [Session.Delete]. [Session.Txn] applies several
-// operations or none, and [Session.View] reads many znodes as of one zxid.
+// A znode has a path, data of up to 1 MiB by default, metadata ([Stat]), an
+// access control list ([ACL]) and children. The basic operations are
+// [Session.Create], [Session.Get], [Session.Set], [Session.Children] and
+// [Session.Delete].
 //
-// A znode is [Persistent], or [Ephemeral] (deleted with its session), or a
-// [Container] (deleted with its data after its last child), or it has a time to
-// live ([Op.WithTTL]). [Sequential] adds a number to its name, and [Parents]
-// creates what is missing above it.
+// [Session.Txn] applies several operations atomically: either all of them take
+// effect or none does. [Session.View] reads many znodes from one version of the
+// tree. A version is identified by a zxid, the ID of the transaction that
+// produced it.
+//
+// When you create a znode, you choose how long it lives:
+//
+//   - A [Persistent] znode exists until it is deleted.
+//   - An [Ephemeral] znode is deleted when the session that created it ends.
+//   - A [Container] znode is deleted, along with its data, after its last child
+//     has been deleted.
+//   - A znode with a time to live expires. See [Op.WithTTL].
+//
+// In addition, the flag [Sequential] appends a sequence number to the new
+// znode's name, and the flag [Parents] creates any missing parent znodes.
 //
 // # Read the newest data
 //
-// A member reads from its own memory, and a client from that of the member it
-// is connected to. A read shows the session's own writes and everything that
-// its events have reported, but may be a moment behind other members. If that
-// matters, pass [Linearizable] or [Fresh], or call [Session.Sync] first.
+// A member serves reads from its own memory, and a client reads from the memory
+// of the member that it is connected to. A read always reflects the session's
+// own writes, and every change that the session's watch events have reported.
+// However, it may miss a write that another member made a moment ago. If that
+// matters, pass [Linearizable] or [Fresh] to the read, or call [Session.Sync]
+// first.
 //
 // # React to changes
 //
-// [Session.WatchValue] and [Session.WatchChildren] yield the newest state after
-// each change. [Session.Watch] sends events on a channel, before a read can show
-// the change. It leaves out an event that has the type and path of the previous
-// one, while that is unread. If it must drop others, it sends an [EventOverflow].
-// But a member that catches up from a snapshot does not report a znode that came
-// and went meanwhile. A [Feed] streams whole transactions with their data, and
-// resumes from a cursor.
+// There are three ways to follow changes of the tree:
+//
+//   - [Session.WatchValue] and [Session.WatchChildren] yield a znode's newest
+//     data or list of children after each change.
+//   - [Session.Watch] sends events on a channel. It sends each event before a
+//     read can show the change.
+//   - A [Feed] streams whole transactions with their data, and can resume from
+//     a cursor.
+//
+// Session.Watch does not send one event for every change. It skips an event if
+// the previous event has the same type and path and is still unread. If it has
+// to drop any other event, it sends an [EventOverflow]. The exception is a
+// member that falls behind and catches up from a snapshot: it reports nothing
+// for a znode that was both created and deleted during the gap.
 //
 // # Know that a session is alive
 //
-// A [Session] owns ephemerals and watches, and lives as long as the leader
-// hears of it within its timeout. While the leader confirms that, it is
-// [StateActive]. It becomes [StateSuspended] before the ensemble can expire it,
-// which cancels [Session.Context]. It ends as [StateExpired] or [StateClosed].
+// A [Session] owns ephemeral znodes and watches. It lives as long as its
+// heartbeats reach the ensemble's leader within the session's timeout. A
+// session is in one of these states:
 //
-// A paused process can outlive its lock. Fence its writes with a [Token], or
-// with [Session.Guarded].
+//   - [StateActive] while the leader confirms that the session is alive.
+//   - [StateSuspended] when those confirmations have stopped. The session
+//     enters this state before the ensemble can expire it, and
+//     [Session.Context] is canceled.
+//   - [StateExpired] or [StateClosed] once the session has ended.
+//
+// A process that is paused can lose a lock, and then resume working as if it
+// still held the lock. To have the writes of such a process rejected, fence
+// them with a [Token] or with [Session.Guarded].
 //
 // # Handle errors
 //
-// A majority of the voters has stored a write before it is acknowledged. It is
-// applied exactly once, whatever happens to leaders and connections, so there
-// is no "not leader" to retry. Match errors with errors.Is and a [Code], such
-// as [ErrNoNode]. If a call's context is canceled while its write is on the
-// way, [MaybeApplied] reports that the outcome is unknown.
+// A write is acknowledged only after a quorum, meaning a majority of the voting
+// members, has stored it. Each write is applied exactly once, even if the
+// leader changes or a connection breaks, so there is no "not leader" error for
+// you to retry.
 //
-// # Errors of every read
+// To test for an error, use errors.Is with a [Code] such as [ErrNoNode]. If a
+// call's context is canceled while its write is in flight, the write may or may
+// not have been applied. [MaybeApplied] reports whether an error leaves the
+// outcome unknown in this way.
 //
-//   - [ErrBadArguments]: the context is nil, or the path is invalid.
-//   - [ErrUnavailable]: the context is done. It wraps the context's error. A member
-//     that has restarted without a quorum returns it too.
-//   - [ErrSessionExpired], [ErrSessionMoved] or [ErrClosed]: the session has ended.
-//   - [ErrNoAuth]: an ACL forbids the call.
+// # Read errors
 //
-// # Errors of every write
+// Every read can return the following errors, which other comments call the
+// usual read errors:
 //
-// A write has the errors of every read, and these:
+//   - [ErrBadArguments] if the context is nil or the path is invalid.
+//   - [ErrUnavailable] if the context is done, in which case the error also
+//     wraps the context's error. A member that has restarted and has no quorum
+//     returns ErrUnavailable too.
+//   - [ErrSessionExpired], [ErrSessionMoved] or [ErrClosed] if the session has
+//     ended.
+//   - [ErrNoAuth] if an ACL forbids the call.
 //
-//   - [ErrTooLarge]: a value, an ACL or the transaction exceeds its limit.
-//   - [ErrThrottled]: too many writes are waiting, or the session is at a limit.
-//   - [ErrQuotaExceeded] or [ErrNoSpace]: a quota, the tree or a disk is full.
-//   - [ErrRolledBack]: a check of [Session.Guarded] has failed.
-//   - [ErrNotReadOnly]: the session is read-only.
-//   - [ErrClusterMismatch]: [Member.RecoverQuorum] has left this member behind.
+// # Write errors
+//
+// Every write can return the read errors above, and also the following. Other
+// comments call the two lists together the usual write errors.
+//
+//   - [ErrTooLarge] if a value, an ACL or the transaction exceeds its limit.
+//   - [ErrThrottled] if too many writes are waiting, or the session has reached
+//     one of its limits.
+//   - [ErrQuotaExceeded] or [ErrNoSpace] if a quota is used up, or the tree or
+//     a disk is full.
+//   - [ErrRolledBack] if the session came from [Session.Guarded] and one of its
+//     checks has failed.
+//   - [ErrNotReadOnly] if the session is read-only.
+//   - [ErrClusterMismatch] if the ensemble was recovered without this member
+//     (see [Member.RecoverQuorum]).
 //
 // # Operate an ensemble
 //
-// [Member.Health], [Member.Stats] and [Member.Members] show how it is doing.
-// [Member.AddMember] and [Member.RemoveMember] change it. [Member.Backup],
-// [Member.Restore], [Recover] and [Inspect] work with its data. Package admin
-// offers most of these over HTTP.
+// To monitor an ensemble, use [Member.Health], [Member.Stats] and
+// [Member.Members]. To change its membership, use [Member.AddMember] and
+// [Member.RemoveMember]. To back up, restore or examine its data, use
+// [Member.Backup], [Member.Restore], [Recover] and [Inspect]. Package admin
+// offers most of these operations over HTTP.
 //
-// Some calls work only once all members are upgraded to a release that has them.
-// [Upgrade] lists those releases.
+// Some calls work only after every member has been upgraded to a release of zk
+// that supports them. The [Upgrade] guide lists those releases.
 //
 // # Serve another protocol
 //
-// [Listener], [Member.Attach] and [SessionConfig.External] are for servers that
-// give others access to the tree, as package wire does for ZooKeeper's clients.
+// If you write a server that gives other programs access to the tree, as
+// package wire does for ZooKeeper's clients, see [Listener], [Member.Attach]
+// and [SessionConfig.External].
 //
 // [Upgrade]: https://github.com/zk/zk/blob/main/docs/upgrade.md
 package zk

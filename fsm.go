@@ -13,28 +13,37 @@ import (
 	"github.com/zk/zk/internal/watch"
 )
 
-// fsm is the state machine: the only code that applies log entries. It changes
-// the replica on behalf of the ensemble, about state.Chunk operations at a
-// time, and carries out the effects before it releases the lock.
+// fsm is the Raft state machine of a running member: package ensemble calls it
+// to apply committed log entries to the member's replica. (Recover and Inspect
+// work without a running member, and apply entries through
+// internal/ensemble/replay.go instead.)
+//
+// fsm applies about state.Chunk operations each time it holds the replica's
+// lock, so that readers never wait long. Before it releases the lock, it
+// carries out the side effects of those operations, such as sending watch
+// events.
 type fsm struct {
-	*hosted.Replica // implements the methods of ensemble.Machine that only read
+	*hosted.Replica // implements the read-only methods of ensemble.Machine
 
 	watches  *watch.Table
-	feed     *feed.Ring // nil if the member keeps none
+	feed     *feed.Ring // nil if the change feed is disabled
 	warn     *warnings
-	restored func(taken, now int64) // a backup has replaced the state; see Ensemble.Restored
-	audits   bool                   // report the ephemerals that were deleted with a session
-	ttls     atomic.Int64           // TTL znodes created
+	restored func(taken, now int64) // called when a backup has replaced the state; see Ensemble.Restored
+	audits   bool                   // whether to collect ended sessions' ephemerals for the audit log
+	ttls     atomic.Int64           // number of TTL znodes created
 
-	lowOnNumbers atomic.Pointer[sighting] // the last state.State.RunsOut
+	lowOnNumbers atomic.Pointer[sighting] // the last znode seen to be running out of sequence numbers
 }
 
 var _ ensemble.Machine = (*fsm)(nil)
 
-// slowApply is how long one chunk may take before it is reported.
+// slowApply is how long applying one chunk of a batch may take before the
+// member logs a warning and calls Hooks.SlowApply.
 const slowApply = 100 * time.Millisecond
 
-// Configure implements ensemble.Machine.
+// Configure implements ensemble.Machine. It applies a new list of members, and
+// reports whether the config znode had already been written at the current
+// zxid.
 func (f *fsm) Configure(servers []state.Server) (shown bool) {
 	f.Update(func(l hosted.Locked) {
 		st := l.State()
@@ -45,14 +54,15 @@ func (f *fsm) Configure(servers []state.Server) (shown bool) {
 	return shown
 }
 
-// Lead implements ensemble.Machine.
+// Lead implements ensemble.Machine. It applies the first log entry of a new
+// leader.
 func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 	f.Update(func(l hosted.Locked) {
 		st := l.State()
 		first := st.Zxid == 0
-		st.Journal.On = f.feed != nil // a recovery deletes ephemerals
+		st.Journal.On = f.feed != nil // a quorum recovery deletes ephemerals, which feeds must see
 		st.OpenEpoch(e, stamp)
-		if first { // an older cursor is from an earlier ensemble
+		if first { // a new ensemble: any older feed cursor comes from an earlier ensemble
 			f.resetFeed(st)
 		}
 		l.Stamped(time.Now())
@@ -64,7 +74,9 @@ func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 	})
 }
 
-// Replace implements ensemble.Machine. Watchers get the differences as events.
+// Replace implements ensemble.Machine. It installs the state from a snapshot,
+// and sends watchers events for the differences between the old state and the
+// new one.
 func (f *fsm) Replace(st *state.State) {
 	f.Update(func(l hosted.Locked) {
 		f.replaced(l, l.Replace(st))
@@ -72,11 +84,13 @@ func (f *fsm) Replace(st *state.State) {
 	})
 }
 
-// Apply implements ensemble.Machine.
+// Apply implements ensemble.Machine. It applies the next chunk of the batch in
+// w, and sets w.Over when nothing is left to apply.
 func (f *fsm) Apply(w *ensemble.Work) (err error) {
 	from := len(w.Outcomes)
 	if restoresNext(w) {
-		// Decoding a backup takes long, and touches nothing that readers see.
+		// Decode the backup before taking the write lock. Decoding is slow, and
+		// changes nothing that readers can see.
 		var st *state.State
 		f.Read(func(now *state.State) { st = now })
 		if err := st.Prepare(); err != nil {
@@ -100,17 +114,20 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 	return err
 }
 
-// restoresNext reports whether the next request replaces the state by a backup.
+// restoresNext reports whether the next request in w replaces the state with a
+// backup.
 func restoresNext(w *ensemble.Work) bool {
 	return len(w.Outcomes) < len(w.Batch.Requests) && state.Restores(w.Batch.Requests[len(w.Outcomes)])
 }
 
-// beginBatch takes over the leader's stamp. It ends w if the batch is a repeat,
-// or must not be applied.
+// beginBatch prepares the state for a new batch. It adopts the time and format
+// that the leader stamped on the log entry, and compares the leader's digest
+// with this member's. If the batch is a duplicate, or must not be applied for
+// another reason, beginBatch sets w.Over so that the batch is skipped.
 func (f *fsm) beginBatch(l hosted.Locked, w *ensemble.Work, now time.Time) error {
 	st := l.State()
 	st.Advance(w.Stamp)
-	f.publish(st) // a new format may have raised the zxid
+	f.publish(st) // an upgrade of the state's format may have raised the zxid
 	l.Stamped(now)
 	if err := l.CompareCheckpoint(w.Stamp.Check); err != nil {
 		return err
@@ -121,8 +138,10 @@ func (f *fsm) beginBatch(l hosted.Locked, w *ensemble.Work, now time.Time) error
 	return nil
 }
 
-// applyChunk applies the next requests of a batch. A restore begins a chunk, so
-// that Apply can prepare it.
+// applyChunk applies the next requests of a batch, up to about state.Chunk
+// operations. It stops before a request that restores a backup, unless that
+// request is the first of the chunk, so that Apply can decode the backup before
+// it takes the write lock.
 func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 	st, requests := l.State(), w.Batch.Requests
 	for weight := 0; len(w.Outcomes) < len(requests) && weight < state.Chunk && (weight == 0 || !restoresNext(w)); {
@@ -147,12 +166,16 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 	}
 }
 
-// changesKept bounds the buffer of changes that is kept between requests,
-// because one transaction may make 40,000. Those of a prefetching worker fit.
+// changesKept is the largest capacity at which the buffer of changes is reused
+// for the next request. A larger buffer is released, because a single
+// transaction can make 40,000 changes. The limit is high enough for the
+// transactions of a queue worker that prefetches jobs.
 const changesKept = 64 * state.Chunk
 
-// applyEffects carries out the effects of what was applied: events first, then
-// the end of sessions.
+// applyEffects carries out the side effects of the change that was just applied
+// to the state. It publishes to the change feed, sends watch events and reports
+// warnings. It ends the affected sessions last, after their events have been
+// sent.
 func (f *fsm) applyEffects(l hosted.Locked, zxid Zxid) {
 	st := l.State()
 	if old := st.Replaced; old != nil {
@@ -188,8 +211,9 @@ func (f *fsm) applyEffects(l hosted.Locked, zxid Zxid) {
 	st.Ended = st.Ended[:0]
 }
 
-// replaced notifies watchers of the differences between the old state and the
-// present one, and ends the sessions that are not there any more.
+// replaced is called after a snapshot or a backup has replaced the state. It
+// resets the change feed, notifies watchers of the differences between the old
+// state and the new one, and ends the sessions that no longer exist.
 func (f *fsm) replaced(l hosted.Locked, old *state.State) {
 	f.resetFeed(l.State())
 	f.watches.FireDifferences(old, l.State())

@@ -4,26 +4,30 @@ package zk
 
 import "time"
 
-// Histogram counts measurements by their size. The difference between two histograms
-// describes the time between them, which the quantiles of a [Summary] cannot. When Sum
-// would overflow, it starts again, together with Counts.
+// Histogram counts measurements in buckets whose bounds are powers of two.
+// Subtracting an earlier Histogram from a later one gives the distribution for
+// the period between them, which is not possible with the quantiles of a
+// [Summary]. If Sum would overflow, both Sum and Counts are reset.
 type Histogram[T ~int64] struct {
-	// Counts[i] has the measurements from 1<<i to just below twice that. Counts[0]
-	// also has those of 0.
+	// Counts[i] is the number of measurements that are at least 1<<i and less
+	// than 1<<(i+1). Counts[0] also includes measurements of 0.
 	Counts [63]int64
 	Sum    T
 }
 
-// Histogram counts what was added. A measurement that arrives meanwhile may be in one
-// field and not yet in the other.
+// Histogram returns a histogram of the measurements added so far. A measurement
+// that is added concurrently may be reflected in one field of the result but
+// not yet in the other.
 func (r *Recorder[T]) Histogram() Histogram[T] { return Histogram[T](r.r.Histogram()) }
 
-// WriteHistogram has the measurements of [Member.WriteTimes].
+// WriteHistogram returns the write latencies of [Member.WriteTimes] as a
+// histogram.
 func (m *Member) WriteHistogram() Histogram[time.Duration] {
 	return Histogram[time.Duration](m.stats.Latency.Histogram())
 }
 
-// LogWriteHistogram has the measurements of [Stats.LogWrites].
+// LogWriteHistogram returns the disk write times of [Stats.LogWrites] as a
+// histogram.
 func (m *Member) LogWriteHistogram() Histogram[time.Duration] {
 	return Histogram[time.Duration](m.stats.Written.Histogram())
 }

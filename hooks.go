@@ -10,20 +10,21 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// Hooks are called synchronously: they must not block or call back into the member.
-// Nil fields are skipped.
+// Hooks holds optional callbacks through which a program can observe a member,
+// for example to collect metrics. Nil fields are skipped. The member calls
+// hooks synchronously, so they must not block or call back into the member.
 type Hooks struct {
 	RoleChanged    func(RoleInfo)                  // The role, the term or the leader has changed.
 	SessionOpened  func(SessionInfo)               // A session has started on this member.
 	SessionEnded   func(SessionInfo)               // A session on this member has ended.
-	OpDone         func(OpInfo)                    // A write of this member has succeeded or failed.
+	OpDone         func(OpInfo)                    // A write made through this member has succeeded or failed.
 	WatchOverflow  func(path string, id SessionID) // A watch has dropped events.
-	SnapshotDone   func(SnapshotInfo)              // A snapshot was written, or has failed.
-	SlowApply      func(d time.Duration, z Zxid)   // Applying the writes up to z took over 100 ms.
+	SnapshotDone   func(SnapshotInfo)              // Writing a snapshot has succeeded or failed.
+	SlowApply      func(d time.Duration, z Zxid)   // Applying the writes up to z took d, which is over 100 ms.
 	MembersChanged func([]Peer)                    // This member has applied a new list of members.
 }
 
-// OpInfo describes one write.
+// OpInfo describes a finished write, for [Hooks.OpDone].
 type OpInfo struct {
 	Op        string
 	Bytes     int
@@ -32,15 +33,17 @@ type OpInfo struct {
 	Code      Code
 }
 
-// SnapshotInfo describes one snapshot.
+// SnapshotInfo describes an attempt to write a snapshot, for
+// [Hooks.SnapshotDone].
 type SnapshotInfo struct {
 	Zxid  Zxid
-	Bytes int64 // an estimate on a member without Dir and Storage
+	Bytes int64 // the snapshot's size; only an estimate if the member has neither Dir nor Storage
 	Took  time.Duration
 	Err   error
 }
 
-// forEnsemble returns the hooks that the ensemble calls.
+// forEnsemble returns the hooks that package ensemble calls, adapted to its
+// internal types.
 func (h *Hooks) forEnsemble() ensemble.Hooks {
 	return ensemble.Hooks{
 		RoleChanged: adapt(h.RoleChanged, publicRole),
@@ -52,7 +55,9 @@ func (h *Hooks) forEnsemble() ensemble.Hooks {
 	}
 }
 
-// adapt lets a hook take an internal type. It returns nil for a nil hook.
+// adapt wraps a user's hook, which takes a public type, in a function that
+// takes the corresponding internal type and converts it with public. It returns
+// nil if hook is nil.
 func adapt[Internal, Public any](hook func(Public), public func(Internal) Public) func(Internal) {
 	if hook == nil {
 		return nil
@@ -60,8 +65,8 @@ func adapt[Internal, Public any](hook func(Public), public func(Internal) Public
 	return func(v Internal) { hook(public(v)) }
 }
 
-// warnings passes the warnings of the state machine and the watch table on to
-// the log and the hooks. Its methods return at once.
+// warnings forwards warnings from the state machine and the watch table to the
+// log and to the user's hooks. Its methods do not block.
 type warnings struct {
 	log     *slog.Logger
 	hooks   *Hooks
@@ -70,8 +75,9 @@ type warnings struct {
 	overQuota, overflowed logging.Limit
 }
 
-// softQuota logs only on the leader, so that the ensemble warns once. It runs
-// on Raft's goroutine.
+// softQuota logs that a write has exceeded the soft quota of path. Every member
+// applies that write, so only the leader logs it, to avoid duplicate warnings.
+// softQuota runs on Raft's goroutine.
 func (w *warnings) softQuota(path string) {
 	if !w.leading() {
 		return
@@ -81,7 +87,8 @@ func (w *warnings) softQuota(path string) {
 	}
 }
 
-// overflow runs under the watch table's lock.
+// overflow reports that a watch on path has dropped events because its consumer
+// is too slow. It is called with the watch table's lock held.
 func (w *warnings) overflow(path string, id SessionID) {
 	if quiet, ok := w.overflowed.Allow(); ok {
 		w.log.Warn("watch overflow: its consumer is too slow", "session", id, "path", path, "more", quiet)

@@ -20,34 +20,61 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Remote gives sessions to a process that is not a member: a command-line tool,
-// a cron job, or one of thousands of workers. Get one from wire.Open. It needs
-// no port, disk or vote, and holds no copy of the tree. It is a [SessionSource],
-// so all recipes take it. It is safe for concurrent use.
+// Remote is a client of an ensemble. It provides sessions to a process that is
+// not a member, such as a command-line tool, a cron job or one of thousands of
+// workers. A Remote needs no port, disk or vote, and holds no copy of the tree.
+// Create one with wire.Open:
 //
-// Each session has a connection to one member, and moves to another by itself.
-// A write takes effect exactly once across such moves. The session's lease ends
-// before the ensemble can expire it, so the holder of a lock is the first to
-// know that it has lost it.
+//	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{"a:2181"}})
+//	if err != nil {
+//		return err
+//	}
+//	defer client.Close()
+//	lock := recipes.NewLock(client, "/locks/import")
 //
-// These are the differences from a member's session. Each read is a round trip,
-// and waits while there is no connection. A move ends open Views with an error
-// that matches [ErrViewExpired] and [ErrUnavailable]; recipes then read again. A
-// watch that may have missed a change during a move gets an [EventOverflow].
-// [Session.Member] returns nil.
+// A Remote is a [SessionSource], so every recipe accepts it in place of a
+// [Member]. It is safe for concurrent use.
 //
-// A feed is Stale while the session has no lease, and the methods of
-// [Session.Listener] fail with [ErrUnimplemented]. Heartbeats are sent ahead of
-// large values, so at the default timeout a lock survives a long transfer on a
-// link of 20 kB/s or more. Other calls wait behind the value.
+// # Failover
 //
-// A Remote belongs to the ensemble of its first session. It skips and logs an
-// address that leads to another. Only if all addresses do, or most for a minute
-// while the rest are silent, do its sessions end, and new ones open there. An
-// address does not count while the lookup that led to it fails. A session also
-// ends if its ensemble was put back to a copy that lacks what it has seen. In
-// both cases its calls fail with an error that matches [ErrSessionExpired] and
-// [ErrOtherHistory].
+// Each session of a Remote is connected to one member, and automatically
+// reconnects to another member when necessary. A write takes effect exactly
+// once, even across a reconnect. If the session is cut off, its lease runs out
+// before the ensemble can expire it, so the holder of a lock learns that it has
+// lost the lock before anyone else can acquire it.
+//
+// Heartbeats are sent ahead of large values. With the default session timeout,
+// a lock therefore survives a long transfer on a link of 20 kB/s or more. Other
+// calls on the session wait until the value has been transferred.
+//
+// # Differences from a member's session
+//
+//   - Each read is a round trip, and blocks while there is no connection.
+//   - A reconnect ends open Views with an error that matches both
+//     [ErrViewExpired] and [ErrUnavailable]. Recipes handle this by reading
+//     again.
+//   - A watch that may have missed a change during a reconnect receives an
+//     [EventOverflow].
+//   - A feed reports [Update.Stale] while the session has no lease.
+//   - [Session.Member] returns nil, and the methods of [Session.Listener] fail
+//     with [ErrUnimplemented].
+//
+// # Addresses that lead to another ensemble
+//
+// A Remote stays with the ensemble in which it opened its first session. If one
+// of its addresses leads to a different ensemble, the Remote logs this and
+// skips the address.
+//
+// A Remote switches to a different ensemble only if all of its addresses lead
+// to other ensembles, or if most of them have led to the same other ensemble
+// for a minute while the rest do not respond. An address is not counted for
+// this decision while the lookup that produced it is failing. When the Remote
+// switches, its sessions end, and new sessions open in the new ensemble.
+//
+// A session also ends if its ensemble has been rolled back to an older copy of
+// the data, which lacks changes that the session has seen. After either a
+// switch or a rollback, calls on the session fail with an error that matches
+// both [ErrSessionExpired] and [ErrOtherHistory].
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig
@@ -55,51 +82,68 @@ type Remote struct {
 	life    context.Context
 	stop    context.CancelCauseFunc
 	shared  sharedSession
-	opening sync.WaitGroup // calls of NewSession
+	opening sync.WaitGroup // counts the calls to NewSession that are in progress
 
 	mu       sync.Mutex // guards the fields below
 	sessions []*Session
-	current  *remote.Session // of the shared session
+	current  *remote.Session // the backend of the shared session
 }
 
 var _ SessionSource = (*Remote)(nil)
 
-// RemoteConfig says how [OpenRemote] reaches the members.
+// RemoteConfig tells [OpenRemote] how to reach the members. Servers and Dial
+// are required.
 type RemoteConfig struct {
-	// Servers returns the members' addresses. A session calls it again when it has
-	// tried them all. If it fails or returns none, the last addresses are used.
+	// Servers returns the addresses of the members. A session calls it again
+	// each time it has tried all of the addresses. If Servers fails or returns
+	// no addresses, the session keeps using the previous result.
 	Servers func(ctx context.Context) ([]string, error)
 
-	// ServersOnly keeps the client to the addresses of Servers. Otherwise, when
-	// they all fail, it also tries those that members have set with
-	// Member.SetClientAddr.
+	// ServersOnly restricts the client to the addresses that Servers returns.
+	// By default, when all of those addresses fail, the client also tries the
+	// addresses that members have announced with Member.SetClientAddr.
 	ServersOnly bool
 
-	// Dial returns a connection whose other end is passed to Member.ServeSession.
-	// An error with a Code is a refusal, and is logged. A session that is not open
-	// yet fails with it, unless it is ErrThrottled.
+	// Dial opens a connection to the member at addr. On the member's side, the
+	// other end of the connection must be passed to Member.ServeSession.
+	//
+	// If Dial returns an error that wraps a Code, the client takes it to mean
+	// that the member has rejected the connection, and logs it. If the session
+	// is still being opened, opening it fails with that error, unless the Code
+	// is ErrThrottled.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// GetAuth returns digests that can change, in addition to those of Session; nil
-	// for none. Each session calls it before each Dial, so calls can be concurrent.
-	// It must return when ctx is canceled. If it fails, a session that is open uses
-	// its last result, and for others it counts as an error of Dial.
+	// GetAuth optionally supplies digest credentials that can change over time.
+	// They are used in addition to the fixed credentials in Session.Auth. Each
+	// session calls GetAuth before each call to Dial, so GetAuth must be safe
+	// for concurrent use. It must return when ctx is canceled.
+	//
+	// If GetAuth fails, a session that is already open uses the credentials
+	// from its last successful call. For a session that is still being opened,
+	// the error is treated like an error from Dial.
 	GetAuth func(ctx context.Context) ([]Auth, error)
 
-	// Session describes the shared session. The others get its Auth too, and its
-	// Timeout as their default.
+	// Session configures the shared session, which Remote.Session returns.
+	// Sessions from Remote.NewSession also get its Auth credentials, and use
+	// its Timeout unless they set their own.
 	Session SessionConfig
 
-	// Chroot is the prefix of all sessions' paths, as in Session.Sub; "" for none.
+	// Chroot, if not empty, is a path that is prepended to all paths in all of
+	// the client's sessions, as with Session.Sub.
 	Chroot string
 
-	// Logger is as in Config.
+	// Logger receives the client's log. If it is nil, warnings and errors go to
+	// slog.Default, and all other records are dropped, as with Config.Logger.
 	Logger *slog.Logger
 }
 
-// OpenRemote is wire.Open for a listener or a network of your own. It returns
-// once the shared session is open, and ctx bounds only that. Errors: those of
-// [Remote.NewSession].
+// OpenRemote opens a client that connects to the members through your own
+// listener or network. To connect to the members' ZooKeeper port, use wire.Open
+// instead.
+//
+// OpenRemote returns once the client's shared session is open. The context
+// applies only to that wait, so canceling it later does not close the client.
+// OpenRemote returns the same errors as [Remote.NewSession].
 func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 	if cfg.Servers == nil || cfg.Dial == nil {
 		return nil, reject("open", "", ErrBadArguments, "Servers or Dial is nil")
@@ -119,9 +163,12 @@ func OpenRemote(ctx context.Context, cfg RemoteConfig) (*Remote, error) {
 	return r, nil
 }
 
-// Session returns the session that all parts of the program share. If the last
-// one has ended, it opens a new one. That goes on for as long as any caller
-// waits for it. Do not close the session.
+// Session returns the client's shared session, which all parts of the program
+// can use. Do not close it.
+//
+// If the previous shared session has ended, Session opens a new one. Concurrent
+// callers share one attempt to open it, and the attempt continues as long as
+// any of them is still waiting.
 func (r *Remote) Session(ctx context.Context) (*Session, error) {
 	if r == nil {
 		return nil, reject("session", "", ErrBadArguments, "nil Remote")
@@ -129,8 +176,10 @@ func (r *Remote) Session(ctx context.Context) (*Session, error) {
 	return r.shared.get(ctx, r.life.Done(), r.openShared, r.explainWait)
 }
 
-// explainWait says why another call has not opened the shared session yet. The
-// reason is only text, because the caller's error is that of its context.
+// explainWait returns the error for a caller of Session whose context ended
+// while another call was still opening the shared session. It adds the last
+// connection failure as text only, without wrapping it, because the caller's
+// error should match only the error of its context.
 func (r *Remote) explainWait(ctx context.Context) error {
 	if why := r.home.Status().Err; why != nil {
 		return fmt.Errorf("%w; the last attempt to connect: %s", wait.Cause(ctx), why.Error())
@@ -140,7 +189,7 @@ func (r *Remote) explainWait(ctx context.Context) error {
 
 func (r *Remote) openShared(ctx context.Context) (*Session, error) {
 	cfg := r.cfg.Session
-	cfg.Auth = nil // NewSession adds it
+	cfg.Auth = nil // NewSession adds r.cfg.Session.Auth itself
 	s, err := r.NewSession(ctx, cfg)
 	if err == nil {
 		r.mu.Lock()
@@ -150,24 +199,29 @@ func (r *Remote) openShared(ctx context.Context) (*Session, error) {
 	return s, err
 }
 
-// RemoteStatus says how a Remote reaches its ensemble.
+// RemoteStatus describes the state of a Remote's connections to its ensemble.
+// [Remote.Status] returns it.
 type RemoteStatus struct {
 	// Server is the address that the shared session is connected to, or "" while
 	// it has no connection.
 	Server string
 
-	// Known has the addresses that the client would try, sorted: those of Servers,
-	// and up to 16 that it has learned from the ensemble.
+	// Known lists, in sorted order, the addresses that the client would try to
+	// connect to. These are the addresses from RemoteConfig.Servers, and up to
+	// 16 more that the client has learned from the ensemble.
 	Known []string
 
-	// LastError says why a connection of any session, or an attempt to make one,
-	// failed last, and LastErrorAt when. They stay after a new connection is made.
-	// A refusal matches its Code, such as ErrAuthFailed or ErrThrottled.
+	// LastError is the most recent failure of a connection or connection
+	// attempt, in any of the client's sessions, and LastErrorAt is the time of
+	// that failure. They are not cleared when a later attempt succeeds. If a
+	// member rejected the connection, LastError matches the corresponding Code,
+	// such as ErrAuthFailed or ErrThrottled.
 	LastError   error
 	LastErrorAt time.Time
 }
 
-// Status returns what the client knows now. It does not block.
+// Status returns the current state of the client's connections. It does not
+// block.
 func (r *Remote) Status() RemoteStatus {
 	found := r.home.Status()
 	st := RemoteStatus{Known: slices.Clone(found.Servers), LastError: public(found.Err), LastErrorAt: found.FailedAt}
@@ -195,14 +249,21 @@ func (r *Remote) dialer() remote.Dialer {
 	return d
 }
 
-// NewSession opens a session of its own, on a connection of its own. cfg.Auth
-// may only have digests, and External and Events must not be set. A member
-// lowers MaxEphemerals and MaxWatches to its own limits.
+// NewSession opens a session that is separate from the shared one, and has its
+// own connection. Most programs need only the shared session, which
+// [Remote.Session] returns.
 //
-// Errors: [ErrUnavailable] if ctx is canceled first, with [ErrThrottled] if the
-// member had too many connections. [ErrUnimplemented] until all members run a
-// release that has remote sessions. [ErrAuthFailed], [ErrBadArguments], [ErrTooLarge],
-// [ErrClosed].
+// cfg.Auth may contain only digest credentials, and cfg.External and cfg.Events
+// must not be set. If cfg.MaxEphemerals or cfg.MaxWatches exceeds the member's
+// own limit, the member lowers it to that limit.
+//
+// NewSession can return:
+//
+//   - [ErrUnavailable] if ctx is canceled before the session is open. The error
+//     also matches [ErrThrottled] if the member had too many connections.
+//   - [ErrUnimplemented] until all members run a release that supports Go
+//     clients.
+//   - [ErrAuthFailed], [ErrBadArguments], [ErrTooLarge] or [ErrClosed].
 func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	if ctx == nil {
 		return nil, badContext("new session")
@@ -237,9 +298,10 @@ func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, e
 	return s, nil
 }
 
-// Close closes all sessions, which releases their locks and deletes their
-// ephemerals. It waits at most for their timeout. An error means that a session
-// may live on until then. It is idempotent.
+// Close closes all of the client's sessions, which releases their locks and
+// deletes their ephemeral znodes. It waits no longer than the sessions'
+// timeout. If Close returns an error, a session may remain alive, with its
+// locks, until it times out. Close is idempotent.
 func (r *Remote) Close() error {
 	defer logging.Flush(r.cfg.Logger)
 	r.mu.Lock()

@@ -14,10 +14,15 @@ import (
 	"github.com/zk/zk/internal/watch"
 )
 
-// Ready returns once a leader is known, and this member has applied everything
-// that was committed when it asked. A member that joins also waits until the leader
-// has decided on its vote, so that the next one may call Shutdown. An error says why
-// it stopped waiting: ctx is done, or the member has stopped.
+// Ready blocks until this member is ready for use: it knows a leader, and has
+// applied every write that was committed when Ready was called.
+//
+// On a member that is joining the ensemble, Ready also waits until the leader
+// has decided whether to give the member a vote. During a rolling replacement,
+// you can therefore shut down the next member once Ready has returned.
+//
+// Ready returns an error if ctx is done or the member has stopped. The error
+// says which of the two ended the wait.
 func (m *Member) Ready(ctx context.Context) error {
 	if err := m.checkCall(ctx, "ready"); err != nil {
 		return err
@@ -32,36 +37,60 @@ func (m *Member) ready(ctx context.Context, op string) error {
 	return nil
 }
 
-// Health is the member's liveness and readiness, for an orchestrator that
-// decides whether to restart its process, and whether to send it requests.
+// Health reports a member's liveness and readiness. An orchestrator such as
+// Kubernetes uses these to decide whether to restart the process, and whether
+// to send it requests.
 type Health struct {
-	Live  error // why to restart the process; nil while that would not help. Other members have no part in it
-	Ready error // why to send requests elsewhere for now; nil while this member serves them
+	// Live is the reason why the process should be restarted, or nil if a
+	// restart would not help. It does not depend on the state of other members.
+	Live error
 
-	// Warning has the details of Member.Warnings, one on each line, or is nil. It is
-	// no reason to restart the process or to avoid it.
+	// Ready is the reason why requests should go to other instances for now, or
+	// nil if this member can serve them.
+	Ready error
+
+	// Warning holds the details of Member.Warnings, one per line, or is nil if
+	// there are none. A warning is no reason to restart the process or to route
+	// requests away from it.
 	Warning error
 }
 
-// healthTime bounds what Health asks of others.
+// healthTime limits how long Health waits for responses from other members.
 const healthTime = time.Second
 
-// Health returns the member's liveness and readiness. It is not live if it has
-// stopped by itself, for example because of a disk error. Nor is it if its
-// Transport was closed before any peer had connected. A member that was
-// closed or removed is live. It is ready if it knows a leader, was current
-// within three times [Config.Heartbeat] (see Fresh), and is not shutting down. It
-// is not ready while its disk is stalled: [ErrStalled] (see [Config.DiskTimeout]).
-// Nor is it while it joins, and waits for its vote.
-// While the hosts are busy, a ready member may be up to 40 s staler, so that a load
-// balancer does not drop all instances at a peak. Fresh keeps its bound.
+// Health returns the member's liveness and readiness.
 //
-// Health sends no message while the member is known to be that current.
-// Otherwise it asks the leader, for at most a second. That is too long for a
-// liveness probe, which should call [Member.Live].
+// Health sends no message as long as the member is known to be up to date.
+// Otherwise it asks the leader, and waits for at most a second. A liveness
+// probe cannot afford that wait, and should call [Member.Live] instead.
 //
-// A member that has met a larger ensemble is not ready: [ErrClusterMismatch]. It
-// gives no session a lease, and so grants no lock, until that ensemble is gone.
+// # Liveness
+//
+// A member that was closed, or was removed from the ensemble, is still reported
+// as live. A member is not live in two cases:
+//
+//   - The member has stopped by itself, for example because of a disk error.
+//   - Its Transport was closed before any other member had connected.
+//
+// # Readiness
+//
+// A member is ready if all of the following hold:
+//
+//   - It knows a leader.
+//   - It was known to be up to date within the last three [Config.Heartbeat]
+//     intervals (see [Fresh]), and is keeping up with the writes.
+//   - It is not shutting down.
+//   - It is not joining the ensemble and still waiting for its vote.
+//   - Its disk is not stalled (see [Config.DiskTimeout]). A stalled disk is
+//     reported as [ErrStalled].
+//   - It has not found another, larger ensemble. A member that has found one
+//     reports [ErrClusterMismatch]. Until the larger ensemble is gone, that
+//     member gives no session a lease, and therefore grants no locks.
+//
+// While the instances are short of CPU time, a member still counts as ready if
+// its data is up to 40 s staler than the usual bound. This keeps a load
+// balancer from dropping all instances during a load peak. Reads with [Fresh]
+// keep their usual bound.
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -73,7 +102,9 @@ func (m *Member) Health(ctx context.Context) (h Health) {
 	return h
 }
 
-// Live returns [Health.Live], and never waits.
+// Live returns the reason why the process should be restarted, or nil if a
+// restart would not help. It is the same value as [Health.Live], but Live never
+// blocks, so it suits a liveness probe.
 func (m *Member) Live() error {
 	if m.ensemble.TransportNeverOpen() && m.ensemble.Life.Running("health") == nil {
 		return &Error{Op: "health", Code: ErrUnavailable, Err: errTransportClosed}
@@ -84,13 +115,17 @@ func (m *Member) Live() error {
 	return nil
 }
 
-// Joined returns nil once the member has been current, or has started with its
-// ensemble's data, and for as long as it is live. Before that it returns
-// [ErrUnavailable]. It never waits.
+// Joined is a health check for platforms that replace an unhealthy instance
+// instead of restarting it. It never blocks.
 //
-// It is the check for a platform that replaces unhealthy instances. A new instance
-// passes once it has caught up. It still passes after a loss of the quorum,
-// when it may have the last copy.
+// Joined returns [ErrUnavailable] until the member has its ensemble's data,
+// either because it has caught up once or because it started with that data on
+// disk. From then on, Joined returns nil for as long as the member is live (see
+// [Member.Live]).
+//
+// Unlike a readiness check, Joined keeps passing after the ensemble has lost
+// its quorum. The instance may then hold the last copy of the data, so the
+// platform must not replace it.
 func (m *Member) Joined() error {
 	if err := m.Live(); err != nil || m.restarted || m.ensemble.Reads.Current() {
 		return err
@@ -116,7 +151,10 @@ func (m *Member) checkReady(ctx context.Context) error {
 	if why := e.Roles.Leaderless(); why != "" {
 		return reject("health", "", ErrUnavailable, why)
 	}
-	// The proof is as old as two calls: the one that gave it, and the one under way.
+	// The member proves that it is up to date with a round trip to the leader.
+	// A busy host delays both the round trip that produced the current proof
+	// and the round trip that will renew it, so the limit on the age of the
+	// proof allows for that delay twice.
 	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat+2*e.Load.Lasting()) {
 		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
 	}
@@ -126,21 +164,30 @@ func (m *Member) checkReady(ctx context.Context) error {
 	return nil
 }
 
-// SlowMember says that a member's disk or link is slow, or does not respond.
+// SlowMember reports that a member's disk or network link is slow or does not
+// respond.
 type SlowMember struct {
 	ID     string
 	Part   string // "disk" or "link"
-	Detail string // for people; it names the member, the part, and what was measured
+	Detail string // a human-readable text that names the member, the part and the measurement
 }
 
-// SlowMembers returns the slow disks and links of the ensemble, as far as this
-// member knows them. A disk is slow from 100 ms for a write. A link is slow from
-// 200 ms for a round trip, if a leader has found it cut while others reach both
-// ends, or if a member catches up over it at less than 1 MiB a second. A member that
-// is simply down is not in the list: see Members. Nor is a busy host: see Warnings.
+// SlowMembers returns the slow disks and slow network links in the ensemble, as
+// far as this member knows of them. A disk is slow if a write takes 100 ms or
+// more. A link is slow in any of these cases:
 //
-// It does not block. The leader measures every 2 s, and reports up to 16 findings
-// to the others, those of the voters first.
+//   - A round trip takes 200 ms or more.
+//   - A leader has found that the link is cut, although other members can reach
+//     both of its ends.
+//   - A member is catching up over the link at less than 1 MiB per second.
+//
+// SlowMembers does not list members that are simply down, for which see
+// [Member.Members], or members that are short of CPU time, for which see
+// [Member.Warnings].
+//
+// SlowMembers does not block, because it returns earlier measurements. The
+// leader measures every 2 s, and passes up to 16 findings on to the other
+// members, starting with the findings about voters.
 func (m *Member) SlowMembers() (list []SlowMember) {
 	for _, s := range m.ensemble.SlowMembers() {
 		list = append(list, SlowMember(s))
@@ -148,26 +195,31 @@ func (m *Member) SlowMembers() (list []SlowMember) {
 	return list
 }
 
-// Digest returns the digest of the replicated state, and the zxid that it
-// belongs to. It is equal on all members that have applied the same log.
-// Changes that take no zxid, such as a new leader or configuration, change it
-// too.
+// Digest returns a checksum of the replicated state, and the zxid (transaction
+// ID) that the state has reached. All members that have applied the same Raft
+// log have the same digest.
+//
+// The digest can change while the zxid stays the same, because some changes,
+// such as a new leader or a new list of members, take no zxid.
 func (m *Member) Digest() (digest uint64, zxid Zxid) {
 	m.replica.Read(func(t *state.State) { digest, zxid = t.Digest(), t.Zxid })
 	return digest, zxid
 }
 
-// StateDigest is a digest of the replicated state as of one zxid.
+// StateDigest is a checksum of the replicated state as of one zxid.
 type StateDigest struct {
 	Zxid Zxid
 	Sum  uint64
 }
 
-// Digests returns a digest for every 128 requests, the oldest first, for up to
-// 1,024 of them. Each is as of the first log entry after those requests.
-// Members that have applied the same log have the same digests at the same
-// zxids, so you can compare them one by one. They are kept in memory since the
-// member started.
+// Digests returns a history of checksums of the replicated state, oldest first.
+// Members that have applied the same Raft log have the same digests at the same
+// zxids, so you can compare the histories of two members entry by entry to
+// check that their states agree.
+//
+// The member records one digest for every 128 requests, at the first log entry
+// boundary after those requests. It keeps up to 1,024 digests, in memory only,
+// so the history begins when the member starts.
 func (m *Member) Digests() (list []StateDigest) {
 	for _, c := range m.replica.Checkpoints() {
 		list = append(list, StateDigest{c.Zxid, c.Sum})
@@ -175,22 +227,35 @@ func (m *Member) Digests() (list []StateDigest) {
 	return list
 }
 
-// Stats has a member's counters, for any metrics system. Counts and summaries
-// begin when the member is opened. Unless they say otherwise, they are about
-// this member only.
+// Stats holds a member's counters and gauges, for export to any metrics system.
+// Counts and summaries start from zero when the member is opened. Unless its
+// comment says otherwise, a field describes only this member.
+//
+// Several fields refer to batches. A member packs its pending writes into a
+// batch, which becomes one entry of the Raft log.
 type Stats struct {
-	Role                                 Role
-	Term                                 uint64
-	Committed, Applied                   Zxid  // the newest that this member knows to be committed, and has applied
-	Znodes, Ephemerals, Sessions         int   // of the ensemble
-	LocalSessions                        int   // sessions that only this member knows, including read-only ones
-	Watches, WatchOverflows              int64 // a watch of kind WatchNode is two, of data and of children
-	DataBytes                            int64 // of paths and data
-	KeptBytes                            int64 // of old versions for open Views
-	Reads, LinearReads, Writes, Failures int64 // Failures: valid writes that were refused, timed out or canceled
-	Scanned                              int64 // znodes that lists, walks and steps to a sibling went over
-	Frames, FramedWrites                 int64 // log entries this member made, and the writes they carried
-	Forwards, Redrives                   int64 // batches forwarded to the leader; batches sent more than once
+	Role                         Role
+	Term                         uint64
+	Committed, Applied           Zxid // newest zxid known to be committed; newest zxid applied
+	Znodes, Ephemerals, Sessions int  // totals for the whole ensemble
+	LocalSessions                int  // sessions known only to this member, including read-only ones
+
+	// Watches is the number of watches, in which a watch of kind WatchNode
+	// counts twice, for data and for children. WatchOverflows counts how often
+	// a watch has had to drop events.
+	Watches, WatchOverflows int64
+
+	DataBytes int64 // total size of the znodes' paths and data
+	KeptBytes int64 // size of the old znode versions kept for open Views
+
+	// Reads, LinearReads and Writes count reads, linearizable reads and writes.
+	// Failures counts the valid writes that were rejected, timed out or were
+	// canceled.
+	Reads, LinearReads, Writes, Failures int64
+
+	Scanned              int64 // znodes visited by listings, walks and sibling lookups
+	Frames, FramedWrites int64 // batches that this member created, and the writes in them
+	Forwards, Redrives   int64 // batches forwarded to the leader; batches sent more than once
 
 	// Deprecated: Use Member.WriteTimes.
 	WriteP50, WriteP99 time.Duration
@@ -201,54 +266,73 @@ type Stats struct {
 
 	LogBytes int64
 
-	Commits       Summary[time.Duration] // time from proposing a batch as the leader until applying it
-	Applies       Summary[time.Duration] // time that the state machine takes for any member's batch
-	Propagation   Summary[time.Duration] // from the leader's timestamp until applied here, by the two wall clocks
-	Proposals     Summary[int64]         // bytes of the batches that this member handed to raft as the leader
-	LastProposal  int64                  // bytes of the newest of them; -1 before the first
-	LogWrites     Summary[time.Duration] // time to write log entries or a vote to disk
-	Snapshots     Summary[time.Duration] // time to write a snapshot
-	SnapshotsSent int64                  // snapshots that it has sent as the leader to members far behind
-	Waiting       int64                  // linearizable reads and calls of Sync and Ready that wait now
+	Commits Summary[time.Duration] // as the leader, time from proposing a batch to applying it
+	Applies Summary[time.Duration] // time taken to apply a batch, whichever member it came from
 
-	// How Open went: for how long it read log and snapshot, and how many entries
-	// the log had beyond the snapshot.
+	// Propagation is the time from when the leader timestamped a batch until
+	// this member applied it. It compares the wall clocks of the two members.
+	Propagation Summary[time.Duration]
+
+	Proposals     Summary[int64]         // as the leader, size in bytes of each batch proposed to Raft
+	LastProposal  int64                  // size of the latest proposed batch; -1 before the first
+	LogWrites     Summary[time.Duration] // time to write log entries or a Raft vote to disk
+	Snapshots     Summary[time.Duration] // time to write a snapshot
+	SnapshotsSent int64                  // as the leader, snapshots sent to members that were far behind
+	Waiting       int64                  // linearizable reads and calls to Sync and Ready now waiting
+
+	// Loading is how long Open took to read the log and the snapshot. Loaded is
+	// the number of log entries that were newer than that snapshot.
 	Loading time.Duration
 	Loaded  int64
 
-	LeaderSince       time.Time              // since when this member leads; zero while it does not
-	LeaderLosses      int64                  // how often this member has lost its leader; Open counts as once
-	Elections         Summary[time.Duration] // time from losing a leader until knowing the next
-	CatchUps          Summary[time.Duration] // a follower's time from knowing a leader to applying its first entry
-	Outages           Summary[time.Duration] // time from losing a leader until applying the next one's first entry
-	LeaderOutages     Summary[time.Duration] // the Outages that ended with this member as the leader
-	Expired           int64                  // sessions that this member let expire, as the leader
-	TTLCreated        int64                  // TTL znodes created, by whatever member
-	TTLReaped         int64                  // TTL znodes deleted because their time was over, as the leader
-	DigestMismatches  int64                  // 1 if the member stopped because its state differs from the leader's
-	Faults            int64                  // 1 if it stopped by itself, other than by its removal
-	Refusals          int64                  // connections of members rejected for a bad or missing certificate
-	Created, Deleted  Summary[int64]         // watchers notified of a creation, of a deletion, if there were any
-	Changed, Children Summary[int64]         // watchers notified of a change of data, of children
+	LeaderSince  time.Time              // when this member became the leader; zero if it is not
+	LeaderLosses int64                  // times this member lost its leader; Open counts as one
+	Elections    Summary[time.Duration] // time from losing a leader to learning of the next leader
 
-	SizeBytes      int64 // of the tree, as Config.MaxDataBytes counts it
-	SizeLimitBytes int64 // the smallest limit of this member and the voters; -1 if there is none
-	DiskFreeBytes  int64 // of this member's volume; -1 if that is unknown
-	NoSpaceWrites  int64 // writes that this member refused with ErrNoSpace
+	// CatchUps is the time that this member took, as a follower, from learning
+	// of a new leader until applying that leader's first log entry.
+	CatchUps Summary[time.Duration]
 
-	// SpaceWarning says why writes that grow the tree are refused, or soon will be:
-	// it takes 80 % of its limit or more, or a voter's disk is nearly full. It names
-	// the member and the limit. It also warns if Config.MaxDataBytes lets the tree
-	// outgrow this member's memory. It is empty while there is enough space.
+	// Outages is the time from losing a leader until applying the next leader's
+	// first log entry.
+	Outages Summary[time.Duration]
+
+	LeaderOutages    Summary[time.Duration] // the Outages that ended with this member as the leader
+	Expired          int64                  // as the leader, sessions that this member expired
+	TTLCreated       int64                  // TTL znodes created through any member
+	TTLReaped        int64                  // as the leader, TTL znodes deleted because they expired
+	DigestMismatches int64                  // 1 if it stopped because its state differs from the leader's
+	Faults           int64                  // 1 if it stopped by itself, other than by being removed
+	Refusals         int64                  // member connections rejected for a bad or missing certificate
+
+	// Created and Deleted summarize how many watchers were notified of each
+	// creation and each deletion of a znode. Changes that notified no watcher
+	// are not counted.
+	Created, Deleted Summary[int64]
+
+	// Changed and Children summarize how many watchers were notified of each
+	// change of a znode's data and of its children.
+	Changed, Children Summary[int64]
+
+	SizeBytes      int64 // size of the tree, counted as for Config.MaxDataBytes
+	SizeLimitBytes int64 // the smallest size limit among this member and the voters; -1 if there is none
+	DiskFreeBytes  int64 // free space on this member's volume; -1 if unknown
+	NoSpaceWrites  int64 // writes that this member rejected with ErrNoSpace
+
+	// SpaceWarning explains why writes that grow the tree are being rejected,
+	// or soon will be, and names the member and the limit concerned. It is
+	// empty while there is enough space. It is set if the tree has reached 80 %
+	// of its size limit, if a voter's disk is nearly full, or if
+	// Config.MaxDataBytes allows the tree to outgrow this member's memory.
 	SpaceWarning string
 
-	ExpiryLag      time.Duration // for how long expired znodes have had a backlog, as the leader
-	TimeAhead      time.Duration // how far the ensemble's time is ahead of this member's clock; at least 0
-	CertificateEnd time.Time     // when the first of its certificates and their CAs expires; zero if unknown
+	ExpiryLag      time.Duration // as the leader, how long expired znodes have had a deletion backlog
+	TimeAhead      time.Duration // how far the ensemble's time is ahead of this member's clock; never negative
+	CertificateEnd time.Time     // earliest expiry among its TLS certificates and their CAs; zero if unknown
 
 	WantedVoters int // Config.Voters, or its default
 
-	SchedulingDelay time.Duration // how long a runnable goroutine of this process waits for a processor
+	SchedulingDelay time.Duration // how long a runnable goroutine in this process waits for a CPU
 }
 
 // Stats returns the member's counters.
@@ -309,33 +393,37 @@ func (st *Stats) addCounters(c *ensemble.Counters) {
 	})
 }
 
-// WriteTimes returns how long writes of this member took, from the call to its
-// return.
+// WriteTimes summarizes the latency of the writes made through this member,
+// measured from each call to its return.
 func (m *Member) WriteTimes() Summary[time.Duration] {
 	return Summary[time.Duration](m.stats.Latency.Summary())
 }
 
-// Summary summarizes measurements of one quantity, such as a latency or a size.
-// Quantiles may be up to 25% too low. Without measurements everything is 0.
-// When Sum would overflow, it starts again, together with Count and the quantiles.
+// Summary summarizes the measurements of one quantity, such as a latency or a
+// size. The quantiles P50 to P999 are estimates, and may be up to 25% too low.
+// If there are no measurements, all fields are 0. If Sum would overflow, Sum,
+// Count and the quantiles are all reset.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
 	P50, P95, P99, P999 T
 }
 
-// Recorder takes measurements for a Summary. The zero value is ready for use,
-// and takes 2 KiB. It is safe for concurrent use, and takes no locks. The
-// counters of Stats are made of it. A program that measures more, as package
-// wire does, may use it too.
+// Recorder collects measurements and produces a [Summary] of them. The
+// summaries in [Stats] come from Recorders, and a program can use the type for
+// its own measurements, as package wire does.
+//
+// The zero value is ready to use. A Recorder occupies 2 KiB, is safe for
+// concurrent use, and takes no locks.
 type Recorder[T ~int64] struct{ r measure.Recorder[T] }
 
-// Add counts one measurement; one below 0 counts as 0.
+// Add records one measurement. A negative measurement is recorded as 0.
 func (r *Recorder[T]) Add(measured T) { r.r.Add(measured) }
 
 // Last returns the measurement that was added last, or -1 if there is none.
 func (r *Recorder[T]) Last() T { return r.r.Last() }
 
-// Summary sums up what was added. A measurement that arrives meanwhile may be
-// in one field and not yet in another.
+// Summary returns a summary of the measurements added so far. A measurement
+// that is added concurrently may be reflected in some fields of the result but
+// not yet in others.
 func (r *Recorder[T]) Summary() Summary[T] { return Summary[T](r.r.Summary()) }

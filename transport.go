@@ -17,72 +17,95 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// Secret opens Addr to members that have the same secret. transport.Secret
-// implements it.
+// Secret is the type of [Config.Secret]. A Secret listens on [Config.Addr], and
+// admits only members that have the same secret. The usual implementation is
+// transport.Secret.
 type Secret interface {
 	Check() error
 	Listen(id, addr string) (*transport.Transport, error)
 }
 
-// wrappingSecret is a Secret that can secure a Transport.
+// wrappingSecret is implemented by a Secret that can add its TLS to the
+// connections of an existing Transport. Only such a Secret can be combined with
+// Config.Transport.
 type wrappingSecret interface {
 	Wrap(id string, l net.Listener, dial func(context.Context, string) (net.Conn, error)) (*transport.Transport, error)
 }
 
-// sharingSecret is a Secret whose connections belong to a server of the program. They would
-// end with that server, which a program stops before it calls Shutdown (D38).
+// sharingSecret is implemented by a Secret that carries the members'
+// connections over one of the program's own servers, such as its HTTP server. A
+// program stops that server before it calls Shutdown, which would cut the
+// connections too early. Open therefore registers Member.windDown with OnStop,
+// to be called when the server stops (D38).
 type sharingSecret interface {
 	OnStop(windDown func(context.Context))
 }
 
-// Transport carries connections between members. Package transport has
-// implementations for TCP and TLS, and transport/memnet one in memory.
-// transport.Wrap makes one from a listener and a dial function, and
-// zktest.TestTransport checks one.
+// Transport carries the connections between members. Most programs do not need
+// to implement it: package transport has implementations for TCP and TLS, and
+// package transport/memnet has an in-memory one. To use another kind of
+// network, build a Transport from a listener and a dial function with
+// transport.Wrap, and check it with zktest.TestTransport.
 //
-// A connection delivers its bytes in order, also those written just before Close,
-// and does not hold up the others. Read, Write and Close may run at the same time.
-// It may ignore deadlines, and its addresses may be nil. Its Close may be slow, or
-// leave a Read or Write waiting. Such a call keeps a goroutine until it returns, even
-// after the member has stopped.
+// The connections that a Transport returns must meet these requirements:
+//
+//   - A connection delivers its bytes in order, including those written just
+//     before Close.
+//   - One connection does not hold up the others.
+//   - Read, Write and Close can be called concurrently.
+//
+// A Transport's connections may ignore deadlines, and may return nil addresses.
+// Closing a connection may be slow, or may leave a Read or Write blocked. Each
+// such blocked call occupies a goroutine until it returns, even after the
+// member has stopped.
 type Transport interface {
-	// Dial opens a connection to the member at addr. Several goroutines may dial at
-	// once. It returns early when ctx is done. The connection must outlive ctx.
+	// Dial opens a connection to the member at addr. It may be called from
+	// several goroutines at once, and must return early when ctx is done. Once
+	// Dial has returned a connection, that connection must stay open even if
+	// ctx is canceled.
 	//
-	// If it is certain that no process listens at addr, the error should match
-	// syscall.ECONNREFUSED with errors.Is. Wrap that around errors such as a missing
-	// Unix socket, but never around a timeout. Members replace a crashed leader
-	// within milliseconds if its connections break and its address refuses. With any
-	// other error they first wait for Config.Heartbeat, a second by default.
+	// If it is certain that no process is listening at addr, Dial should return
+	// an error that matches syscall.ECONNREFUSED with errors.Is. Wrap
+	// ECONNREFUSED into errors such as a missing Unix socket, but never into a
+	// timeout. This error speeds up failover: if the leader's connections break
+	// and dialing it returns ECONNREFUSED, the members replace the leader
+	// within milliseconds. After any other error, they first wait for
+	// Config.Heartbeat, which is a second by default.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
-	// Accept waits for the next connection. One goroutine calls it. After Close it
-	// returns net.ErrClosed.
+	// Accept waits for the next incoming connection. Only one goroutine calls
+	// it. After Close, it must return net.ErrClosed.
 	Accept() (net.Conn, error)
 
-	// Close stops accepting. A member closes the connections itself, and waits up to
-	// 2 s for all that.
+	// Close stops accepting connections. It need not close existing
+	// connections, because the member closes those itself. The member waits up
+	// to 2 s in total for the Transport and its connections to close.
 	Close() error
 
-	// Addr is where other members reach this one.
+	// Addr returns the address at which the other members can reach this
+	// member.
 	Addr() string
 }
 
 var errTransportClosed = errors.New("the Transport is closed, as after a failed Open: give each Open a new one")
 
-// isClosed reports whether t is ours, and closed. Any other shows that only in Accept.
+// isClosed reports whether t is a *transport.Transport that has already been
+// closed. It returns false for other implementations, because they reveal that
+// they are closed only through Accept.
 func isClosed(t Transport) bool {
 	ours, ok := t.(*transport.Transport)
 	if !ok {
 		return false
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // so nothing is dialled
+	cancel() // with a canceled context, Dial only checks whether the transport is closed
 	_, err := ours.Dial(ctx, "")
 	return errors.Is(err, net.ErrClosed)
 }
 
-// openTransport listens on Addr or secures the Transport, and fills in Advertise.
+// openTransport sets up c.Transport, by listening on c.Addr or by adding the
+// Secret's TLS to the user's Transport. It then fills in c.Advertise.
+// c.Transport remains nil for a member without a network.
 func (c *Config) openTransport(log *slog.Logger) error {
 	if isClosed(c.Transport) {
 		return errTransportClosed
@@ -92,7 +115,7 @@ func (c *Config) openTransport(log *slog.Logger) error {
 		if err != nil {
 			return err
 		}
-		c.Transport = tr // assigned only now, because an interface that holds a nil pointer is not nil
+		c.Transport = tr // assign only on success: an interface that holds a nil pointer is not nil
 	}
 	if c.Transport == nil {
 		return nil
@@ -106,9 +129,11 @@ func (c *Config) openTransport(log *slog.Logger) error {
 	return nil
 }
 
-// advertised is the address that peers are given: Advertise, or the transport's
-// own. If that names no host, as [::]:7000 does, it is the address from Peers,
-// or the one that findHost returns for the transport's.
+// advertised returns the address that this member announces to the other
+// members: cfg.Advertise, or else the transport's own address. If that address
+// names no specific host, as in [::]:7000, advertised uses the member's address
+// from cfg.Peers instead. Failing that, it uses the host that findHost returns
+// for the IP address to which the transport is bound.
 func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string {
 	addr := cmp.Or(cfg.Advertise, cfg.Transport.Addr())
 	boundHost, boundPort, unbound := net.SplitHostPort(cfg.Transport.Addr())
@@ -127,17 +152,21 @@ func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string 
 	if err != nil {
 		return addr
 	}
-	bound, _ := netip.ParseAddr(boundHost) // zero for a network of the program's own
+	bound, _ := netip.ParseAddr(boundHost) // zero if a custom Transport does not use IP addresses
 	return net.JoinHostPort(findHost(bound).String(), port)
 }
 
-// isHost reports whether addr is a host alone: no "host:port", URL or path.
+// isHost reports whether addr is a bare host name or IP address, as opposed to
+// a "host:port", a URL or a path.
 func isHost(addr string) bool {
 	_, err := netip.ParseAddr(strings.Trim(addr, "[]"))
 	return err == nil && !strings.Contains(addr, "]:") || !strings.ContainsAny(addr, ":/")
 }
 
-// listen opens Addr for other members, or puts the Secret's TLS inside the Transport.
+// listen returns a transport that listens on c.Addr, with TLS if c.Secret is
+// set. If the user has set both a Secret and a Transport, it instead returns a
+// transport that runs the Secret's TLS over the connections of the user's
+// Transport.
 func (c *Config) listen() (*transport.Transport, error) {
 	if c.Secret == nil {
 		return transport.TCP(c.Addr)
@@ -148,14 +177,16 @@ func (c *Config) listen() (*transport.Transport, error) {
 	return c.Secret.Listen(c.ID, c.Addr)
 }
 
-// transportListener is a Transport as a net.Listener, and is its own net.Addr.
+// transportListener adapts a Transport to the net.Listener interface. It also
+// implements net.Addr, so that its Addr method can return the listener itself.
 type transportListener struct{ Transport }
 
 func (l transportListener) Addr() net.Addr  { return l }
 func (l transportListener) Network() string { return "zk" }
 func (l transportListener) String() string  { return l.Transport.Addr() }
 
-// refusingTransport closes every connection that comes in.
+// refusingTransport wraps a Transport, and closes every incoming connection. A
+// standalone member uses it to keep other processes out.
 type refusingTransport struct{ Transport }
 
 func (t refusingTransport) Accept() (net.Conn, error) {
@@ -168,8 +199,8 @@ func (t refusingTransport) Accept() (net.Conn, error) {
 	}
 }
 
-// warnIfExposed warns if other hosts can reach a port that authenticates no
-// peer.
+// warnIfExposed logs a warning if the member's port can be reached from other
+// machines, and does not authenticate those who connect.
 func (c *Config) warnIfExposed(log *slog.Logger) {
 	if t, ok := c.Transport.(interface{ Exposed() bool }); ok && t.Exposed() {
 		log.Warn("anyone who can reach this member's port can join the ensemble, read everything and vote: "+

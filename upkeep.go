@@ -11,10 +11,11 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Warning names something that needs an operator, although the member serves.
+// Warning describes a problem that needs an operator's attention, although the
+// member is still working. [Member.Warnings] lists the possible problems.
 type Warning struct {
 	About  string // "address", "certificate", "clock", "expiry", "load", "sequence" or "space"
-	Detail string // for people; it says what was found, and what to do
+	Detail string // a human-readable text that says what was found and what to do
 }
 
 const (
@@ -30,26 +31,35 @@ const (
 	warnAgainAfter    = time.Hour
 )
 
-// sighting is a znode that was found in some condition, and when.
+// sighting records the path of a znode on which a problem was noticed, and when
+// it was noticed.
 type sighting struct {
 	path string
 	at   time.Time
 }
 
-// Warnings returns at most one warning about each of these:
+// Warnings returns the problems that currently need an operator's attention. It
+// returns at most one warning for each of these values of [Warning.About]:
 //
-//   - address: for 30 s this member has reached another only at a different address
-//     than that one advertises. The leader checks all members, and they check it.
-//   - certificate: one that this member shows to the others, or its CA, has less
-//     than a fifth of its life left, and less than 30 days.
-//   - clock: the ensemble's time is over a minute ahead of this member's clock.
-//   - expiry: this member leads, and [Stats.ExpiryLag] is above 5 s.
-//   - load: [Stats.SchedulingDelay] has been 50 ms or more for 5 s.
-//   - sequence: within the last hour, one of ZooKeeper's clients has asked for a
-//     sequence number of 8,000,000,000 or more. They get none of eleven digits.
-//   - space: there is a [Stats.SpaceWarning].
+//   - "address": for 30 s, this member has been able to reach another member
+//     only at an address other than the one which that member advertises. The
+//     leader checks the addresses of all members, and the other members check
+//     the leader's.
+//   - "certificate": a certificate that this member presents to the other
+//     members, or the certificate of its CA, is about to expire. It has less
+//     than a fifth of its lifetime left, and also less than 30 days.
+//   - "clock": the time on which the ensemble agrees is more than a minute
+//     ahead of this member's clock.
+//   - "expiry": this member is the leader and is behind with deleting expired
+//     znodes, so that [Stats.ExpiryLag] is above 5 s.
+//   - "load": the process is short of CPU time, so that [Stats.SchedulingDelay]
+//     has been 50 ms or more for 5 s.
+//   - "sequence": a znode is running out of sequence numbers for ZooKeeper
+//     clients, which get numbers of at most ten digits. Within the last hour,
+//     such a client has asked for a number of 8,000,000,000 or more.
+//   - "space": [Stats.SpaceWarning] is not empty.
 //
-// It does not block. The member also logs each warning once an hour.
+// Warnings does not block. The member also logs each warning once an hour.
 func (m *Member) Warnings() (list []Warning) {
 	warn := func(about, format string, args ...any) {
 		list = append(list, Warning{about, fmt.Sprintf(format, args...)})
@@ -87,8 +97,10 @@ func (m *Member) Warnings() (list []Warning) {
 	return list
 }
 
-// timeAhead returns by how much the ensemble's time is ahead of this member's clock.
-// A member that is catching up knows only an old time, so being behind counts as 0.
+// timeAhead returns how far the ensemble's time is ahead of this member's
+// clock. It returns 0 instead of a negative duration, because the ensemble's
+// time also appears to be behind on a member that is merely catching up, and so
+// knows only an old timestamp.
 func (m *Member) timeAhead() time.Duration {
 	if m.ClusterID() == "" {
 		return 0
@@ -96,13 +108,16 @@ func (m *Member) timeAhead() time.Duration {
 	return max(time.UnixMilli(m.replica.Now()).Sub(m.cfg.Now()), 0)
 }
 
-// needsRenewal is true later than tools renew a certificate, so only a failed
-// renewal causes a warning.
+// needsRenewal reports whether c is close enough to its expiry to warn about
+// it. The threshold is later than the point at which automatic tools renew a
+// certificate, so that only a failed renewal causes a warning.
 func needsRenewal(c *x509.Certificate) bool {
 	return time.Until(c.NotAfter) < min(c.NotAfter.Sub(c.NotBefore)/5, certificateNotice)
 }
 
-// firstToExpire returns nil if no certificate matches. list may be nil.
+// firstToExpire returns the certificate that expires first among those in list
+// for which matches returns true. It returns nil if there is none, or if list
+// is nil.
 func firstToExpire(list *[]*x509.Certificate, matches func(*x509.Certificate) bool) (first *x509.Certificate) {
 	if list == nil {
 		return nil
@@ -115,7 +130,9 @@ func firstToExpire(list *[]*x509.Certificate, matches func(*x509.Certificate) bo
 	return first
 }
 
-// certificateEnd returns Stats.CertificateEnd.
+// certificateEnd returns the earliest expiry time of the transport's
+// certificates, for Stats.CertificateEnd. It returns the zero time if no
+// certificate is known.
 func (m *Member) certificateEnd() time.Time {
 	if c := firstToExpire(m.certificates.Load(), func(*x509.Certificate) bool { return true }); c != nil {
 		return c.NotAfter
@@ -133,13 +150,16 @@ func certificateName(c *x509.Certificate) string {
 	return c.Subject.CommonName
 }
 
-// certified is a Transport that knows its own certificates.
+// certified is implemented by a Transport that can list its own certificates,
+// so that the member can warn before they expire.
 type certified interface {
 	Certificates(context.Context) []*x509.Certificate
 }
 
-// startUpkeep returns once the certificates are known. It waits only briefly, because
-// the program may be unable to supply one until Open has returned.
+// startUpkeep starts the goroutine that runs keepUp, and waits until that
+// goroutine has read the transport's certificates for the first time. The wait
+// is limited to certificatesWait, because the program may be unable to supply a
+// certificate until Open has returned.
 func (m *Member) startUpkeep(ctx context.Context) {
 	ctx, known := context.WithTimeout(ctx, certificatesWait)
 	defer known()
@@ -159,7 +179,8 @@ func (m *Member) readCertificates() {
 	}
 }
 
-// keepUp follows the certificates and logs the warnings until the member stops.
+// keepUp periodically rereads the transport's certificates and logs the
+// member's warnings, until the member stops.
 func (m *Member) keepUp() {
 	ctx, read := m.ensemble.Life.Context(), time.Now()
 	logged := map[string]time.Time{}
@@ -179,7 +200,9 @@ func (m *Member) keepUp() {
 
 func (m *Member) logWarning(w Warning) {
 	attrs := []any{"about", w.About, "detail", w.Detail}
-	if w.About == "sequence" { // health checks need no login, so only the log names a znode
+	// The znode's path goes only into the log, and not into the warning's
+	// Detail, because health checks show the Detail to unauthenticated callers.
+	if w.About == "sequence" {
 		attrs = append(attrs, "path", m.fsm.lowOnNumbers.Load().path)
 	}
 	m.log.Warn("attention needed", attrs...)

@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// watchBacklog logs the queue's depth on one instance, until ctx is canceled.
+// watchBacklog takes part in a leader election until ctx is canceled. While this
+// instance is the leader, it logs the length of the queue once a minute.
 func watchBacklog(ctx context.Context, m *zk.Member) error {
 	election := recipes.NewElection(m, "/mailer/leader")
 	return election.Run(ctx, []byte(m.ID()), func(ctx context.Context, _ *recipes.Leadership) error {
@@ -21,7 +22,7 @@ func watchBacklog(ctx context.Context, m *zk.Member) error {
 			}
 			select {
 			case <-time.After(time.Minute):
-			case <-ctx.Done(): // the leadership is lost, or the instance stops
+			case <-ctx.Done(): // leadership was lost, or the instance is stopping
 				return ctx.Err()
 			}
 		}

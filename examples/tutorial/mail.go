@@ -12,24 +12,25 @@ import (
 
 type mail struct{ To, Text string }
 
-// sender delivers a mail. The test has its own.
+// sender delivers a mail. It is a parameter so that the test can replace it.
 type sender func(context.Context, mail) error
 
 func mails(s zk.SessionSource) *recipes.Queue[mail] {
 	return recipes.NewQueue[mail](s, "/mailer/mail")
 }
 
-// sendMails works on four jobs at a time, until ctx is canceled.
+// sendMails sends the mails in the queue, up to four at a time, until ctx is
+// canceled.
 func sendMails(ctx context.Context, m *zk.Member, send sender) error {
-	live, err := storedSettings(m).Live(ctx) // waits for a quorum
+	live, err := storedSettings(m).Live(ctx) // blocks until the ensemble has a quorum
 	if err != nil {
 		return err
 	}
 	retry := recipes.Retry[mail]{
-		Times:   12, // attempts, which span about 35 minutes
+		Times:   12, // 12 attempts in all, spread over about 35 minutes
 		Failed:  recipes.NewQueue[mail](m, "/mailer/dead"),
-		Timeout: time.Minute,     // for each attempt
-		Grace:   5 * time.Second, // to finish at shutdown
+		Timeout: time.Minute,     // time limit for each attempt
+		Grace:   5 * time.Second, // time for running jobs to finish at shutdown
 	}
 	return mails(m).Work(ctx, 4, retry, func(ctx context.Context, job *recipes.Message[mail]) error {
 		return send(ctx, mail{To: job.Value.To, Text: live.Get().Greeting + ", " + job.Value.Text})

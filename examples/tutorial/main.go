@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Command tutorial is the service that docs/tutorial.md builds. It has a job
-// queue, a nightly schedule, a leader and a live setting. Run it alone:
+// queue, a nightly schedule, a leader and a live setting. To run it as a single
+// instance:
 //
 //	go run ./examples/tutorial -standalone -dir data-alone
 package main
@@ -51,16 +52,17 @@ func run(cfg zk.Config, webAddr string) error {
 	web := &http.Server{Handler: handler(m), ReadHeaderTimeout: 10 * time.Second}
 	go web.Serve(listener)
 
-	err = work(ctx, m, logMail) // 1. the workers finish
+	err = work(ctx, m, logMail) // 1. run until a signal, then let the workers finish
 	if recipes.Ended(ctx, err) {
 		err = nil
 	}
-	webErr := within(5*time.Second, web.Shutdown) // 2. the requests finish
-	zkErr := within(10*time.Second, m.Shutdown)   // 3. the member hands over
+	webErr := within(5*time.Second, web.Shutdown) // 2. let the HTTP requests finish
+	zkErr := within(10*time.Second, m.Shutdown)   // 3. stop the member gracefully
 	return errors.Join(err, webErr, zkErr)
 }
 
-// work runs all parts until ctx is canceled or one fails, and waits for them.
+// work runs the three background tasks until ctx is canceled or one of them
+// fails. It returns when all three have stopped.
 func work(ctx context.Context, m *zk.Member, send sender) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -72,7 +74,8 @@ func work(ctx context.Context, m *zk.Member, send sender) error {
 	return context.Cause(ctx)
 }
 
-// within gives shutdown a new context, because that of run is canceled by now.
+// within calls shutdown with a new context that expires after d. The context in
+// run cannot be used for this, because the signal has already canceled it.
 func within(d time.Duration, shutdown func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// sendReports enqueues a report at 02:30 UTC, until ctx is canceled.
+// sendReports enqueues a report every day at 02:30 UTC, until ctx is canceled.
 func sendReports(ctx context.Context, m *zk.Member) error {
 	nightly := recipes.NewCron(m, "/mailer/report", recipes.Daily(2, 30))
 	return nightly.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {

@@ -15,7 +15,8 @@ import (
 
 func handler(m *zk.Member) http.Handler {
 	mux := http.NewServeMux()
-	// Behind a proxy on this host, use admin.Password instead of admin.Local.
+	// admin.Local trusts requests from this machine. If a proxy on this machine
+	// forwards outside requests, use admin.Password instead.
 	mux.Handle("/zk/", &admin.Handler{Member: m, Auth: admin.Local(admin.Write)})
 	mux.Handle("POST /welcome/{value}", action(func(ctx context.Context, user string) error {
 		once := recipes.EnqueueOptions{Key: "welcome " + user}
@@ -32,11 +33,12 @@ func handler(m *zk.Member) http.Handler {
 	return mux
 }
 
-// action handles a request with the value from its path.
+// action is an HTTP handler that receives the {value} part of the request's path.
 type action func(ctx context.Context, value string) error
 
 func (do action) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	// Without a quorum, a write waits for as long as its context allows.
+	// Set a timeout, because without a quorum a write blocks until its context
+	// is done.
 	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 	defer cancel()
 	err := do(ctx, r.PathValue("value"))

@@ -17,30 +17,56 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// Cache is a copy of one znode, of a directory, or of a whole subtree, which
-// follows the tree. You can read it at any time without a lock, as of one zxid,
-// and it tells you what has changed.
+// Cache is an in-memory copy of a subtree that is kept up to date in the
+// background. With Depth, it can also be limited to one znode, or to a znode
+// and its children. Reading a Cache takes no lock, and each read sees the state
+// as of a single zxid. [Cache.Changes] reports what has changed.
 //
-// Layout: none; it works on any znodes.
+//	cache := recipes.NewCache(m, "/app/routes")
+//	if err := cache.Start(ctx); err != nil {
+//		return err
+//	}
+//	defer cache.Close()
+//	route, ok := cache.Get("/app/routes/search")
 //
-// Cost: no message and no write. It has one local watch, which [zk.Stats] counts
-// as two if Depth is 1. It takes one local read for each change; a client reads
-// up to 256 changed znodes in one round trip. The copy shares its data with this
-// member's tree, and takes some 250 bytes more for each znode. A consumer of
-// Changes that does not keep up keeps one old version of the copy alive.
+// The copy lags slightly behind the member, so it may not yet show a write that
+// the caller has just made. To check, compare the write's zxid with
+// [Cache.Zxid]. [Cache.Stale] reports when the copy may be further behind.
 //
-// It reads everything again after a change of session, and if changes come faster
-// than it can follow. Its watch has room for a burst of 4,096 events by default: 32
-// times [zk.Config.WatchBuffer], up to 4,096, but never less than WatchBuffer. A
-// client also reads everything again when it reconnects, if it has missed a change
-// or there are more than 1,024 znodes below Root. With Depth 1 those do not count.
+// # Cost
 //
-// The copy is a moment behind the member, also for the caller's own writes:
-// compare Zxid. Stale says when it may be further behind.
+// On a member, a Cache sends no messages and makes no writes. It sets one local
+// watch, which [zk.Stats] counts as two if Depth is 1, and takes one local read
+// for each change. On a client, it reads up to 256 changed znodes in one round
+// trip.
 //
-// While an ACL closes Root to the session, the cache keeps what it has, and Err and
-// Stale say so. A closed znode below Root is left out, with everything below it, until
-// it is opened. If the cache had it before it was closed, the old version may stay.
+// The copy shares the znodes' data with this member's tree, and takes about 250
+// more bytes for each znode. A consumer of Changes that falls behind keeps one
+// old version of the copy in memory.
+//
+// A Cache normally reads only the znodes that have changed. It reads the whole
+// subtree again in these cases:
+//
+//   - It has moved to a new session.
+//   - Changes arrive faster than it can read them, so that its watch overflows.
+//     The watch buffers 4,096 events by default. In general it buffers 32 times
+//     [zk.Config.WatchBuffer], up to 4,096, but never less than WatchBuffer.
+//   - It runs on a client that has reconnected, and either the client has
+//     missed a change or there are more than 1,024 znodes below Root. With
+//     Depth 1, the number of znodes below Root does not matter.
+//
+// # Znodes
+//
+// A Cache works on any znodes, and creates none of its own.
+//
+// # Access control
+//
+// While an ACL denies the session read access to Root, the cache keeps its
+// contents, and Err and Stale report the problem.
+//
+// A znode below Root that the session may not read is left out of the cache,
+// along with its descendants, until it becomes readable. If the znode was
+// cached before it became unreadable, its old version may remain in the cache.
 type Cache struct {
 	_ noCopy
 
@@ -48,7 +74,8 @@ type Cache struct {
 	Root    string
 	Depth   int // 0: the whole subtree; 1: Root alone; 2: Root and its children, and so on
 
-	// Filter, if not nil, says which znodes are shown. It is called on the reader's goroutine.
+	// Filter, if not nil, hides the znodes for which it returns false. It is
+	// called on the goroutine that reads from the cache.
 	Filter func(path string) bool
 
 	now   atomic.Pointer[cacheSnapshot]
@@ -56,7 +83,7 @@ type Cache struct {
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
-	cancel context.CancelFunc // not nil once started
+	cancel context.CancelFunc // stops run; nil before the first Start
 	primed chan struct{}      // closed when the first snapshot is published
 	done   chan struct{}      // closed when run has returned
 }
@@ -65,43 +92,45 @@ type Cache struct {
 // it.
 func NewCache(s zk.SessionSource, root string) *Cache { return &Cache{Session: s, Root: root} }
 
-// cacheSnapshot is the copy as of one zxid. It is immutable: the cache replaces
-// it as a whole.
+// cacheSnapshot is the state of a Cache as of one zxid. A snapshot is
+// immutable, so the cache publishes a new one for every update.
 type cacheSnapshot struct {
 	tree     *subtree.Tree
 	zxid     zk.Zxid
-	walks    int           // how often the tree was read from scratch
+	walks    int           // how many times the whole subtree has been read
 	err      error         // why the cache stopped; set in the last snapshot only
-	refused  error         // why the session may not read the root; tree is then the last that it could read
-	replaced chan struct{} // closed when there is another
+	refused  error         // the ACL error while the root is unreadable; tree is then the last readable version
+	replaced chan struct{} // closed when a newer snapshot is published
 }
 
-// ChangeKind says what kind of Change it is.
+// ChangeKind is the kind of a [Change].
 type ChangeKind uint8
 
 const (
-	// Added says that Path is new in the cache: it was created, or was there when
-	// Changes began. New is the znode, and Old is zero.
+	// Added means that the znode at Path is new in the cache, either because it
+	// was created or because it already existed when the iteration began. New
+	// holds the znode, and Old is zero.
 	Added ChangeKind = iota + 1
 
-	// Updated says that the data at Path was written, even if the bytes are the
-	// same. Old and New are the znode before and after. If the consumer is slow,
-	// several writes become one Updated.
+	// Updated means that the data of the znode at Path was written, even if the
+	// bytes are the same as before. Old and New hold the znode before and
+	// after. If the consumer is slow, several writes are reported as one
+	// Updated.
 	Updated
 
-	// Removed says that the znode at Path was deleted, by a client or with its
-	// session. Old is its last state, and New is zero. If there is another one
-	// now, Added follows.
+	// Removed means that the znode at Path was deleted, either by a client or
+	// because its session ended. Old holds its last state, and New is zero. If
+	// the znode has been recreated since, an Added follows.
 	Removed
 
-	// Reset says that the cache has read everything again, and may have skipped
-	// states between the last change and the next. It has no path and no znodes.
-	// The changes that follow say what has changed, as always, so a consumer with
-	// a copy of its own need not do anything.
+	// Reset means that the cache has read the whole subtree again, and may have
+	// skipped intermediate states. A Reset has no path and no znodes. The
+	// changes after it describe the differences as usual, so a consumer that
+	// maintains its own copy can ignore it.
 	Reset
 )
 
-// String names the kind.
+// String returns the name of the kind, such as "added".
 func (k ChangeKind) String() string {
 	if k >= Added && k <= Reset {
 		return [...]string{"added", "updated", "removed", "reset"}[k-1]
@@ -109,17 +138,17 @@ func (k ChangeKind) String() string {
 	return "none"
 }
 
-// Change is one difference between two versions of a Cache. If a znode was
-// deleted and created again, it is Removed and Added. A change of a znode's
-// children is not a change of the znode.
+// Change describes how one znode differs between two versions of a [Cache]. A
+// znode that was deleted and created again is reported as Removed and then as
+// Added. Creating or deleting a child does not count as a change to its parent.
 type Change struct {
 	Kind     ChangeKind
 	Path     string
-	Old, New zk.Znode // zero where there is none: see the kinds
+	Old, New zk.Znode // the znode before and after; Old is zero for Added, and New for Removed
 }
 
-// changes lists what leads from one version to another, in the order of
-// Cache.Changes.
+// changes lists the differences between two versions of a cache's tree, in the
+// order in which Cache.Changes yields them.
 func changes(from, to *subtree.Tree) []Change {
 	return subtree.Diff(from, to, func(old, now zk.Znode) Change {
 		switch {
@@ -132,14 +161,22 @@ func changes(from, to *subtree.Tree) []Change {
 	})
 }
 
-// Start fills the cache, and returns when that is done. If the root does not
-// exist, the cache is empty until it is created. From then on the cache follows
-// the tree on a goroutine of its own, until Close. If Session is a [*zk.Session],
-// it also ends with that; a [*zk.Member] opens another one. ctx bounds only
-// Start. If it ends first, the cache continues, and you can call Start again.
-// Errors: ctx's, [zk.ErrClosed] after Close, and the reason why the cache could
-// not be filled. Once it is filled, a limit of the session only makes it stale.
-// Start does not fail if an ACL closes the root: see [Cache.Err].
+// Start fills the cache, and blocks until it is filled. A goroutine then keeps
+// the cache up to date until Close is called. If Root does not exist, the cache
+// is empty until Root is created.
+//
+// If Session is a [*zk.Session], the cache also stops when that session ends.
+// With a [*zk.Member], it continues on a new session. Once the cache is filled,
+// reaching one of the session's limits does not stop it, but only makes it
+// stale.
+//
+// ctx bounds only the call to Start. If ctx is done before the cache is filled,
+// Start returns the context's error, but the cache keeps loading, and you can
+// call Start again to wait for it.
+//
+// Start fails with [zk.ErrClosed] after Close, and returns the reason if the
+// cache could not be filled. It does not fail if an ACL denies read access to
+// Root, which [Cache.Err] reports instead.
 func (c *Cache) Start(ctx context.Context) error {
 	if _, err := session(ctx, c.Session, "start cache", c.Root); err != nil {
 		return err
@@ -173,8 +210,8 @@ func (c *Cache) closedError() error {
 	return opError("cache", c.Root, zk.ErrClosed)
 }
 
-// Close stops the cache, and waits until it has stopped. You can still read
-// what it had.
+// Close stops updating the cache, and waits until its goroutine has ended. The
+// last contents of the cache remain readable.
 func (c *Cache) Close() {
 	c.mu.Lock()
 	c.closed = true
@@ -186,9 +223,12 @@ func (c *Cache) Close() {
 	}
 }
 
-// Err returns nil while the cache follows the tree. After that it says why the
-// cache has stopped: [zk.ErrClosed] after Close, or the session's error. It is
-// [zk.ErrNoAuth] while an ACL closes the root, which does not stop the cache.
+// Err returns nil while the cache is being kept up to date. Once the cache has
+// stopped, Err returns the reason, which is [zk.ErrClosed] after Close, or else
+// the session's error.
+//
+// Err also returns [zk.ErrNoAuth] while an ACL denies read access to Root. That
+// error does not stop the cache.
 func (c *Cache) Err() error {
 	if at := c.now.Load(); at != nil {
 		return cmp.Or(at.err, at.refused)
@@ -196,13 +236,19 @@ func (c *Cache) Err() error {
 	return nil
 }
 
-// Stale reports whether the copy may be out of date: the cache is not filled or
-// has an Err, its session is stale ([zk.Session.Stale]), or it has been reading a
-// change for more than 3 s. It takes no I/O. A stale cache can still be read, and
-// catches up by itself unless it has stopped.
+// Stale reports, without any I/O, whether the cache may be out of date. That is
+// the case if:
+//
+//   - The cache has not been filled yet, or [Cache.Err] is not nil.
+//   - Its session is stale (see [zk.Session.Stale]).
+//   - It has been reading a change for more than 3 s.
+//
+// A stale cache can still be read. Unless it has stopped, it catches up by
+// itself.
 func (c *Cache) Stale() bool { return c.fresh.stale() }
 
-// tree is the copy as it is now.
+// tree returns the current version of the copy, or nil before the cache is
+// filled.
 func (c *Cache) tree() *subtree.Tree {
 	if at := c.now.Load(); at != nil {
 		return at.tree
@@ -212,8 +258,8 @@ func (c *Cache) tree() *subtree.Tree {
 
 func (c *Cache) shows(path string) bool { return c.Filter == nil || c.Filter(path) }
 
-// Get returns a znode of the cache. It is false if the cache does not have the
-// znode, for example because of Depth or Filter.
+// Get returns the cached znode at path. It returns false if the cache does not
+// have the znode, for example because Depth or Filter excludes it.
 func (c *Cache) Get(path string) (zk.Znode, bool) {
 	z, ok := c.tree().Get(path)
 	if !ok || !c.shows(path) {
@@ -227,7 +273,7 @@ func (c *Cache) Get(path string) (zk.Znode, bool) {
 func (c *Cache) Children(path string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		tree, prefix := c.tree(), strings.TrimSuffix(path, "/")+"/"
-		for at := prefix + "\x01"; ; { // this sorts before every child's path
+		for at := prefix + "\x01"; ; { // this bound sorts before the path of every child
 			z, ok := tree.Ceiling(at)
 			if !ok || !strings.HasPrefix(z.Path, prefix) {
 				return
@@ -240,16 +286,16 @@ func (c *Cache) Children(path string) iter.Seq[string] {
 	}
 }
 
-// All yields everything in the cache as of one zxid, parents before their
-// children, with the children of each directory in byte order.
+// All yields the path and the znode of everything in the cache, as of one zxid.
+// Parents come before their children, and siblings are in byte order.
 func (c *Cache) All() iter.Seq2[string, zk.Znode] {
 	return func(yield func(string, zk.Znode) bool) {
 		c.tree().Ascend(func(z zk.Znode) bool { return !c.shows(z.Path) || yield(z.Path, z) })
 	}
 }
 
-// Zxid returns the zxid whose state the cache shows. The cache has everything
-// that was written up to then.
+// Zxid returns the zxid of the state that the cache shows. The cache reflects
+// every write up to and including that zxid.
 func (c *Cache) Zxid() zk.Zxid {
 	if at := c.now.Load(); at != nil {
 		return at.zxid
@@ -257,12 +303,19 @@ func (c *Cache) Zxid() zk.Zxid {
 	return 0
 }
 
-// Changes first yields everything in the cache as Added, and then every change.
+// Changes first yields every znode in the cache as [Added], and then yields
+// each change as it happens.
+//
 // If the consumer is slow, or the member catches up from a snapshot, several
-// changes of a znode become one. A znode that came and went may then not show.
-// Of the changes of one moment, those that are Removed come first, children before
-// their parents. Then come the others, parents first. It ends with ctx, when the
-// cache is closed, or with the error that has stopped the cache.
+// changes to a znode are merged into one. A znode that was created and then
+// deleted may then not be reported at all.
+//
+// Among changes that the cache reports together, removals come first, with
+// children before their parents. The other changes follow, with parents before
+// their children.
+//
+// The sequence ends when ctx is done, when the cache is closed, or with the
+// error that has stopped the cache.
 func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		var last *cacheSnapshot
@@ -285,11 +338,15 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 	}
 }
 
-// Refreshes yields the cache's Zxid at once, and again whenever the cache has read
-// from the tree, even if it found nothing new. Use it in place of Changes if you
-// read the cache itself each time, as with All. A transaction is then one step, and
-// whatever you have read, a step follows if it is outdated. A slow consumer gets
-// only the newest. It ends as Changes does.
+// Refreshes yields the cache's [Cache.Zxid] immediately, and again each time
+// the cache has read from the tree, even if it found nothing new. A slow
+// consumer gets only the newest zxid. The sequence ends in the same cases as
+// [Cache.Changes].
+//
+// Use Refreshes instead of Changes if you want to reread the cache after each
+// update, for example with [Cache.All]. Your loop then runs once for a whole
+// transaction, rather than once for each znode. If what you have read from the
+// cache becomes outdated, another iteration always follows.
 func (c *Cache) Refreshes(ctx context.Context) iter.Seq2[zk.Zxid, error] {
 	return func(yield func(zk.Zxid, error) bool) {
 		err := c.eachSnapshot(ctx, "refreshes", func(at *cacheSnapshot) bool { return yield(at.zxid, nil) })
@@ -299,8 +356,9 @@ func (c *Cache) Refreshes(ctx context.Context) iter.Seq2[zk.Zxid, error] {
 	}
 }
 
-// eachSnapshot calls fn with the current snapshot, and then with the newest
-// whenever there is another. It returns nil only if fn has returned false.
+// eachSnapshot calls fn with the current snapshot, and again with the newest
+// snapshot each time the cache publishes one. It returns nil only if fn has
+// returned false.
 func (c *Cache) eachSnapshot(ctx context.Context, op string, fn func(*cacheSnapshot) bool) error {
 	c.mu.Lock()
 	next := c.primed
@@ -325,8 +383,10 @@ func (c *Cache) eachSnapshot(ctx context.Context, op string, fn func(*cacheSnaps
 	}
 }
 
-// run follows the tree, across sessions. It waits at a limit only once the cache is
-// filled, because until then Start reports the refusal.
+// run is the goroutine that keeps the cache up to date, across sessions. If it
+// runs into a limit, such as the session's limit on watches, it retries only if
+// the cache has already been filled. Before that it stops, so that Start can
+// return the error.
 func (c *Cache) run(ctx context.Context) {
 	defer close(c.done)
 	follow := func(s *zk.Session) error { return c.follow(ctx, s) }
@@ -355,8 +415,8 @@ func (c *Cache) publish(next cacheSnapshot) {
 	}
 }
 
-// follow updates the snapshot after each event, until the watch ends or a read
-// fails.
+// follow watches Root on the session s, and publishes a new snapshot after each
+// batch of events. It returns when the watch ends or a read fails.
 func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	kind := zk.WatchSubtree
 	if c.Depth == 1 {
@@ -375,11 +435,14 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		c.fresh.lacks(todo.Since)
 		late := &subtree.Backlog{Events: events}
 		err := s.View(ctx, func(v *zk.View) error {
-			// The queue now has every event up to v. The late paths are read
-			// in this round and again in the next: the watch coalesces events,
-			// so a path may have changed again after v without a second event.
+			// By now the queue holds every event up to the zxid of v, so
+			// collect the events that have arrived since todo was drained.
+			// Their paths are read both in this iteration and in the next,
+			// because the watch coalesces events: a path may have changed again
+			// after v without a second event.
 			late.Drain()
-			// The watch may have ended before v, so events may be missing.
+			// If the watch has ended, it may have done so before the zxid of v.
+			// Events could then be missing, so do not publish a snapshot.
 			if todo.Ended || late.Ended {
 				return nil
 			}
@@ -404,8 +467,9 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// update publishes a snapshot that matches v. It keeps draining events into
-// late, so that the watch does not overflow.
+// update reads the paths in todo and late from the view v, and publishes the
+// resulting snapshot. Between reads it keeps draining new events into late, so
+// that the watch does not overflow.
 func (c *Cache) update(s *zk.Session, v *zk.View, todo, late *subtree.Backlog) error {
 	last := c.now.Load()
 	all := &subtree.Backlog{}

@@ -9,19 +9,23 @@ import (
 	"github.com/zk/zk"
 )
 
-// Follow is [zk.Session.Feed] across sessions. When a session ends, it opens a
-// feed on the next session of src, after the last update. So it yields each
-// transaction once and in order. Between two sessions it yields an update that
-// is Stale.
+// Follow yields every transaction that changes the subtree at path, once and in
+// order. It is like [zk.Session.Feed], but continues when a session ends: it
+// yields an update that has Stale set, and then resumes after the last update
+// on the next session of src.
 //
-// Layout: none; it works on any znodes. Cost: that of one feed.
+// To maintain a copy of the subtree, set opt.Snapshot. Whenever the changes
+// that you need are not available, Follow then yields a snapshot of the whole
+// subtree instead, so you need not handle [zk.ErrCompacted].
 //
-// Set opt.Snapshot to keep a copy of the subtree. Follow then yields a snapshot
-// wherever changes are missing, and you need not handle [zk.ErrCompacted].
+// The sequence ends when ctx is done, when Feed fails, or when src cannot
+// provide another session. That last case arises when a [*zk.Member] or
+// [*zk.Remote] is closed, or when src is a [*zk.Session] that has ended. Follow
+// yields the error as its last item. If the session reaches one of its limits,
+// Follow logs a warning and waits instead of ending.
 //
-// It ends with ctx, with the errors of Feed, and when src has no other session:
-// a [*zk.Member] or [*zk.Remote] is closed, or a [*zk.Session] is over. The error is
-// the last thing that it yields. At a limit of the session it logs that and waits.
+// Follow costs the same as one feed. It works on any znodes, and creates none
+// of its own.
 func Follow(ctx context.Context, src zk.SessionSource, path string, opt zk.FeedOptions) iter.Seq2[zk.Update, error] {
 	return func(yield func(zk.Update, error) bool) {
 		f := follower{path: path, opt: opt, yield: yield}
@@ -38,26 +42,28 @@ func Follow(ctx context.Context, src zk.SessionSource, path string, opt zk.FeedO
 	}
 }
 
-// follower is the state of Follow that outlives a session.
+// follower holds the state that Follow carries over from one session to the
+// next.
 type follower struct {
 	path  string
-	opt   zk.FeedOptions // After is the cursor
-	stale bool           // as the last update said
+	opt   zk.FeedOptions // opt.After is the cursor from which the next feed resumes
+	stale bool           // the Stale field of the last update
 	yield func(zk.Update, error) bool
 }
 
-// read delivers the feed of one session. It returns nil only if the consumer
-// has stopped.
+// read opens a feed on the session s and delivers its updates. It returns nil
+// only if the consumer has stopped the iteration.
 func (f *follower) read(ctx context.Context, s *zk.Session) error {
 	opt := f.opt
-	// Progress updates move the cursor of a quiet path, which would otherwise
-	// be too old for the next session's feed.
+	// Always ask for progress updates, which advance the cursor even while
+	// nothing changes under the path. Otherwise the cursor could become too old
+	// for the next session's feed to resume from.
 	opt.Progress = true
 	feed, err := s.Feed(ctx, f.path, opt)
 	if err != nil {
 		return err
 	}
-	if !opt.Snapshot { // a snapshot counts only once it is delivered
+	if !opt.Snapshot { // with Snapshot, the cursor must not advance until the snapshot is delivered
 		f.opt.After = feed.From()
 	}
 	for u, err := range feed.All() {
@@ -68,8 +74,9 @@ func (f *follower) read(ctx context.Context, s *zk.Session) error {
 	return nil
 }
 
-// deliver moves the cursor, and yields u if the consumer has asked for its kind.
-// It reports whether to go on.
+// deliver advances the cursor to u, and yields u unless it is a progress update
+// that the consumer has not asked for. It returns false if the consumer has
+// stopped the iteration.
 func (f *follower) deliver(u zk.Update) bool {
 	wanted := len(u.Changes) > 0 || u.Snapshot || u.Stale != f.stale || f.opt.Progress
 	f.opt.After, f.stale = u.Zxid, u.Stale

@@ -17,55 +17,78 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Shallow writes the names of kazoo's ShallowParty. It is for groups only, and
-// the Partitioner uses it too.
+// Shallow is the [Layout] that names znodes as kazoo's ShallowParty does. It
+// applies only to groups, including the group that a [Partitioner] uses.
 const Shallow Layout = 65
 
-// Group provides group membership: each member publishes some data, and can
-// list and watch the others.
+// Group provides group membership: each process joins with an ID and some data,
+// and any process can list and watch the group's members.
 //
-// Layout: PATH/ID, ephemeral, with the member's data, as in Curator's
-// GroupMember. With Kazoo it is PATH/HEX__party__, with the id as its data, as
-// in kazoo's Party. With Shallow it is PATH/HEX-ID, as in its ShallowParty. Layout
-// Curator lists the members of all three, and the other two only those with
-// kazoo's names. Children that are not ephemeral are not members. PATH is a
-// container.
+//	group := recipes.NewGroup(m, "/app/workers")
+//	me, err := group.Join(ctx, "worker-7", []byte("10.0.0.7:8080"))
+//	if err != nil {
+//		return err
+//	}
+//	defer me.Close() // leaves the group
+//	members, err := group.Members(ctx)
 //
-// Cost: one write to join, to change the data and to leave, as for a Presence.
-// Members takes local reads. Watch, Changes and Settled take one local watch, one
-// local read for each change, and a goroutine until they return.
+// A group member that has crashed stays listed until its session times out. If
+// it comes back, others may see it leave and join again. Lists of members are
+// read from the local copy of the tree, which may be stale.
 //
-// A member that has crashed is listed until its session times out. One that
-// comes back may be seen to go and come. You see what this member of the
-// ensemble knows, which may be stale.
+// # Cost
+//
+// Joining, changing a member's data and leaving take one write each, as for a
+// [Presence]. Members takes local reads. Watch, Changes and Settled take one
+// local watch, one local read for each change, and a goroutine until they
+// return.
+//
+// # Sharing a group with Curator or kazoo
+//
+// PATH is a container with one ephemeral child for each member. Children that
+// are not ephemeral do not count as members. The Layout field selects how a
+// member's znode is named:
+//
+//   - [Curator], the default: PATH/ID, which holds the member's data, as in
+//     Curator's GroupMember.
+//   - [Kazoo]: PATH/HEX__party__, which holds the member's ID, as in kazoo's
+//     Party.
+//   - [Shallow]: PATH/HEX-ID, as in kazoo's ShallowParty.
+//
+// A Group with the Curator layout lists members that use any of the three
+// layouts. With Kazoo or Shallow, it lists only the members that use one of
+// kazoo's two layouts.
 type Group struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Layout  Layout // Curator, Kazoo or Shallow
+	Layout  Layout // Curator (the default), Kazoo or Shallow
 
-	settling atomic.Pointer[quietTime] // left by a Settled that has not succeeded
+	settling atomic.Pointer[quietTime] // lets Settled resume the quiet time of a call that did not succeed
 }
 
-// quietTime says since when a directory is known to have had the same children.
+// quietTime records since when a group's znode is known to have had the same
+// children. pzxid is the znode's Stat.Pzxid, which changes whenever a child is
+// created or deleted.
 type quietTime struct {
 	pzxid zk.Zxid
 	since time.Time
 }
 
-// NewGroup returns the group at path.
+// NewGroup returns a Group at the given path. It does not join the group.
 func NewGroup(s zk.SessionSource, path string) *Group { return &Group{Session: s, Path: path} }
 
-// Member is a member of a group, as of one moment. It is a plain value.
+// Member describes a member of a [Group] at one moment. It is a copy, and is
+// not updated afterwards.
 type Member struct {
-	ID    string   // the id that it has joined with; in kazoo's layouts several may share one
-	Data  []byte   // the data that it has joined with, or has set since
-	Token zk.Token // of its znode: a member that has gone and come back has another
+	ID    string   // the ID that was passed to Join; in kazoo's layouts, several members may share an ID
+	Data  []byte   // the data that the member joined with, or has set since
+	Token zk.Token // identifies the member's znode, so it changes if the member leaves and rejoins
 }
 
 const (
-	partyMark = "__party__" // kazoo's
+	partyMark = "__party__" // the suffix of the names in kazoo's Party
 	hexDigits = 32
 )
 
@@ -95,7 +118,8 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 	return name, data, zk.ValidPath(zkpath.Join(g.Path, name))
 }
 
-// id reads the id of a member from its znode.
+// id extracts a member's ID from the name and the data of its znode. ok is
+// false if the group's layout does not accept that name.
 func (g *Group) id(name, data string) (id string, ok bool) {
 	if len(name) > hexDigits && layout.IsHex(name[:hexDigits], hexDigits) {
 		short, rest := name[:hexDigits], name[hexDigits:]
@@ -109,8 +133,9 @@ func (g *Group) id(name, data string) (id string, ok bool) {
 	return name, g.layout() == Curator
 }
 
-// member decodes a child of the directory. A znode is a member either for all of
-// its life or never.
+// member converts a child of the group's znode into a Member. ok is false if
+// the child is not a member. For a given znode, ok never changes during the
+// znode's life.
 func (g *Group) member(z zk.Znode) (m Member, ok bool) {
 	id, ok := g.id(zkpath.Base(z.Path), z.Data)
 	if !ok || z.Stat.EphemeralOwner == 0 {
@@ -119,7 +144,8 @@ func (g *Group) member(z zk.Znode) (m Member, ok bool) {
 	return Member{ID: id, Data: []byte(z.Data), Token: zk.Token(z.Stat.Czxid)}, true
 }
 
-// members returns the members among a directory's children, sorted by id.
+// members returns the members among the given children of the group's znode,
+// sorted by ID.
 func (g *Group) members(list []zk.Znode) (all []Member) {
 	for _, z := range list {
 		if m, ok := g.member(z); ok {
@@ -132,11 +158,15 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 	return all
 }
 
-// Join makes this process a member of the group, and returns once it is one. It
-// stays one until you stop the Presence. If PATH/ID belongs to another session,
-// Join waits for it to go. In the layouts of kazoo it does not, so ids should
-// be unique. Errors: those of [Presence.Start], and [zk.ErrBadArguments] for an
-// invalid id.
+// Join adds this process to the group under the given ID, and blocks until it
+// is a member. It remains a member until you stop the returned [Presence].
+//
+// In the Curator layout, if another session has already joined with the same
+// ID, Join waits until that session's znode is deleted. In kazoo's layouts Join
+// does not wait, so it is up to you to keep the IDs unique.
+//
+// Join can return the errors of [Presence.Start], and [zk.ErrBadArguments] if
+// the ID is invalid.
 func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, error) {
 	if _, err := session(ctx, g.Session, "join", g.Path); err != nil {
 		return nil, err
@@ -152,11 +182,14 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	return p, nil
 }
 
-// Members returns the group's members, sorted by id, all as of one zxid. This
-// is what this member of the ensemble knows, which may be stale. It leaves out
-// members whose znode the session may not read. If there is no directory, the
-// group is empty. It costs no message, but time and memory grow with the group.
-// To follow a large group, use [Group.Changes]. Errors: those of every read.
+// Members returns the group's members, sorted by ID and as of one zxid. It
+// reads the local copy of the tree, which may be stale, and leaves out members
+// whose znode the session may not read. If the group's znode does not exist,
+// the group is empty.
+//
+// On a member of the ensemble, Members sends no message, but its time and
+// memory grow with the size of the group. To keep track of a large group, use
+// [Group.Changes] instead. Members can return the usual read errors.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	s, err := session(ctx, g.Session, "members", g.Path)
 	if err != nil {
@@ -166,14 +199,16 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return g.members(list), err
 }
 
-// Watch yields the group's members, and yields them again after a member has
-// joined, left or changed its data. You only get the newest state. It stops when
-// ctx is done, or on a read error. It stops with the session only if the group was
-// made with a [*zk.Session].
+// Watch yields the group's members, and yields the list again whenever a member
+// joins, leaves or changes its data. A slow consumer gets only the newest list.
 //
-// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
+// If an ACL denies the session read access after the first read, Watch yields
+// [zk.ErrNoAuth] and continues. The sequence ends when ctx is done, or with any
+// other read error. The end of a session ends it only if the group was created
+// with a [*zk.Session].
 //
-// Each list is a copy. To follow a large group, use [Group.Changes].
+// Watch copies the whole list each time. For a large group, use [Group.Changes]
+// instead.
 func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	return func(yield func([]Member, error) bool) {
 		d, err := followDirectory(ctx, g.Session, "watch group", g.Path)
@@ -187,15 +222,18 @@ func (g *Group) Watch(ctx context.Context) iter.Seq2[[]Member, error] {
 	}
 }
 
-// MemberChange says that a member has joined, changed its data or left.
+// MemberChange reports that a member of a [Group] has joined, changed its data
+// or left.
 type MemberChange struct {
 	Kind     ChangeKind // Added, Updated or Removed
 	Old, New Member     // Old is zero for Added, and New for Removed
 }
 
-// Changes first yields the group's members as Added, and then each change, as
-// [Cache.Changes] does. A change costs the same however many members there are.
-// Errors, and when it stops, are as for [Group.Watch].
+// Changes first yields every member of the group as [Added], and then yields
+// each change, in the same way as [Cache.Changes]. The cost of a change does
+// not depend on the size of the group.
+//
+// Changes yields the same errors as [Group.Watch], and ends in the same cases.
 func (g *Group) Changes(ctx context.Context) iter.Seq2[MemberChange, error] {
 	return func(yield func(MemberChange, error) bool) {
 		d, err := followDirectory(ctx, g.Session, "watch group", g.Path)
@@ -212,21 +250,30 @@ func (g *Group) Changes(ctx context.Context) iter.Seq2[MemberChange, error] {
 	}
 }
 
-// memberChange reports false if the znode is no member.
+// memberChange converts a change to a znode into a MemberChange. It returns
+// false if the znode is not a member of the group.
 func (g *Group) memberChange(c Change) (MemberChange, bool) {
 	old, was := g.member(c.Old)
 	now, is := g.member(c.New)
 	return MemberChange{c.Kind, old, now}, was || is
 }
 
-// Settled waits until no member has joined or left for the time quiet, by the
-// local clock, and then returns the group's members. It does not wait if quiet
-// is 0 or less. Changed data does not count. If members keep coming and going,
-// it keeps waiting until ctx is done. It is kazoo's PatientChildrenWatch. It
-// costs no message, but one local watch, and a goroutine while it waits.
-// A pause in a deployment counts as quiet, and so does a link that is down.
-// If ctx ends first, the next call on this Group counts the quiet time so far.
-// Errors: ctx's, and those of every read.
+// Settled waits until no member has joined or left the group for the duration
+// quiet, measured by the local clock, and then returns the group's members.
+// Changes to a member's data do not restart the wait. If quiet is zero or
+// negative, Settled does not wait.
+//
+// If members keep joining and leaving, Settled keeps waiting until ctx is done,
+// and returns the context's error. The next call on the same Group takes into
+// account how long the group has already been quiet. Settled can also return
+// the usual read errors.
+//
+// Settled only knows that it has seen no changes, so it can also return during
+// a pause in a deployment, or while a network link is down.
+//
+// On a member of the ensemble, Settled sends no message. It takes one local
+// watch, and a goroutine while it waits. It corresponds to kazoo's
+// PatientChildrenWatch.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
 	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {
 		return nil, err
@@ -263,8 +310,10 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 	}
 }
 
-// quietSince returns when the quiet time of an unsuccessful Settled began, if nobody
-// has joined or left since then. Otherwise it returns the present.
+// quietSince returns the time from which Settled should measure the quiet
+// period. If an earlier call to Settled did not succeed, and nobody has joined
+// or left since, that is the start of the earlier call's quiet period.
+// Otherwise it is the current time.
 func (g *Group) quietSince(ctx context.Context) (since time.Time, err error) {
 	err = eachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
 		st, _, err := s.Exists(ctx, g.Path)

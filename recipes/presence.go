@@ -9,56 +9,88 @@ import (
 	"github.com/zk/zk"
 )
 
-// Presence keeps a znode in the tree as long as this process lives and wants
-// it. If the session expires, or another client deletes the znode, it is
-// created again with the data of the last Set.
+// Presence keeps a znode in the tree for as long as this process is running,
+// for example to publish the process's status. If the session expires or
+// another client deletes the znode, the Presence recreates it with the data
+// that was last set.
 //
-// Layout: the znode PATH itself, or PATH followed by a number. Curator's
-// PersistentNode on the same path takes turns with it.
+//	p := recipes.NewPresence(m, "/app/status/host-1", []byte("starting"))
+//	if err := p.Start(ctx); err != nil {
+//		return err
+//	}
+//	defer p.Close()
+//	err := p.Set(ctx, []byte("ready"))
 //
-// Cost: one write to publish, to Set and to Stop, one local read, one local
-// watch, and a goroutine from Start to Stop.
+// A Presence announces a process, but does not provide mutual exclusion. Use a
+// [Lock] for that. The znode stays in the tree while its session is suspended,
+// and after a crash it stays until the session times out.
 //
-// It announces a process, but excludes no other. It stays published while its
-// session is suspended, and after a crash until the session times out. To keep
-// others out, use a Lock. If PATH belongs to another session, Start waits,
-// because that znode will go. It also waits for another Presence of this process
-// that was not stopped, so defer Close. With Replace it does not wait.
+// If another session already has an ephemeral znode at the path, Start waits
+// until that znode is deleted, unless Replace is set. Start also waits for the
+// znode of another Presence in this process that was never stopped, so always
+// defer Close.
+//
+// # Cost
+//
+// Start, Set and Stop take one write each. A Presence also takes one local
+// read, one local watch, and a goroutine from Start to Stop.
+//
+// # Sharing a path with Curator
+//
+// The znode is PATH itself, or in a sequential mode PATH followed by a sequence
+// number. If Curator's PersistentNode uses the same path, it and the Presence
+// take turns owning the znode.
 type Presence struct {
 	_ noCopy
 
-	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session the presence ends with that
-	Path    string           // in Sequential modes, the prefix of the number
-	Data    []byte           // of the first znode; nil is stored as null
+	// Session provides the presence's sessions. With a *zk.Member, the presence
+	// survives the expiry of a session. With a *zk.Session, it ends when that
+	// session ends.
+	Session zk.SessionSource
 
-	// Mode is Ephemeral, which NewPresence sets, or Ephemeral|Sequential. Without
-	// Ephemeral the znode stays if this process ends without a Stop, and the next
-	// process takes it over. Missing parents are always created, as containers. If
-	// you do not use NewPresence, 0 means Ephemeral, and for a znode that stays
-	// you need Persistent|Parents.
+	Path string // in a sequential mode, the prefix to which the number is appended
+	Data []byte // the znode's initial data; nil is stored as null
+
+	// Mode is the mode with which the znode is created. It is usually
+	// zk.Ephemeral, which NewPresence sets, or zk.Ephemeral|zk.Sequential.
+	// Without Ephemeral, the znode remains if this process ends without calling
+	// Stop, and the next process takes it over. In every mode, missing parents
+	// are created as containers.
+	//
+	// In a Presence that was not created by NewPresence, a Mode of 0 means
+	// Ephemeral. Because zk.Persistent is 0, such a Presence needs
+	// zk.Persistent|zk.Parents to get a persistent znode.
 	Mode zk.CreateMode
 
-	// Replace replaces a znode that is there already, even another session's, in
-	// one transaction. It only does so with a znode that is older than its own. If
-	// another process replaces its own later, it waits for that one to go, so that
-	// two do not replace each other forever. Sequential modes ignore it, because
-	// their path is always new.
+	// Replace makes Start replace an existing znode at the path in a single
+	// transaction, even if the znode belongs to another session. Sequential
+	// modes ignore Replace, because they always create a new path.
+	//
+	// A Presence only replaces znodes that are older than its own. If another
+	// process later replaces this Presence's znode, the Presence waits until
+	// the newer znode is deleted, so that two processes do not keep replacing
+	// each other's znodes forever.
 	Replace bool
 
-	made      bool // NewPresence has made it
+	made      bool // whether NewPresence created this Presence
 	publisher publisher
 }
 
-// NewPresence returns an ephemeral presence at path. Call Start to publish it.
+// NewPresence returns a Presence for an ephemeral znode at path. Call Start to
+// create the znode.
 func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 	return &Presence{Session: s, Path: path, Data: data, Mode: zk.Ephemeral, made: true}
 }
 
-// Start publishes the znode, returns once it is there, and keeps it there until
-// Stop. Errors: ctx's; [zk.ErrNodeExists] if there is a znode that no session
-// owns, because it would never go; and those of [zk.Session.Create]. After an error
-// nothing is left, or it is being removed in the background. If the presence has
-// already started, Start only waits. You can start it again after Stop, with Data.
+// Start creates the znode, and blocks until it exists. The Presence then keeps
+// the znode in the tree until Stop is called. If the Presence has already been
+// started, Start only waits for the znode. You can call Start again after Stop,
+// in which case the znode begins with the Data field again.
+//
+// Start fails with [zk.ErrNodeExists] if the path is taken by a znode that no
+// session owns, because waiting for that znode would never end. It can also
+// return the context's error and the errors of [zk.Session.Create]. After an
+// error, either no znode is left, or it is being deleted in the background.
 func (p *Presence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -72,23 +104,32 @@ func (p *Presence) Start(ctx context.Context) error {
 	})
 }
 
-// Set changes the data, and returns once the znode has it. If the znode is not
-// there, it waits. Errors: those of every write, after which the data is what
-// it was; ctx's, with [zk.MaybeApplied], after which the data will still be
-// written; the session's once a [*zk.Session] is over; and [zk.ErrClosed] after
-// Stop.
+// Set changes the znode's data, and blocks until the data has been written. If
+// the znode does not exist at the moment, Set waits for it to be recreated.
+//
+// Set can return these errors:
+//
+//   - The usual write errors, after which the data is unchanged.
+//   - The context's error, for which [zk.MaybeApplied] is true. The Presence
+//     will still write the data.
+//   - The session's error, if the Presence was created with a [*zk.Session]
+//     that has ended.
+//   - [zk.ErrClosed] after Stop.
 func (p *Presence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
 
-// ActualPath returns the path of the znode, or "" before there is one. In
-// Sequential modes each new znode has another path.
+// ActualPath returns the path of the znode, or "" before the znode is first
+// created. In a sequential mode, the path changes each time the znode is
+// recreated.
 func (p *Presence) ActualPath() string { return p.publisher.actualPath() }
 
-// Published returns a channel that has the newest state after each change: true
-// when the znode is there, and false when it is not, as far as this member
-// knows. All calls from Start to Stop return the same channel. It is for one
-// receiver, and is closed at the end. Before Start it is nil.
+// Published returns a channel that reports changes in whether the znode exists,
+// as far as this member knows: true when it exists, and false when it does not.
+// The channel holds only the newest state, and is meant for a single receiver.
+//
+// All calls between Start and Stop return the same channel, which is closed
+// when the Presence ends. Before Start, Published returns nil.
 func (p *Presence) Published() <-chan bool {
 	if now := p.publisher.current(); now != nil {
 		return now.states
@@ -96,16 +137,21 @@ func (p *Presence) Published() <-chan bool {
 	return nil
 }
 
-// Err returns nil while the znode is there, or while the presence waits for
-// that of another session to go. Otherwise it says what has refused the last
-// attempt, which is tried again. Once the presence has ended, it is
-// [zk.ErrClosed] or the session's error.
+// Err returns nil while the znode exists, and while the Presence is waiting for
+// another session's znode to be deleted. Otherwise it returns the error of the
+// last attempt to publish the znode, which the Presence keeps retrying.
+//
+// Once the Presence has ended, Err returns [zk.ErrClosed] or the session's
+// error.
 func (p *Presence) Err() error { return p.publisher.lastError() }
 
-// Stop deletes the znode, and only the one that this presence has created, and
-// never a parent. Once it has returned, nothing more is published. If ctx is
-// done first, it returns ctx's error, and the removal continues. Call Stop
-// again to wait for it. You may stop a presence that has not started.
+// Stop deletes the znode that this Presence has created or taken over. It never
+// deletes any other znode, not even a parent. Once Stop has returned, the
+// Presence publishes nothing more. It is safe to stop a Presence that was never
+// started.
+//
+// If ctx is done before the znode is deleted, Stop returns the context's error,
+// and the removal continues in the background. Call Stop again to wait for it.
 func (p *Presence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")
@@ -113,53 +159,71 @@ func (p *Presence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is [Presence.Stop] for callers whose context is already done. It waits for at most
-// 10 s, and the rest continues in the background.
+// Close is like [Presence.Stop], but needs no context, which suits callers
+// whose context is already done. It waits for at most 10 s, after which the
+// removal continues in the background.
 func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(), closeTimeout, p.Stop) }
 
-// TTLPresence keeps a znode in the tree that does not belong to a session. Its
-// time to live counts from the last renewal. So after a Stop or a crash, the znode
-// stays for at least two thirds of TTL, and a process that starts again within
-// that time finds it there. Several processes may keep one znode together. It
-// then stays for at least half of TTL after the last of them.
+// TTLPresence keeps a znode in the tree by renewing its time to live (TTL).
+// Unlike the ephemeral znode of a [Presence], the znode does not belong to a
+// session, so it can survive a restart of the process.
 //
-// Layout: the znode PATH itself, persistent, with a time to live. Curator's
-// PersistentTtlNode on the same path takes part. The znode stays as long as it
-// has its child PATH/touch.
+//	p := recipes.NewTTLPresence(m, "/app/installed/host-1", 10*time.Minute)
+//	if err := p.Start(ctx); err != nil {
+//		return err
+//	}
+//	defer p.Close()
 //
-// Cost: one write each third of TTL, by all who keep the znode together, one to
-// publish and one to Set; two local reads for each of them, one local watch,
-// and a goroutine from Start to Stop.
+// The TTL is measured from the last renewal, in the ensemble's time, and the
+// leader deletes the znode within a second after it has run out. After a Stop
+// or a crash, the znode remains for at least two thirds of TTL, so a process
+// that restarts within that time finds it still there.
 //
-// The ensemble's time counts, and the leader removes the znode within a second
-// after TTL. If there is a znode already, it is kept as it is, with its own
-// time to live, or without one. Curator 5.4, for example, makes a container
-// with a child that has the time to live.
+// Several processes may keep the same znode alive. It then remains for at least
+// half of TTL after the last of them has stopped.
 //
-// So a release that changes TTL needs a new path. Or delete the znode after the
-// rollout, and it is created again with the new TTL. Until then the old time to
-// live counts, and the znode can expire between two renewals.
+// # Changing the TTL
+//
+// If the znode already exists, a TTLPresence uses it as it is, whether it has a
+// different TTL or none at all. A release that changes TTL therefore needs a
+// new path. Alternatively, delete the znode after the rollout, and it is
+// recreated with the new TTL. Until then the old TTL applies, so the znode can
+// expire between two renewals.
+//
+// # Cost
+//
+// Renewing takes one write every third of TTL, in total for all processes that
+// keep the znode alive. Start and Set take one write each, and every write
+// comes with two local reads. A TTLPresence also takes one local watch, and a
+// goroutine from Start to Stop.
+//
+// # Sharing a path with Curator
+//
+// The znode is PATH itself, and is persistent with a TTL. Curator's
+// PersistentTtlNode can help keep the same path alive. In Curator 5.4, for
+// example, it creates PATH as a container, and gives the TTL to a child. PATH
+// is not deleted as long as it has that child, PATH/touch.
 type TTLPresence struct {
 	_ noCopy
 
-	Session zk.SessionSource // a *zk.Member, normally
+	Session zk.SessionSource // normally a *zk.Member
 	Path    string
-	Data    []byte        // written at the start, and whenever the time to live is renewed
+	Data    []byte        // written by Start, and again at each renewal
 	TTL     time.Duration // at least 100 ms
 
 	publisher publisher
 }
 
-// NewTTLPresence returns a presence at path that stays for ttl after its last
-// renewal. Call Start to publish it.
+// NewTTLPresence returns a TTLPresence for a znode at path that expires ttl
+// after its last renewal. Call Start to create the znode.
 func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPresence {
 	return &TTLPresence{Session: s, Path: path, TTL: ttl}
 }
 
 const minTTL = 100 * time.Millisecond
 
-// Start publishes the znode as [Presence.Start] does, and then keeps it alive
-// until Stop.
+// Start creates the znode as [Presence.Start] does, and then keeps renewing it
+// in the background until Stop is called.
 func (p *TTLPresence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -172,19 +236,19 @@ func (p *TTLPresence) Start(ctx context.Context) error {
 	})
 }
 
-// Set changes the data, as [Presence.Set] does. If several processes keep the
-// znode, the last write counts, and each of them writes its own data when it
-// renews the time to live.
+// Set changes the znode's data, as [Presence.Set] does. If several processes
+// keep the znode alive, the last write wins. Each of those processes writes its
+// own data whenever it renews the TTL.
 func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
 
-// Err returns nil while the znode is there, and otherwise says why not, as
-// [Presence.Err] does.
+// Err returns nil while the znode exists, and otherwise returns the reason why
+// it does not. See [Presence.Err] for the details.
 func (p *TTLPresence) Err() error { return p.publisher.lastError() }
 
-// Stop ends the renewals. The znode stays for the rest of its time to live.
-// If a write is in progress, Stop waits for it, as [Presence.Stop] does.
+// Stop stops renewing the znode, which remains until its TTL runs out. If a
+// write is in progress, Stop waits for it, as [Presence.Stop] does.
 func (p *TTLPresence) Stop(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("stop presence", p.Path, "nil context")
@@ -192,8 +256,9 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 	return p.publisher.finish(ctx, "stop presence")
 }
 
-// Close is [TTLPresence.Stop] for callers whose context is already done. It waits for at most
-// 10 s, and the rest continues in the background.
+// Close is like [TTLPresence.Stop], but needs no context, which suits callers
+// whose context is already done. It waits for at most 10 s, after which a write
+// that is still in progress continues in the background.
 func (p *TTLPresence) Close() error {
 	return closeWithin(p.publisher.lastSession(), closeTimeout, p.Stop)
 }

@@ -13,17 +13,20 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// publication keeps a znode in the tree until it is stopped, across session
-// expiries and deletions. One goroutine does all the writes, in order. So a
-// recreated znode always has the latest data, and no write follows the end of
-// that goroutine.
+// publication keeps a znode in the tree until it is stopped, and recreates the
+// znode after a session expires or someone deletes it. It implements Presence,
+// TTLPresence and Registration.
+//
+// A single goroutine, run, makes all the writes in order. This ensures that a
+// recreated znode always has the latest data, and that nothing is written after
+// that goroutine has ended.
 type publication struct {
 	src     zk.SessionSource
 	op      string
 	path    string
 	mode    zk.CreateMode
-	ttl     time.Duration // of the znode, which is then shared with others; 0: none
-	replace bool          // replace a znode that exists at the start
+	ttl     time.Duration // the znode's TTL, or 0; a znode with a TTL is shared with other processes
+	replace bool          // whether to replace a znode that already exists at the start
 
 	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
@@ -31,35 +34,37 @@ type publication struct {
 	setMu wait.Mutex    // serializes set
 	wake  notifier      // signals that there is something to write
 
-	// Only the goroutine of run uses these.
-	created      bool      // the znode was created here
-	maybeCreated bool      // the create of a later, persistent znode has an unknown outcome
-	written      zk.Zxid   // our last write that is known to be applied
+	// Only the run goroutine uses the fields in this group.
+	created      bool      // this publication created the znode, rather than adopting it
+	maybeCreated bool      // a write that recreates a persistent znode has had an unknown outcome
+	written      zk.Zxid   // the zxid of our last write that is known to have been applied
 	began        time.Time // when that write was sent
-	blockedSince time.Time // since when another session's znode is at path, or zero
-	warned       bool      // the log has said so
+	blockedSince time.Time // since when another session's znode has occupied path, or zero
+	warned       bool      // a warning about the other session's znode has been logged
 
 	mu            sync.Mutex  // guards the fields below
-	data          []byte      // that the znode has, or will have
+	data          []byte      // the data that the znode has, or will be created with
 	pending       *setRequest // nil if no set is pending
-	own           *contender  // the last znode; nil before the first
-	published     bool        // it is in the tree
-	everPublished bool        // first is closed
+	own           *contender  // the znode that we last created or adopted; nil before the first
+	published     bool        // whether our znode currently exists
+	everPublished bool        // whether it has ever existed, in which case first is closed
 	first         chan struct{}
-	states        chan bool // the newest value of published
+	states        chan bool // holds the newest value of published, for Presence.Published
 	ended         bool
-	err           error // why it is not published, or why it has ended
-	removeErr     error // of the removal
+	err           error // why the znode is not published, or why the publication has ended
+	removeErr     error // the error from deleting the znode at the end
 }
 
-// setRequest is a change of the data that a caller of set waits for.
+// setRequest asks the run goroutine to write new data. The caller of set waits
+// until done is closed, and then reads the result from err.
 type setRequest struct {
 	data []byte
 	done chan struct{}
 	err  error
 }
 
-// run publishes until it is stopped, or cannot continue.
+// run is the publication's goroutine. It keeps the znode published until the
+// publication is stopped or cannot continue, and then cleans up with retire.
 func (p *publication) run() {
 	defer close(p.done)
 	err := eachSession(p.stop, p.src, p.op, p.path, p.runSession)
@@ -81,8 +86,9 @@ func (p *publication) run() {
 	}
 }
 
-// retire deletes the last incarnation of the znode. One with a TTL is left to
-// expire, unless it was created here and Start never reported it.
+// retire deletes the znode when the publication ends. A znode with a TTL is
+// left to expire instead, unless this publication created it and Start never
+// reported success.
 func (p *publication) retire() error {
 	if p.own == nil || p.ttl > 0 && (p.everPublished || !p.created) {
 		return nil
@@ -95,8 +101,9 @@ func (p *publication) retire() error {
 	})
 }
 
-// runSession publishes on one session. It returns the session's error, or the
-// rejection of the first create.
+// runSession keeps the znode published on the session s. It returns the
+// session's error when the session ends, or the error that prevented the znode
+// from being published for the first time.
 func (p *publication) runSession(s *zk.Session) error {
 	for attempt := 0; ; {
 		refused, err := p.refresh(s, attempt)
@@ -110,7 +117,10 @@ func (p *publication) runSession(s *zk.Session) error {
 	}
 }
 
-// refresh reconciles once, and then waits for a reason to do so again.
+// refresh calls reconcile once, and then waits until there is a reason to call
+// it again: the znode has changed, set has new data, or a timer has fired.
+// refused reports that reconcile has failed and should be retried, in which
+// case the timer is a backoff that grows with attempt.
 func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
 	watching, cancel := context.WithCancel(p.stop)
 	defer cancel()
@@ -145,9 +155,10 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	return refused, nil
 }
 
-// reconcile reads and watches the znode, and creates or writes it if necessary.
-// again means that it has written, so the caller must call it again to see the
-// result.
+// reconcile reads the znode, sets a watch on it, and creates or writes it if
+// necessary. again is true if reconcile has attempted a write, in which case
+// the caller must call it again to see the result. Otherwise w tells the caller
+// what to wait for.
 func (p *publication) reconcile(watching context.Context, s *zk.Session) (again bool, w wakeup, err error) {
 	numbered := p.mode&zk.Sequential != 0
 	if numbered && p.own == nil {
@@ -167,15 +178,16 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	left := p.maybeCreated || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || left):
-		// The znode is ours, or we adopt it. One with a TTL is shared by all
-		// who keep it. A persistent one was left by this process, before a
-		// restart or by its last session.
+		// The znode is ours, or we can adopt it. A znode with a TTL is shared
+		// by all processes that keep it alive. A persistent znode was left by
+		// this process, either before a restart or on its previous session.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
 		return true, w, p.create(s)
-	// The znode is replaced if Replace asks for that at the start, or if it is
-	// no newer than our own, as after the restore of a backup.
+	// Replace the existing znode in two cases: if the replace option is set and
+	// we have not had a znode yet, or if the znode is no newer than our own
+	// last znode, which happens after a backup is restored.
 	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token:
 		p.setPublished(false)
 		return true, w, p.create(s, deleteOps(path, zk.Token(st.Czxid), zk.AnyVersion)...)
@@ -183,11 +195,12 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	if st.EphemeralOwner == 0 {
 		return false, w, &zk.Error{Op: p.op, Path: path, Code: zk.ErrNodeExists, Err: errStays}
 	}
-	p.setPublished(false) // another session owns it and may delete it at any time
+	p.setPublished(false) // another session owns the znode, and may delete it at any time
 	if p.blockedSince.IsZero() {
 		p.blockedSince = time.Now()
 	}
-	// Warn only once a dead session would have expired.
+	// The other znode may belong to a process that has crashed, so delay the
+	// warning until such a process's session would have expired.
 	w.after = 2*s.Timeout() - time.Since(p.blockedSince)
 	if w.after <= 0 && !p.warned {
 		p.warned = true
@@ -199,9 +212,14 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 
 var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 
-// maintain writes the existing znode for one of three reasons: its data is to
-// change, a restore has brought back older data, or its time to live must be
-// renewed.
+// maintain handles a znode that exists and that we own or are adopting. It
+// writes the znode's data if one of the following holds, and otherwise marks
+// the znode as published:
+//
+//   - A call to set is waiting.
+//   - The znode may not have our data, because we are adopting it or because a
+//     restored backup has brought back older data.
+//   - The znode's TTL must be renewed.
 func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
 	stale := false
@@ -211,10 +229,11 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 		stale = st.Mzxid != p.written
 	}
 	if p.ttl > 0 {
-		// The last write is no older than our own, so the local clock bounds
-		// its age. Now alone would not do: it runs on during an election, and a
-		// new leader's time may be behind it, so a fresh write would look old
-		// at once.
+		// Estimate how long ago the znode was last written. That write is no
+		// older than our own last write, so the local clock gives an upper
+		// bound. s.Now alone is not enough, because it keeps advancing during
+		// an election. A new leader's time may be behind it, which would make a
+		// fresh write look old immediately.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
 		w.after = p.ttl/3 - max(age, 0)
 		if st.Mzxid != p.written { // another process wrote last, so let it renew first
@@ -233,7 +252,8 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 	return false, w, nil
 }
 
-// create creates the znode, after the operations in before.
+// create creates the znode with the latest data. The operations in before are
+// applied first, in the same transaction.
 func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	data, req := p.latest()
 	op := zk.OpCreate(p.path, data, p.mode|zk.Parents)
@@ -243,7 +263,8 @@ func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	return p.write(req, &contender{s: s}, op, before...)
 }
 
-// latest returns the data to write, and the request that waits for it, if any.
+// latest returns the data that the znode should have. If that data comes from a
+// pending call to set, it also returns that call's request.
 func (p *publication) latest() ([]byte, *setRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -253,11 +274,17 @@ func (p *publication) latest() ([]byte, *setRequest) {
 	return p.data, nil
 }
 
-// write applies before and then op, which writes the data. It cannot be
-// canceled, so that it always learns whether the znode exists (E1). A conflict
-// is not an error: the caller reconciles again.
+// write submits a transaction that consists of the operations in before,
+// followed by op, which writes the data. If req is not nil, write reports the
+// result to that request.
+//
+// The write cannot be canceled, so that the publication always learns whether
+// its znode exists (E1). A conflict with another writer is not an error,
+// because the caller runs reconcile again.
 func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
-	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	// The context is never canceled during the write, but it must be
+	// cancelable. If too many writes are pending, a write with a cancelable
+	// context waits, whereas other writes fail.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began := time.Now()
@@ -268,7 +295,7 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 	case sessionOver(err) || zk.MaybeApplied(err):
 		if own.token == 0 && p.mode&zk.Ephemeral == 0 && zk.MaybeApplied(err) {
 			if p.mode&zk.Sequential != 0 {
-				return err // the znode could not be found again, and would stay forever
+				return err // a retry could not find this sequential znode, which would then stay forever
 			}
 			p.maybeCreated = true
 		}
@@ -293,11 +320,12 @@ func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ..
 		p.data = req.data
 	}
 	close(req.done)
-	return nil // only the Set gets the error: the previous data can still be published
+	return nil // only the caller of set gets the error, because the previous data can still be published
 }
 
-// setPublished records whether the znode exists, and notifies Start and
-// Published.
+// setPublished records whether the znode exists. If that has changed, it wakes
+// a waiting Start, and sends the new state on the channel that
+// Presence.Published returns.
 func (p *publication) setPublished(there bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -313,14 +341,15 @@ func (p *publication) setPublished(there bool) {
 		close(p.first)
 	}
 	select {
-	case <-p.states: // drop a state that was not received
+	case <-p.states: // drop the previous state if nobody has received it
 	default:
 	}
 	p.states <- there
 }
 
-// recordFailure records why the znode cannot be written. It reports whether to
-// retry, which is false if the znode was never published.
+// recordFailure records the error that keeps the znode from being published,
+// and reports whether to retry. It returns false if the znode has never been
+// published, so that Start returns the error.
 func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	p.setPublished(false)
 	p.mu.Lock()
@@ -332,7 +361,9 @@ func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	return p.everPublished
 }
 
-// set changes the data, once the znode is there.
+// set asks the run goroutine to write data to the znode, and waits for the
+// result. If the znode does not exist at the moment, that includes waiting for
+// it to be recreated.
 func (p *publication) set(ctx context.Context, data []byte) error {
 	if err := p.setMu.Lock(ctx); err != nil {
 		return err
@@ -344,7 +375,7 @@ func (p *publication) set(ctx context.Context, data []byte) error {
 		defer p.mu.Unlock()
 		return p.err
 	}
-	p.pending = a // replaces a request whose caller has stopped waiting
+	p.pending = a // replaces any earlier request, whose caller has stopped waiting
 	p.mu.Unlock()
 	p.wake.notify()
 	select {
@@ -355,16 +386,16 @@ func (p *publication) set(ctx context.Context, data []byte) error {
 	}
 }
 
-// publisher runs at most one publication at a time. The zero value is ready for
-// use.
+// publisher starts and stops publications, and ensures that at most one runs at
+// a time. The zero value is ready for use.
 type publisher struct {
 	mu   sync.Mutex // guards the field below
 	last *publication
 }
 
-// start runs the publication that fresh returns, unless one is running, and
-// waits until the znode exists. If ctx is done first, it stops a publication
-// that this call has started.
+// start calls fresh to get a new publication and runs it, unless a publication
+// is already running. It then waits until the znode exists. If ctx is done
+// first, start stops the publication, but only if this call has started it.
 func (k *publisher) start(ctx context.Context, fresh func() *publication) error {
 	for {
 		k.mu.Lock()
@@ -378,7 +409,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			go p.run()
 		}
 		k.mu.Unlock()
-		// The last publication is stopping. A new one must wait until that has removed its znode.
+		// The previous publication is still stopping. Wait until it has deleted
+		// its znode before starting a new one.
 		if !mine && p.stop.Err() != nil {
 			select {
 			case <-p.done:
@@ -396,7 +428,8 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 			if mine {
 				return p.lastError()
 			}
-			// The call that started it may have given up, so start another.
+			// Another call started this publication, and may have stopped it
+			// because its own context was done. Start a new publication.
 		case <-ctx.Done():
 			if mine {
 				p.halt()
@@ -406,8 +439,9 @@ func (k *publisher) start(ctx context.Context, fresh func() *publication) error 
 	}
 }
 
-// finish stops the publication, and returns once its znode is gone. If ctx is
-// done first, the removal continues in the background.
+// finish stops the current publication, and waits until it has ended and
+// cleaned up its znode. If ctx is done first, the cleanup continues in the
+// background.
 func (k *publisher) finish(ctx context.Context, op string) error {
 	p := k.current()
 	if p == nil {
@@ -422,7 +456,8 @@ func (k *publisher) finish(ctx context.Context, op string) error {
 	}
 }
 
-// lastSession returns the session of the last znode, or nil before the first.
+// lastSession returns the session on which the znode was last published, or nil
+// if it has not been published yet.
 func (k *publisher) lastSession() *zk.Session {
 	p := k.current()
 	if p == nil {
@@ -436,7 +471,8 @@ func (k *publisher) lastSession() *zk.Session {
 	return p.own.s
 }
 
-// current is the last publication; nil before the first.
+// current returns the most recently started publication, or nil if none has
+// been started.
 func (k *publisher) current() *publication {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -455,7 +491,8 @@ func (k *publisher) set(ctx context.Context, op, path string, data []byte) error
 	return p.set(ctx, data)
 }
 
-// lastError returns nil while the znode exists, and before the first start.
+// lastError returns the error that the current publication has recorded. It
+// returns nil while the znode exists, and before the first call to start.
 func (k *publisher) lastError() error {
 	if p := k.current(); p != nil {
 		return p.lastError()
@@ -463,7 +500,8 @@ func (k *publisher) lastError() error {
 	return nil
 }
 
-// actualPath is the path of the last znode, "" before the first.
+// actualPath returns the path at which the znode was last published, or "" if
+// it has not been published yet.
 func (k *publisher) actualPath() string {
 	p := k.current()
 	if p == nil {

@@ -19,96 +19,133 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Registry provides service discovery. Instances register under the name of
-// their service, with an address and whatever else T has, and disappear when
-// they stop or crash.
+// Registry provides service discovery. Each instance registers under the name
+// of its service, with its address and a payload of type T, and disappears from
+// the registry when it stops or crashes.
 //
-// Layout, Curator's service discovery: BASE/SERVICE/ID, with the instance in
-// Curator's JSON. The znode is ephemeral for Dynamic, has a number for
-// [DynamicSequential], and is persistent for Static and Permanent. The
-// directories are containers.
+// A server registers itself with [Registry.Offer]:
 //
-// Cost: one write to register, to update and to deregister, as for a Presence.
-// Services and Instances take local reads. Watch and Changes take one local
-// watch, one local read for each change, and a goroutine until they return.
+//	services := recipes.NewRegistry[struct{}](m, "/services")
+//	here, err := services.Offer(ctx, "search", "10.0.0.7:9000", struct{}{})
+//	if err != nil {
+//		return err
+//	}
+//	defer here.Close()
 //
-// A listed instance has a live session, but may still not answer: see
-// [Provider.Do]. A znode that is no instance never keeps the others from
-// being listed. An instance whose payload does not decode as T is such a znode, so a
-// caller that needs no payload should use struct{}, which ignores them all.
+// Callers usually choose an instance through a [Provider]. A listed instance
+// has a live session, but that does not guarantee that it answers, so
+// [Provider.Do] also keeps track of which instances fail.
+//
+// A znode that cannot be decoded as an instance is skipped, and never keeps
+// other instances from being listed. This also applies to an instance whose
+// payload cannot be decoded as T. If you do not need the payloads, use struct{}
+// as T, which accepts and ignores any payload.
+//
+// # Cost
+//
+// Registering, updating and deregistering take one write each, as for a
+// [Presence]. Services and Instances take local reads. Watch and Changes take
+// one local watch, one local read for each change, and a goroutine until they
+// return.
+//
+// # Znodes
+//
+// The layout is that of Curator's service discovery. Each instance is a znode
+// BASE/SERVICE/ID that holds the instance in Curator's JSON format, and the
+// directories above it are containers. The znode is ephemeral for a [Dynamic]
+// instance, also has a sequence number for [DynamicSequential], and is
+// persistent for [Static] and [Permanent].
 type Registry[T any] struct {
 	_ noCopy
 
-	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session a registration ends with that one
-	Base    string
-	Codec   Codec[Instance[T]] // default: Curator's JSON
+	// Session provides the registry's sessions. With a *zk.Member,
+	// registrations survive the expiry of a session. With a *zk.Session, they
+	// end when that session ends.
+	Session zk.SessionSource
 
-	undecodable atomic.Pointer[sync.Map] // the paths that Instances left out last, by service; a pointer is comparable
+	Base  string
+	Codec Codec[Instance[T]] // defaults to Curator's JSON format
+
+	// undecodable records, by service, the paths that the last call to
+	// Instances skipped, so that each is logged only once. It is a pointer to
+	// keep Registry comparable.
+	undecodable atomic.Pointer[sync.Map]
 }
 
 const skipsUndecodable = "registry skips a znode that it cannot decode as an instance"
 
-// NewRegistry returns the registry below base.
+// NewRegistry returns a Registry whose services are stored below the path base.
 func NewRegistry[T any](s zk.SessionSource, base string) *Registry[T] {
 	return &Registry[T]{Session: s, Base: base}
 }
 
 // Instance is a process that offers a service.
 type Instance[T any] struct {
-	Name       string // of the service
-	ID         string // unique in the service; "" makes Register choose one
-	Address    string
-	Port       int // 0: none
-	TLS        int // the port for TLS; 0: none
-	Payload    T   // anything else; struct{} is stored as null
-	Type       InstanceType
-	URISpec    string    // a template such as "{scheme}://{address}:{port}", "" for none
-	Enabled    bool      // a Provider only picks enabled instances: set it, unless you want to do so later, with Update
-	Registered time.Time // to the millisecond; zero makes Register set the ensemble's time
+	Name    string // the name of the service
+	ID      string // unique within the service; if it is empty, Register generates an ID
+	Address string
+	Port    int // 0 if the instance has no port
+	TLS     int // the port for TLS, or 0 if there is none
+	Payload T   // any data of your own; struct{} is stored as null
+	Type    InstanceType
+	URISpec string // an optional template such as "{scheme}://{address}:{port}"
+
+	// Enabled must be true for a Provider to pick the instance. Set it when you
+	// register, unless you plan to enable the instance later with
+	// Registration.Update.
+	Enabled bool
+
+	// Registered is the time of the registration, to the millisecond. If it is
+	// zero, Register sets it to the ensemble's time.
+	Registered time.Time
 }
 
-// own returns the instance with a copy of its payload, which the caller may
-// change.
+// own returns the instance with a deep copy of its payload, so that the caller
+// may modify the payload.
 func (in Instance[T]) own() Instance[T] {
 	in.Payload = deepCopy(in.Payload)
 	return in
 }
 
-// HostPort returns Address and Port as net.Dial and URLs need them, with an
-// IPv6 address in brackets.
+// HostPort returns Address and Port in the "host:port" form that net.Dial and
+// URLs need. An IPv6 address is enclosed in brackets.
 func (in Instance[T]) HostPort() string {
 	return net.JoinHostPort(strings.Trim(in.Address, "[]"), strconv.Itoa(in.Port))
 }
 
-// InstanceType says how long an instance stays registered. The types are
-// Curator's.
+// InstanceType determines how long an instance stays registered. The types are
+// the same as in Curator.
 type InstanceType uint8
 
 const (
-	// Dynamic instances are registered as long as their process lives. The znode
-	// is ephemeral, so after a crash it goes when the session has timed out. After
-	// an expiry the instance is registered again. This is the default.
+	// Dynamic, the default, keeps an instance registered for as long as its
+	// process lives. The znode is ephemeral, so after a crash it is deleted
+	// when the session times out. If the session expires while the process is
+	// still running, the instance is registered again.
 	Dynamic InstanceType = iota
 
-	// DynamicSequential is Dynamic with a number after the id in the znode's name.
-	// So several instances may have the same ID, and none replaces another.
-	// Programs that look for the path of an id, as Curator's do, do not find them.
+	// DynamicSequential is like Dynamic, but appends a sequence number to the
+	// ID in the znode's name. Several instances can then have the same ID
+	// without replacing each other. However, programs that derive an instance's
+	// path from its ID, as Curator's do, cannot find such an instance.
 	DynamicSequential
 
-	// Static instances stay until Deregister, even if their process restarts or
-	// ends. The znode is persistent. A registration with the same id replaces it.
-	// We never remove one whose process is gone permanently, but Curator's
-	// discovery server does, after a time that you can set there.
+	// Static keeps an instance registered until Deregister is called, even if
+	// its process restarts or ends. The znode is persistent, and a new
+	// registration with the same ID replaces it. zk never removes a static
+	// instance whose process is permanently gone, but Curator's discovery
+	// server does, after a time that you can configure there.
 	Static
 
-	// Permanent is the same as Static, except for the name. It tells Curator's
-	// discovery server to keep the instance, however old it becomes.
+	// Permanent behaves the same as Static in zk. The difference is that
+	// Curator's discovery server keeps a permanent instance, however old it
+	// becomes.
 	Permanent
 )
 
 var instanceTypes = [...]string{"DYNAMIC", "DYNAMIC_SEQUENTIAL", "STATIC", "PERMANENT"}
 
-// String names the type as Curator does.
+// String returns Curator's name for the type, such as "DYNAMIC".
 func (t InstanceType) String() string {
 	if int(t) < len(instanceTypes) {
 		return instanceTypes[t]
@@ -116,7 +153,8 @@ func (t InstanceType) String() string {
 	return "unknown"
 }
 
-// mode returns the create mode for an instance of that type.
+// mode returns the mode with which the znode of an instance of this type is
+// created.
 func (t InstanceType) mode() zk.CreateMode {
 	switch t {
 	case Dynamic:
@@ -127,7 +165,9 @@ func (t InstanceType) mode() zk.CreateMode {
 	return zk.Persistent
 }
 
-// Registration is an instance that stays registered until Deregister.
+// Registration keeps an instance registered until [Registration.Deregister] or
+// [Registration.Close] is called. It is returned by [Registry.Offer] and
+// [Registry.Register].
 type Registration[T any] struct {
 	_ noCopy
 
@@ -141,13 +181,16 @@ type Registration[T any] struct {
 	in Instance[T]
 }
 
-// Offer registers this process as an instance that offers a service at addr,
-// for as long as it lives. addr is "host:port" or "[::1]:port". It is [Registry.Register]
-// with everything else filled in.
+// Offer registers this process as an instance of the given service, for as long
+// as the process lives. addr is where callers can reach it, in the form
+// "host:port" or "[::1]:port". Offer is shorthand for calling
+// [Registry.Register] with an enabled, [Dynamic] instance that has a generated
+// ID.
 //
-// A wildcard such as "[::]:8080", the address of a listener on ":8080", would
-// lead each caller to its own host. Offer replaces it with this host's address on
-// its default route.
+// If addr has a wildcard host, Offer replaces the wildcard with this machine's
+// address on its default route. For example, a listener on ":8080" reports its
+// address as "[::]:8080", and callers that dialed that address would each reach
+// their own machine.
 func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T) (*Registration[T], error) {
 	host, port, ok := dialable(addr, hostaddr.Find)
 	if !ok {
@@ -156,8 +199,9 @@ func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T
 	return r.Register(ctx, Instance[T]{Name: service, Address: host, Port: port, Payload: payload, Enabled: true})
 }
 
-// dialable splits addr, and replaces a wildcard with the host that findHost
-// returns for it.
+// dialable splits addr into a host and a port that other machines can dial. If
+// the host is a wildcard address, it is replaced with the result of findHost.
+// ok is false if addr is malformed, has no host, or has port 0.
 func dialable(addr string, findHost func(wildcard netip.Addr) netip.Addr) (host string, port int, ok bool) {
 	host, text, err := net.SplitHostPort(addr)
 	n, wrong := strconv.ParseUint(text, 10, 16)
@@ -170,12 +214,17 @@ func dialable(addr string, findHost func(wildcard netip.Addr) netip.Addr) (host 
 	return host, int(n), true
 }
 
-// Register registers an instance, and returns once it is registered. It keeps
-// it registered, with its last update, whatever happens to sessions, or
-// whatever operators delete. If another instance has the same id, one
-// transaction replaces it, so the service is never without it. Errors: ctx's,
-// [zk.ErrBadArguments] for an invalid name or id, the codec's, and those of
-// [zk.Session.Create]. After an error nothing is left registered.
+// Register registers an instance, and blocks until it is registered. The
+// returned [Registration] keeps the instance registered: if the session expires
+// or an operator deletes the znode, it recreates the znode with the instance's
+// last update.
+//
+// If an instance with the same ID is already registered, Register replaces it
+// in a single transaction, so that the ID is never missing from the service.
+//
+// Register fails with [zk.ErrBadArguments] if the name or the ID is invalid. It
+// can also return the context's error, the codec's error, and the errors of
+// [zk.Session.Create]. After an error, nothing is left registered.
 func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registration[T], error) {
 	s, err := session(ctx, r.Session, "register", r.Base)
 	if err != nil {
@@ -246,9 +295,11 @@ func (k *Registration[T]) Instance() Instance[T] {
 	return k.in.own()
 }
 
-// Update changes the instance. Name, ID, Type and Registered cannot change:
-// leave them out, or give the same ones. Errors: [zk.ErrBadArguments], the
-// codec's, and those of [Presence.Set].
+// Update replaces the registered instance with in. The fields Name, ID, Type
+// and Registered cannot change, so either leave them zero or pass their current
+// values. Otherwise Update fails with [zk.ErrBadArguments].
+//
+// Update can also return the codec's error and the errors of [Presence.Set].
 func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	if err := checkContext(ctx, "update", k.path); err != nil {
 		return err
@@ -278,7 +329,7 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 		return err
 	}
 	err = k.publisher.set(ctx, "update", k.path, data)
-	if err == nil || zk.MaybeApplied(err) { // the publisher will still write it
+	if err == nil || zk.MaybeApplied(err) { // if the outcome is unknown, the data will still be written
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		k.in = in.own()
@@ -286,15 +337,19 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 	return err
 }
 
-// Err returns nil while the instance is registered, and otherwise says why not,
-// as [Presence.Err] does.
+// Err returns nil while the instance is registered, and otherwise returns the
+// reason why it is not. See [Presence.Err] for the details.
 func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
-// Deregister removes the instance, and only that znode, whatever its type is.
-// Once it has returned nil, the instance never comes back. If its member has
-// stopped, an ephemeral znode is listed until the session has expired. If ctx
-// is done first, it returns ctx's error, and the removal continues. Call
-// Deregister again to wait for it.
+// Deregister removes the instance from the registry, whatever its type, and
+// deletes no znode other than the instance's own. Once Deregister has returned
+// nil, the instance is never registered again. However, if the member that
+// registered the instance has already stopped, an ephemeral znode stays listed
+// until its session expires.
+//
+// If ctx is done before the znode is deleted, Deregister returns the context's
+// error, and the removal continues in the background. Call Deregister again to
+// wait for it.
 func (k *Registration[T]) Deregister(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("deregister", k.path, "nil context")
@@ -302,18 +357,21 @@ func (k *Registration[T]) Deregister(ctx context.Context) error {
 	return k.publisher.finish(ctx, "deregister")
 }
 
-// Close is [Registration.Deregister] for callers whose context is already done. It waits for
-// at most 10 s, and the removal then continues in the background.
+// Close is like [Registration.Deregister], but needs no context, which suits
+// callers whose context is already done. It waits for at most 10 s, after which
+// the removal continues in the background.
 func (k *Registration[T]) Close() error {
 	return closeWithin(k.publisher.lastSession(), closeTimeout, k.Deregister)
 }
 
-// Services returns the names of the services that have an instance, in byte
-// order, all as of one zxid. This is what this member knows, which may be
-// stale. Unlike Instances and Watch, it does not decode anything, so a znode
-// there need not be an instance. It costs no message, but time and memory grow
-// with the number of services, though not of instances. Errors: those of every
-// read.
+// Services returns the names of the services that have at least one instance,
+// in byte order and as of one zxid. It reads this member's copy of the tree,
+// which may be stale. Unlike Instances and Watch, it does not decode the
+// znodes, so it also lists a service whose znodes are not valid instances.
+//
+// On a member, Services sends no message. Its time and memory grow with the
+// number of services, but not with the number of instances. It can return the
+// usual read errors.
 func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) {
 	s, err := session(ctx, r.Session, "services", r.Base)
 	if err != nil {
@@ -328,7 +386,8 @@ func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) 
 	return names, err
 }
 
-// serviceDir returns the directory of a service.
+// serviceDir returns the path of the znode whose children are the instances of
+// a service.
 func (r *Registry[T]) serviceDir(service string) (string, error) {
 	if service == "" || strings.Contains(service, "/") {
 		return "", badArgument("instances", r.Base, "invalid service name")
@@ -336,12 +395,15 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 	return zkpath.Join(r.Base, service), nil
 }
 
-// Instances returns the instances of a service, in the order of their znodes,
-// all as of one zxid. This is what this member knows, which may be stale. It
-// includes those that are not enabled. It leaves out znodes that are no
-// instances, and warns once of each. It costs no message, but decodes every
-// instance each time; a Provider does so only once. Errors: those of every
-// read, and [zk.ErrBadArguments] for an invalid name.
+// Instances returns the instances of a service, including those that are not
+// enabled, in the order of their znodes and as of one zxid. It reads this
+// member's copy of the tree, which may be stale. It skips znodes that cannot be
+// decoded as an instance, and logs one warning for each of them.
+//
+// On a member, Instances sends no message, but it decodes every instance on
+// every call, whereas a [Provider] decodes each instance only once. It can
+// return the usual read errors, and [zk.ErrBadArguments] if the service name is
+// invalid.
 func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Instance[T], err error) {
 	s, err := session(ctx, r.Session, "instances", r.Base)
 	if err != nil {
@@ -366,7 +428,8 @@ func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Inst
 	return all, err
 }
 
-// warnOfNew logs the errors of the paths that the last list of service did not leave out.
+// warnOfNew logs a warning for each undecodable znode in bad, unless the
+// previous call for the same service already had that znode.
 func (r *Registry[T]) warnOfNew(log *slog.Logger, service string, bad map[string]error) {
 	r.undecodable.CompareAndSwap(nil, &sync.Map{})
 	if len(bad) == 0 {
@@ -382,7 +445,7 @@ func (r *Registry[T]) warnOfNew(log *slog.Logger, service string, bad map[string
 	}
 }
 
-// decode reads an instance; the error is a *DecodeError.
+// decode decodes the instance that z holds. Any error is a *DecodeError.
 func (r *Registry[T]) decode(z zk.Znode) (in Instance[T], err error) {
 	if in, err = r.codec().Decode([]byte(z.Data)); err != nil {
 		return in, &DecodeError{Path: z.Path, Zxid: z.Stat.Mzxid, Err: err}

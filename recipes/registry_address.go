@@ -2,10 +2,12 @@
 
 package recipes
 
-// DialAddr returns the "host:port" at which to call the instance. With tls that is
-// its TLS port, if it has one. ok is false if the instance is not enabled, or has
-// no address or no port. Curator allows that, and a dialer would then choose its
-// own host.
+// DialAddr returns the "host:port" at which to call the instance. If tls is
+// true and the instance has a TLS port, DialAddr uses that port.
+//
+// ok is false if the instance is not enabled, or lacks an address or a port.
+// Curator allows instances without an address, and a dialer that was given an
+// empty address would connect to its own machine.
 func (in Instance[T]) DialAddr(tls bool) (addr string, ok bool) {
 	if tls && in.TLS != 0 {
 		in.Port = in.TLS

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// curatorInstances is the JSON of Curator's service discovery. It ignores the
-// Java class that Curator writes beside a payload.
+// curatorInstances is the codec for the JSON format of Curator's service
+// discovery. When decoding, it ignores the name of the Java class that Curator
+// stores with a payload.
 type curatorInstances[T any] struct{}
 
 type curatorInstance struct {
@@ -25,10 +26,11 @@ type curatorInstance struct {
 	Registered int64           `json:"registrationTimeUTC"`
 	Type       string          `json:"serviceType"`
 	URISpec    *curatorSpec    `json:"uriSpec"`
-	Enabled    *bool           `json:"enabled"` // absent, as Curator's default leaves it, means true
+	Enabled    *bool           `json:"enabled"` // Curator omits this field by default, which means true
 }
 
-// curatorSpec is a template, cut into its parts.
+// curatorSpec is Curator's representation of a URI template, as a list of
+// literal texts and variables.
 type curatorSpec struct {
 	Parts []curatorPart `json:"parts"`
 }
@@ -114,8 +116,9 @@ func deref[V any](p *V, otherwise V) V {
 	return *p
 }
 
-// decodePayload decodes a payload. It also accepts an array of a Java class and
-// a payload, which is how Curator writes numbers and lists. struct{} ignores any.
+// decodePayload decodes the payload of an instance. Besides plain JSON, it
+// accepts an array of a Java class name and the payload, which is how Curator
+// writes numbers and lists. If T is struct{}, the payload is ignored.
 func decodePayload[T any](b json.RawMessage) (payload T, err error) {
 	if _, unwanted := any(payload).(struct{}); unwanted || len(b) == 0 {
 		return payload, nil
@@ -135,8 +138,8 @@ func decodePayload[T any](b json.RawMessage) (payload T, err error) {
 	return payload, nil
 }
 
-// cutSpec splits a template into its variables, which are in braces, and the
-// text between them.
+// cutSpec splits a URI template into its variables, which are in braces, and
+// the text between them.
 func cutSpec(spec string) (*curatorSpec, error) {
 	if spec == "" {
 		return nil, nil

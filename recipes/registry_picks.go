@@ -11,15 +11,20 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Picks yields each enabled instance once, for a call that may try several.
-// Stop when one has succeeded, and report each with [Provider.NoteResult]. The first
-// is the one that Pick would return. The strategy chooses each further one among
-// the rest; without a strategy, chance does. Instances that Pick skips come last,
-// so a service whose instances have all failed is reached as soon as one is back.
+// Picks yields each enabled instance once, for callers that retry a failed
+// request on another instance. Report the result of each attempt with
+// [Provider.NoteResult], and stop the loop when an attempt succeeds.
 //
-// The first instance costs what Pick does, and each further one a copy of the
-// list. An error ends the sequence. Errors: those of [Provider.Pick], but [ErrNoInstance]
-// only if none is enabled.
+// The first instance is the one that [Provider.Pick] would return. The
+// provider's strategy chooses each further instance from the remaining ones, or
+// they come in random order if there is no strategy. Instances that Pick skips
+// because of their errors come last. Even if all instances have been failing,
+// you therefore reach the service as soon as one of them recovers.
+//
+// The first instance costs as much as a call to Pick, and each further instance
+// costs a copy of the list. An error ends the sequence. The errors are the same
+// as for Pick, except that Picks yields [ErrNoInstance] only if no instance is
+// enabled.
 func (p *Provider[T]) Picks(ctx context.Context) iter.Seq2[Instance[T], error] {
 	return func(yield func(Instance[T], error) bool) {
 		first, err := p.Pick(ctx)
@@ -46,14 +51,15 @@ func (p *Provider[T]) Picks(ctx context.Context) iter.Seq2[Instance[T], error] {
 	}
 }
 
-// same reports whether both are one registration. An ID alone does not say so,
-// because DynamicSequential instances may share theirs.
+// same reports whether in and other are the same registration. Comparing IDs is
+// not enough, because DynamicSequential instances may share an ID.
 func (in Instance[T]) same(other Instance[T]) bool {
 	return incarnationOf(in) == incarnationOf(other) && in.Address == other.Address && in.Port == other.Port
 }
 
-// enabled returns the instances that Pick may return, and those that it skips.
-// Both are in the order of their znodes.
+// enabled returns the enabled instances in two lists: fit has those that Pick
+// may return, and skipped has those that Pick skips because of their errors.
+// Both lists are in the order of their znodes.
 func (p *Provider[T]) enabled() (fit, skipped []Instance[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -10,27 +10,29 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// instancePool has the enabled instances of a service and their recent errors,
-// and so knows which a Provider may pick. A change or an error touches only its
-// own instance. The zero value is empty.
+// instancePool tracks the enabled instances of a service and their recent
+// errors, to determine which instances a Provider may pick. It is updated
+// incrementally, so a changed znode or a new error touches only the instance
+// concerned. The zero value is an empty pool.
 type instancePool[T any] struct {
 	fit     []*listedInstance[T] // the instances that Pick may return, sorted by path
-	version uint64               // counts the changes of fit
+	version uint64               // incremented whenever fit changes
 
-	tree          *subtree.Tree // the version that the instances were decoded from
+	tree          *subtree.Tree // the version of the service's znodes that was last decoded
 	byPath        map[string]*listedInstance[T]
-	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may have one
-	undecodable   map[string]bool                      // by path
+	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may share an incarnation
+	undecodable   map[string]bool                      // the paths of znodes that failed to decode
 
-	results map[incarnation]results // only of those in byIncarnation
+	results map[incarnation]results // only for incarnations in byIncarnation
 
-	errors  list.List                       // of instanceError, oldest first
-	recent  map[incarnation][]*list.Element // in errors; at most the threshold
+	errors  list.List                       // all recent errors as instanceError, oldest first
+	recent  map[incarnation][]*list.Element // each incarnation's elements of errors; at most the threshold
 	skipped map[incarnation]bool            // the failing incarnations that have reached the threshold
 }
 
-// incarnation names an instance since it was registered: one that was restarted
-// has no errors yet.
+// incarnation identifies one registration of an instance, by its ID and its
+// registration time. Errors are counted by incarnation, so that a restarted
+// instance begins with none.
 type incarnation struct {
 	id         string
 	registered int64
@@ -45,8 +47,9 @@ type instanceError struct {
 	at time.Time
 }
 
-// advance moves to another version of dir, and decodes only what differs. bad has
-// an error for each znode that has become undecodable.
+// advance updates the pool to tree, a newer version of the service's directory
+// dir, and decodes only the znodes that have changed. It returns an error for
+// each znode that has newly become undecodable.
 func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (bad []error) {
 	if p.byPath == nil {
 		p.byPath, p.byIncarnation = map[string]*listedInstance[T]{}, map[incarnation][]*listedInstance[T]{}
@@ -72,7 +75,9 @@ func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree
 				p.add(&listedInstance[T]{c.Path, in})
 			}
 		}
-		if old != nil && p.byIncarnation[incarnationOf(old.in)] == nil { // an update keeps them
+		// Drop the instance's call results only if it has left the pool, so that they
+		// survive an update of its znode.
+		if old != nil && p.byIncarnation[incarnationOf(old.in)] == nil {
 			delete(p.results, incarnationOf(old.in))
 		}
 	}
@@ -108,7 +113,8 @@ func (p *instancePool[T]) setFit(e *listedInstance[T], fit bool) {
 	p.version++
 }
 
-// noteResult records how a call of i has ended, and reports whether i is failing.
+// noteResult records the result of a call to the instance i, and reports
+// whether i now counts as failing (see results.noteError).
 func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 	r := p.results[i]
 	if err == nil {
@@ -125,14 +131,21 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 	return failing
 }
 
-// amongFew reports whether i has recent errors while at most a fifth of the instances have, or
-// i alone. The others can take the calls of a fifth, but those of a third may overload them.
+// amongFew reports whether i is one of only a few instances with recent errors,
+// meaning that it is the only one, or that at most a fifth of all instances
+// have recent errors. It is false unless at least two instances can be picked.
+//
+// Such an instance is skipped after fewer errors. The limit is a fifth because
+// the other instances can absorb the calls of a fifth, whereas the calls of a
+// third might overload them.
 func (p *instancePool[T]) amongFew(i incarnation) bool {
 	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
 
-// endOutage gives all instances a new chance. Otherwise a dead one would keep its share
-// of the calls, or the first to answer would get them all.
+// endOutage makes all instances eligible again, and clears their history of
+// failed calls. It is called when a call succeeds while all instances are being
+// skipped. Without this reset, either a dead instance would keep getting its
+// share of the calls, or the first instance to answer would get all of them.
 func (p *instancePool[T]) endOutage() {
 	for i := range p.skipped {
 		p.skip(i, false)
@@ -142,13 +155,14 @@ func (p *instancePool[T]) endOutage() {
 	}
 }
 
-// noteError counts an error of i. If i is failing, it is skipped while it has threshold
-// of them. noteError reports whether that begins now.
+// noteError records an error of the instance i. If failing is true and i has
+// reached threshold recent errors, i is skipped until it has fewer again. The
+// result reports whether this error has caused i to be skipped.
 func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}
 	}
-	if p.skipped[i] && !failing { // it has recovered, and a stray error must not keep it out
+	if p.skipped[i] && !failing { // i has recovered, so an isolated error must not prolong the skipping
 		return false
 	}
 	if len(p.recent[i]) >= threshold {
@@ -162,7 +176,8 @@ func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) 
 	return ejected
 }
 
-// expireErrors forgets the errors that are no longer within window.
+// expireErrors drops the errors that are older than window, and stops skipping
+// the instances that they belonged to.
 func (p *instancePool[T]) expireErrors(window time.Duration) {
 	for p.errors.Len() > 0 {
 		oldest := p.errors.Front().Value.(instanceError)

@@ -19,73 +19,114 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// ErrNoInstance means that a service has no instance that could be picked: none
-// is registered and enabled, as far as this member knows. [Provider.Pick] also
-// returns it if all have had too many recent errors.
+// ErrNoInstance means that a service has no instance that could be picked,
+// because none is registered and enabled as far as this member knows.
+// [Provider.Pick] also returns it if all instances have had too many recent
+// errors.
 var ErrNoInstance = errors.New("recipes: no instance")
 
 // Provider is a client-side load balancer. It picks an instance of a service
-// for each call, and skips those that keep failing. It warns of that at most every
-// 10 s, and once of each znode that it cannot decode.
+// for each call, and skips instances that keep failing. Create one Provider for
+// each service with [Registry.Provider], and make calls through [Provider.Do]:
 //
-// Layout: that of its Registry. Cost: while nothing changes, Pick reads nothing
-// and takes constant time, also on a client. After a change it reads and decodes
-// only that. A Strategy takes the whole list, so the next Pick then also copies
-// that: give a large service none. There is one watch, which ends with Close or
-// after a minute without a Pick. There is no goroutine, except while a client
-// reads a change, or while the next session opens.
+//	search := services.Provider("search", nil) // round robin
+//	defer search.Close()
+//	err := search.Do(ctx, func(ctx context.Context, in recipes.Instance[struct{}]) error {
+//		return call(ctx, in.HostPort())
+//	})
 //
-// It uses what this member of the ensemble knows now, but may keep an instance
-// whose own znode an ACL has closed since. A client that cannot read a
-// change within a second, because it has no connection or a slow one, picks from
-// what it knew last until it has. So does any Provider that has no new session a
-// second after an expiry. It may pick an instance that has crashed until the
-// session of that one has expired, unless you report the error with [Provider.NoteError].
+// When a Provider starts skipping an instance, it logs a warning, but at most
+// one every 10 s. It also logs one warning for each znode that it cannot
+// decode.
 //
-// If an ACL locks the session out of the service later, the Provider warns, and picks from
-// the last list. Pick's error matches [zk.ErrNoAuth] if that has no instance to pick,
-// or must be read again, as after an expiry or a minute without a Pick.
+// # Outdated instances
+//
+// A Provider picks from the instances that this member of the ensemble
+// currently knows. An instance that has crashed stays registered until its
+// session expires, so it may still be picked unless you report its errors, as
+// Do and [Provider.NoteError] do.
+//
+// In two cases, a Provider stops waiting after one second and picks from its
+// last list of instances until it has caught up:
+//
+//   - It runs on a client that cannot read a change within that time, because
+//     the connection is down or slow.
+//   - Its session has expired, and no new session has opened within that time.
+//
+// # Cost
+//
+// While the service does not change, Pick reads nothing and takes constant
+// time, even on a client. After a change, Pick reads and decodes only the
+// changed znodes. If the Provider has a [Strategy], the next Pick also copies
+// the whole list of instances for it, so do not use a strategy for a large
+// service.
+//
+// A Provider sets one watch, which it removes on Close or after a minute
+// without a Pick. It runs a goroutine only while a client reads a change, or
+// while a new session is being opened. It reads the znodes of its [Registry],
+// and creates none of its own.
+//
+// # Access control
+//
+// If an ACL denies read access to a service that the Provider has already read,
+// the Provider logs a warning and keeps picking from its last list. Pick fails
+// with an error that matches [zk.ErrNoAuth] if that list has no instance to
+// pick, or if the list must be read again, for example after the session has
+// expired or after a minute without a Pick.
+//
+// If an ACL denies read access only to the znode of one instance, the Provider
+// may keep that instance in its list.
 type Provider[T any] struct {
 	_ noCopy
 
-	// Pick skips an instance that has had Threshold errors within Window, until
-	// fewer of them are that recent. 0 means 2 errors and 30 s, as in Curator. Set
-	// them before the first call. With a Threshold above 1, Do and NoteResult also
-	// weigh an instance's successes.
+	// Threshold and Window control when Pick skips an instance. An instance
+	// that has had Threshold errors within Window is skipped until fewer of its
+	// errors are that recent. If Threshold is above 1, Do and NoteResult also
+	// take the instance's successful calls into account.
+	//
+	// Zero values mean 2 errors and 30 s, as in Curator. Set both fields before
+	// the first call.
 	Threshold int
 	Window    time.Duration
 
 	registry *Registry[T]
 	service  string
-	pick     Strategy[T] // nil: round robin
+	pick     Strategy[T] // nil means round robin
 	mirror   subtree.Mirror
 	next     nextSession
 	ejection logging.Limit
 
-	mu      sync.Mutex // guards the fields below
-	closed  bool
-	tree    *subtree.Tree // the mirror's newest; callers decode it, because a Codec may panic
-	refused error         // why tree is not followed now
-	log     *slog.Logger  // of tree's session
+	mu     sync.Mutex // guards the fields below
+	closed bool
+
+	// tree is the newest version that mirror has published. It is decoded on
+	// the goroutine that calls Pick, because a Codec may panic.
+	tree *subtree.Tree
+
+	refused error        // the ACL error that currently keeps tree from being updated
+	log     *slog.Logger // the logger of the session that read tree
 	pool    instancePool[T]
-	bad     []error // of znodes that pool could not decode, until unlockAndWarn
-	picks   uint64  // counts the picks without a strategy
+	bad     []error // decoding errors that unlockAndWarn has yet to log
+	picks   uint64  // the round-robin counter, used if there is no strategy
 	spare   []*pickList[T]
 }
 
-// pickList is what a strategy chooses from, as of one version of the pool. Each
-// call borrows one, so that a strategy which sorts it disturbs no other.
+// pickList is a copy of the pool's eligible instances, for a strategy to choose
+// from. Each call to Pick borrows a list for itself, so that a strategy that
+// sorts its list does not disturb concurrent calls.
 type pickList[T any] struct {
 	version   uint64
 	instances []Instance[T]
 }
 
-// maxSpareLists bounds the lists that a Provider keeps for concurrent calls.
+// maxSpareLists is the maximum number of pickLists that a Provider keeps for
+// reuse by concurrent calls.
 const maxSpareLists = 16
 
-// Provider returns a provider for a service. pick chooses among the instances.
-// nil takes them in turn, like [RoundRobin], but needs no copy of the list after a
-// change, so its cost does not grow with the service.
+// Provider returns a load balancer for the given service, which uses the
+// strategy pick to choose among the instances. A nil strategy takes the
+// instances in turn. Unlike [RoundRobin], nil needs no copy of the list after a
+// change, so its cost does not grow with the size of the service.
 func (r *Registry[T]) Provider(service string, pick Strategy[T]) *Provider[T] {
 	return &Provider[T]{registry: r, service: service, pick: pick}
 }
@@ -104,11 +145,13 @@ func (p *Provider[T]) window() time.Duration {
 	return p.Window
 }
 
-// Pick returns an instance for one use: one that is enabled, and does not keep
-// failing. It does not wait for one. If there is none now, the error is
-// [ErrNoInstance]. Only the first Pick waits for a session for longer than a second.
-// Other errors: those of every read, [zk.ErrClosed] after Close, and
-// [zk.ErrBadArguments] if the strategy's answer is out of range.
+// Pick returns an instance to use for one call. The instance is enabled, and is
+// not being skipped because of its errors. If there is no such instance, Pick
+// fails with [ErrNoInstance] rather than waiting for one. Only the first Pick
+// can wait longer than a second for a session.
+//
+// Pick can also return the usual read errors, [zk.ErrClosed] after Close, and
+// [zk.ErrBadArguments] if the strategy returns an index that is out of range.
 func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	if err := p.catchUp(ctx); err != nil {
 		return in, err
@@ -141,12 +184,13 @@ func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
 	return p.choose(p.pick, c.instances)
 }
 
-// choose calls a strategy. The caller must not hold mu, because a strategy may
-// call NoteError.
+// choose returns the instance that the strategy pick selects. The caller must
+// not hold mu, because a strategy may call NoteError.
 func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instance[T], error) {
 	i := pick(instances)
-	// A strategy that filters with slices.DeleteFunc leaves zero values at the
-	// end, which are not Enabled.
+	// A strategy that filters the list with slices.DeleteFunc leaves zero
+	// values at its end. Checking Enabled rejects an index that points to one
+	// of them.
 	if i < 0 || i >= len(instances) || !instances[i].Enabled {
 		return Instance[T]{}, badArgument("pick", zkpath.Join(p.registry.Base, p.service),
 			"the strategy picked an instance that does not exist")
@@ -154,12 +198,15 @@ func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instanc
 	return instances[i], nil
 }
 
-// Do picks an instance, calls fn with it, and gives fn's result to [Provider.NoteResult].
-// It does not blame the instance for an error that only says that ctx is done. It does
-// not try another instance, because fn may have done its work.
+// Do picks an instance, calls fn with it, and reports fn's result to
+// [Provider.NoteResult]. An error that only means that ctx is done is not
+// counted against the instance. If fn fails, Do does not retry on another
+// instance, because the failed call may still have had an effect.
 //
-// If all instances keep failing, Do still calls one of them. To fail fast instead, use
-// [Provider.Pick] with NoteResult. Errors: those of [Provider.Picks], and fn's.
+// If all instances keep failing, Do still calls one of them. To fail fast
+// instead, use [Provider.Pick] with NoteResult.
+//
+// Do returns fn's error, or one of the errors of [Provider.Picks].
 func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in Instance[T]) error) error {
 	if fn == nil {
 		return badArgument("pick", p.registry.Base, "nil function")
@@ -176,8 +223,10 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 	return ErrNoInstance
 }
 
-// catchUp reads what has changed, on the next session if this one ends meanwhile.
-// While there is none, the last list stays.
+// catchUp brings the Provider's copy of the service's znodes up to date. If the
+// session ends during the read, it retries on the next session. While no new
+// session is available, it returns nil, so that the caller picks from the last
+// list.
 func (p *Provider[T]) catchUp(ctx context.Context) error {
 	if p.next.pending(ctx, p.registry.Session) {
 		return checkContext(ctx, "pick", p.registry.Base)
@@ -208,8 +257,9 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 	})
 }
 
-// setTree moves to another version of the service's directory. It reports whether a
-// refusal has begun.
+// setTree stores a new version of the service's znodes. refused is the error if
+// an ACL denies reading them. The result reports whether such a denial has just
+// begun, so that the caller logs it only once.
 func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logger) (lockedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -220,8 +270,8 @@ func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logge
 	return lockedOut
 }
 
-// fit returns the instances that Pick may return, at least one. The caller holds mu,
-// and releases it with unlockAndWarn.
+// fit returns the instances that Pick may return, or an error if there are
+// none. The caller must hold mu, and release it with unlockAndWarn.
 func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.closed {
 		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
@@ -239,8 +289,9 @@ func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	return p.pool.fit, nil
 }
 
-// unlockAndWarn logs what fit could not decode. It unlocks first, so that a slow log
-// holds up no other pick.
+// unlockAndWarn releases mu, and then logs the znodes that the fit method could
+// not decode. It unlocks first so that a slow logger does not delay other
+// picks.
 func (p *Provider[T]) unlockAndWarn() {
 	bad, log := p.bad, p.log
 	p.bad = nil
@@ -250,7 +301,8 @@ func (p *Provider[T]) unlockAndWarn() {
 	}
 }
 
-// borrow returns a copy of fit.
+// borrow returns a copy of the instances that Pick may return, reusing a spare
+// list if there is one. The caller hands the list back with giveBack.
 func (p *Provider[T]) borrow() (*pickList[T], error) {
 	p.mu.Lock()
 	defer p.unlockAndWarn()
@@ -263,7 +315,8 @@ func (p *Provider[T]) borrow() (*pickList[T], error) {
 		c = p.spare[last]
 		p.spare = slices.Delete(p.spare, last, last+1)
 	}
-	// A strategy that filters with package slices leaves zeros at the end.
+	// Refill the list if the pool has changed, or if a strategy has filtered
+	// the list with package slices, which leaves zero values at its end.
 	if c.version != p.pool.version || !c.instances[len(c.instances)-1].Enabled {
 		clear(c.instances)
 		c.version, c.instances = p.pool.version, slices.Grow(c.instances[:0], len(fit))
@@ -282,27 +335,34 @@ func (p *Provider[T]) giveBack(c *pickList[T]) {
 	}
 }
 
-// NoteError reports that an instance has failed. It costs nothing, and counts
-// only for this Provider. It also counts only for this registration of the
-// instance (ID and Registered), so an instance that was restarted begins anew.
+// NoteError reports that a call to an instance has failed. It takes no I/O, and
+// affects only this Provider. The error counts only against the instance's
+// current registration, as identified by ID and Registered, so a restarted
+// instance begins with no errors.
 //
-// No success outweighs such an error, so with many calls even rare errors make Pick
-// skip every instance. If you know the successes too, use [Provider.NoteResult].
+// Successful calls do not offset the errors that NoteError reports. With a high
+// rate of calls, even rare errors can therefore make Pick skip every instance.
+// If you also know which calls succeed, use [Provider.NoteResult] instead.
 func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.noteError(in, true)
 }
 
-// NoteResult reports how a call of an instance has ended; nil is a success. An error
-// counts as for [Provider.NoteError]. But once the instance has had a success, an error
-// makes Pick skip it only if
+// NoteResult reports the result of a call to an instance, where a nil err means
+// success. An error counts towards Threshold, as it does with
+// [Provider.NoteError]. However, once an instance has had a successful call, an
+// error makes Pick skip the instance only if one of these conditions also
+// holds:
 //
-//   - its last 5 calls have failed,
-//   - 14 of its last 64 calls have failed,
-//   - 4 of those have, while it alone has had errors within Window, or at most a fifth of the instances,
-//   - its last 2 calls have failed, and none has succeeded for 2 s, or
+//   - Its last 5 calls have failed.
+//   - 14 of its last 64 calls have failed.
+//   - 4 of its last 64 calls have failed, and few instances have had errors
+//     within Window: either only this one, or at most a fifth of all instances.
+//   - Its last 2 calls have failed, and none of its calls has succeeded for
+//     2 s.
 //   - Threshold is 1.
 //
-// A success while Pick skips all instances gives them all a new chance.
+// If a call succeeds while Pick is skipping all instances, all of them become
+// eligible again.
 func (p *Provider[T]) NoteResult(in Instance[T], err error) {
 	p.mu.Lock()
 	failing := p.pool.noteResult(incarnationOf(in), err)
@@ -312,7 +372,9 @@ func (p *Provider[T]) NoteResult(in Instance[T], err error) {
 	}
 }
 
-// noteError counts an error. If that ejects the instance, it warns with the attributes why.
+// noteError records an error of an instance. If that makes Pick start skipping
+// the instance, noteError logs a rate-limited warning, and adds why to the
+// warning's attributes.
 func (p *Provider[T]) noteError(in Instance[T], failing bool, why ...any) {
 	p.mu.Lock()
 	p.pool.expireErrors(p.window())
@@ -328,31 +390,44 @@ func (p *Provider[T]) noteError(in Instance[T], failing bool, why ...any) {
 	}
 }
 
-// Close ends the watch, and frees the instances and errors that the provider
-// remembers. After that Pick fails with [zk.ErrClosed]. It is idempotent.
+// Close removes the provider's watch, and frees its lists of instances and
+// errors. After Close, Pick fails with [zk.ErrClosed]. Close may be called more
+// than once.
 func (p *Provider[T]) Close() {
 	defer p.next.close()
-	defer p.mirror.Close() // this runs after the unlock, because it waits for a read that takes mu
+	defer p.mirror.Close() // runs after the unlock, because it waits for a read that locks mu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil
 }
 
-// Strategy chooses one of several instances, and returns its index. There is at
-// least one. Pick returns [zk.ErrBadArguments] if the index is out of range. The
-// instances are in the order of their znodes, without those that Pick cannot
-// return. They may be others each time, so do not keep an index. Later calls
-// reuse the slice, so do not keep it or overwrite instances; if you sort it, it
-// may stay sorted. Each Pick calls the strategy on its caller's goroutine, so it
-// must be safe for concurrent use. Whatever it remembers is only in this process,
-// so use it for one Provider only.
+// Strategy is a load-balancing policy for a [Provider]. It gets the instances
+// that Pick may return, in the order of their znodes, and returns the index of
+// the instance to use. The slice is never empty. If the index is out of range,
+// Pick fails with [zk.ErrBadArguments].
+//
+// A Strategy must follow these rules:
+//
+//   - It must be safe for concurrent use, because each Pick calls it on the
+//     caller's goroutine.
+//   - It must not keep an index for later, because the next call may get
+//     different instances.
+//   - It must not keep the slice or overwrite its elements, because later calls
+//     reuse the slice. If it sorts the slice, later calls may get it in that
+//     order.
+//
+// Any state that a Strategy keeps is local to this process. Use each Strategy
+// with only one Provider.
 type Strategy[T any] func(instances []Instance[T]) int
 
-// RoundRobin picks the instances in turn. As long as they do not change, each is
-// picked equally often, give or take one. When one comes or goes, the rotation
-// continues from another. Its only state is a count in this process, so several
-// processes all begin with the same instance. It takes constant time and no
-// lock, and is safe for concurrent use.
+// RoundRobin returns a strategy that picks the instances in turn. While the set
+// of instances does not change, each is picked equally often, give or take one
+// pick. When an instance is added or removed, the rotation continues from a
+// different instance.
+//
+// The strategy's only state is a counter in this process, so all processes
+// begin with the same instance. It takes constant time and no lock, and is safe
+// for concurrent use.
 func RoundRobin[T any]() Strategy[T] {
 	var picks atomic.Uint64
 	return func(instances []Instance[T]) int {
@@ -360,24 +435,27 @@ func RoundRobin[T any]() Strategy[T] {
 	}
 }
 
-// Random picks any instance, each with the same chance. It has no state, so
-// many processes spread their picks without knowing of each other. It may pick
-// the same one several times in a row. It takes constant time and no lock, and
-// is safe for concurrent use.
+// Random returns a strategy that picks each instance with equal probability, so
+// it may pick the same instance several times in a row. Because it has no
+// state, many processes spread their calls without coordination. It takes
+// constant time and no lock, and is safe for concurrent use.
 func Random[T any]() Strategy[T] {
 	return func(instances []Instance[T]) int { return rand.IntN(len(instances)) }
 }
 
-// Sticky picks the same instance as the last time, by its ID, as long as that
-// can be picked. If it has had too many errors ([Provider.NoteError]), or is no
-// longer enabled, inner picks another one, and Sticky stays with that. Its only
-// state is that ID, and inner's. It looks through the instances only after
-// they have changed. It calls inner under its own lock, so it is safe for
-// concurrent use even if inner is not, and inner must not call it.
+// Sticky returns a strategy that keeps picking the same instance, identified by
+// its ID, for as long as that instance can be picked. If the instance has had
+// too many errors (see [Provider.NoteError]) or is no longer enabled, the
+// strategy inner chooses another instance, which Sticky then keeps picking.
+//
+// Apart from the state of inner, Sticky remembers only that ID, and it searches
+// the list for the ID only after the list has changed. It holds its own lock
+// while it calls inner. It is therefore safe for concurrent use even if inner
+// is not, but inner must not call back into it.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
-	var mu sync.Mutex // guards what follows
+	var mu sync.Mutex // guards last and at
 	var last string
-	at := -1 // where last was; negative before the first pick
+	at := -1 // the index at which the ID last was found; negative before the first pick
 	return func(instances []Instance[T]) int {
 		mu.Lock()
 		defer mu.Unlock()

@@ -12,36 +12,40 @@ import (
 )
 
 const (
-	// sessionPatience is how long the end of a session may hold up the picks of a
-	// Provider that has a list.
+	// sessionPatience is how long picks wait for a new session after the
+	// Provider's session has ended. After that they use the Provider's last
+	// list of instances.
 	sessionPatience = time.Second
 
-	// sessionAttempt bounds one wait for the next session, so that a Provider
-	// which is never closed leaves nothing behind.
+	// sessionAttempt bounds one background wait for a new session, so that a
+	// Provider that is never closed does not leak a goroutine.
 	sessionAttempt = time.Minute
 )
 
-// nextSession waits in the background for the session after a Provider's last,
-// because without a quorum there is none. The zero value is ready for use.
+// nextSession waits in the background for a new session after a Provider's
+// session has ended. No session can be opened without a quorum, so picks must
+// not block on that wait. The zero value is ready for use.
 type nextSession struct {
-	last atomic.Pointer[zk.Session] // the one that the list is from
+	last atomic.Pointer[zk.Session] // the session on which the Provider last read its instances
 
 	mu     sync.Mutex // guards the fields below
 	closed bool
-	since  time.Time // when the wait began; zero after it has had an answer
+	since  time.Time // when the wait began; zero once the source has returned a session or an error
 	cancel context.CancelFunc
-	done   chan struct{} // of the attempt that is under way, or nil
+	done   chan struct{} // closed when the current attempt ends; nil if there is none
 }
 
-// used notes that the Provider has a list from s.
+// used records that the Provider has read its list of instances on the session
+// s.
 func (n *nextSession) used(s *zk.Session) {
 	if last := n.last.Load(); last == nil || last.ID() != s.ID() {
 		n.last.Store(s)
 	}
 }
 
-// pending reports whether the last session has ended, and src has not answered in
-// time with another or with an error.
+// pending reports whether the Provider should use its last list because it is
+// between sessions. That is the case if the last session has ended, and src has
+// returned neither a new session nor an error within sessionPatience.
 func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	if last := n.last.Load(); last == nil || last.Err() == nil || ctx == nil {
 		return false
@@ -54,7 +58,7 @@ func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	case <-done:
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		return n.since.Equal(since) // since is unchanged only if the attempt got no answer
+		return n.since.Equal(since) // n.since is unchanged only if src has not answered
 	case <-time.After(sessionPatience - time.Since(since)):
 		return true
 	case <-ctx.Done():
@@ -62,8 +66,10 @@ func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	}
 }
 
-// attempt returns the attempt that is under way, or begins one. It returns nil
-// after close.
+// attempt starts waiting in the background for a session of src, unless such a
+// wait is already in progress. It returns a channel that is closed when the
+// attempt ends, and the time at which the waiting began. After close, the
+// channel is nil.
 func (n *nextSession) attempt(src zk.SessionSource) (done <-chan struct{}, since time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -92,7 +98,7 @@ func (n *nextSession) attempt(src zk.SessionSource) (done <-chan struct{}, since
 	return n.done, n.since
 }
 
-// close ends the attempt that is under way, and waits for it.
+// close cancels the current attempt, if there is one, and waits for it to end.
 func (n *nextSession) close() {
 	n.mu.Lock()
 	n.closed = true

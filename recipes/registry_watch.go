@@ -10,16 +10,22 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Watch yields the instances of a service, and yields them again after one has
-// come, gone or changed. You only get the newest state. For a znode that is no
-// instance it yields a [*DecodeError], once for each time that it was written,
-// and continues without it. It stops when ctx is done, or on a read error. It
-// stops with the session only if the registry was made with a [*zk.Session].
+// Watch yields the instances of a service, and yields the list again whenever
+// an instance is added, removed or changed. A slow consumer gets only the
+// newest list.
 //
-// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
+// Watch continues after yielding these errors:
 //
-// It decodes only what has changed, but each list is a copy. To follow a large
-// service, use [Registry.Changes].
+//   - A [*DecodeError] for a znode that cannot be decoded as an instance, once
+//     for each write to that znode. The znode is left out of the list.
+//   - [zk.ErrNoAuth], if an ACL denies the session read access after the first
+//     read.
+//
+// The sequence ends when ctx is done, or with any other read error. The end of
+// a session ends it only if the registry was created with a [*zk.Session].
+//
+// Watch decodes only the znodes that have changed, but it copies the whole list
+// each time. For a large service, use [Registry.Changes] instead.
 func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Instance[T], error] {
 	return func(yield func([]Instance[T], error) bool) {
 		d, err := r.openService(ctx, service)
@@ -48,17 +54,20 @@ func (r *Registry[T]) openService(ctx context.Context, service string) (*directo
 	return followDirectory(ctx, r.Session, "watch service", dir)
 }
 
-// InstanceChange says that an instance has come, changed or gone.
+// InstanceChange reports that an instance was added, updated or removed.
 type InstanceChange[T any] struct {
 	Kind     ChangeKind  // Added, Updated or Removed
-	Path     string      // of its znode, which tells apart instances with one ID
+	Path     string      // the instance's znode, which distinguishes instances that share an ID
 	Old, New Instance[T] // Old is zero for Added, and New for Removed
 }
 
-// Changes first yields the instances of a service as Added, and then each
-// change, as [Cache.Changes] does. A change costs the same however many instances
-// there are. An instance that is overwritten with something else is Removed.
-// Errors, and when it stops, are as for [Registry.Watch].
+// Changes first yields every instance of a service as [Added], and then yields
+// each change, in the same way as [Cache.Changes]. The cost of a change does
+// not depend on the number of instances. If an instance's znode is overwritten
+// with data that is not an instance, the instance is reported as [Removed].
+//
+// Changes yields the same errors as [Registry.Watch], and ends in the same
+// cases.
 func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[InstanceChange[T], error] {
 	return func(yield func(InstanceChange[T], error) bool) {
 		d, err := r.openService(ctx, service)
@@ -79,9 +88,9 @@ func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[Ins
 	}
 }
 
-// decodeChange converts a znode's change into an instance's. The result has no
-// Kind if the znode is an instance neither before nor after. The error says why
-// the new data cannot be decoded.
+// decodeChange converts a change to a znode into a change to an instance. The
+// result's Kind is zero if the znode was not a valid instance either before or
+// after the change. The error is set if the znode's new data cannot be decoded.
 func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err error) {
 	change.Path = c.Path
 	if c.Kind != Added {
@@ -103,8 +112,8 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 	return change, err
 }
 
-// instanceList has the instances in a service's directory. The zero value
-// is empty.
+// instanceList holds the decoded instances of a service for Registry.Watch. The
+// zero value is an empty list.
 type instanceList[T any] struct {
 	entries []*listedInstance[T] // in the order of their paths
 }
@@ -114,15 +123,16 @@ type listedInstance[T any] struct {
 	in   Instance[T]
 }
 
-// findInstance is slices.BinarySearch by path.
+// findInstance is like slices.BinarySearch, for a list of instances that is
+// sorted by path.
 func findInstance[T any](list []*listedInstance[T], path string) (at int, found bool) {
 	return slices.BinarySearchFunc(list, path, func(e *listedInstance[T], path string) int {
 		return zkpath.Compare(e.path, path)
 	})
 }
 
-// apply makes the changes, and decodes only their znodes. bad
-// has an error for each znode that it cannot decode.
+// apply updates the list with the given changes, and decodes only the changed
+// znodes. It returns an error for each znode that it cannot decode.
 func (l *instanceList[T]) apply(r *Registry[T], changes []Change) (bad []error) {
 	for _, c := range changes {
 		at, found := findInstance(l.entries, c.Path)
@@ -141,7 +151,8 @@ func (l *instanceList[T]) apply(r *Registry[T], changes []Change) (bad []error) 
 	return bad
 }
 
-// copies returns the instances for a caller to keep.
+// copies returns deep copies of the instances, which the caller may keep and
+// modify.
 func (l *instanceList[T]) copies() (all []Instance[T]) {
 	all = slices.Grow(all, len(l.entries))
 	for _, e := range l.entries {

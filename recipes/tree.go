@@ -13,44 +13,55 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Tree reads and writes the znodes below a path on whatever session its source
-// has. So you have no session to keep, to look after, or to open again after an
-// expiry. Paths start below its own, as with [zk.Session.Sub]. You can give it to
-// every recipe in place of a *zk.Member:
+// Tree reads and writes the znodes below a path without making you manage a
+// session. Each call uses the current session of the Tree's source, such as a
+// *zk.Member, so there is no session to reopen after an expiry. Paths are
+// relative to the Tree's own path, as with [zk.Session.Sub].
+//
+// You can also pass a Tree to any recipe in place of a *zk.Member, which
+// confines the recipe to the subtree:
 //
 //	app := recipes.NewTree(m, "/app")
 //	err := recipes.NewLock(app, "/lock").Do(ctx, work) // the lock of /app/lock
 //
-// Cost: that of the same calls of a session. If a call finds that its session
-// is over, and nothing was written, it is made again on the next one. An
-// ephemeral znode goes with the session on which it was created; a Presence
-// creates it again. All methods are safe for concurrent use.
+// If a call fails because its session has ended, and nothing was written, the
+// Tree repeats the call on the next session. An ephemeral znode is still
+// deleted when the session that created it ends, so use a [Presence] if you
+// want it to be recreated.
+//
+// Each call costs the same as the corresponding call on a session. All methods
+// are safe for concurrent use.
 type Tree struct {
 	_ noCopy
 
 	src  zk.SessionSource
 	path string
-	acl  *[]zk.ACL // of WithACL, or nil; a pointer keeps the type comparable
+	acl  *[]zk.ACL // set by WithACL, or nil; a pointer keeps Tree comparable
 
-	mu    sync.Mutex // guards the fields below
-	whole *zk.Session
-	below *zk.Session // that session with the tree's prefix
+	mu    sync.Mutex  // guards the fields below
+	whole *zk.Session // the most recent session of src
+	below *zk.Session // the same session, with the tree's prefix and ACL applied
 }
 
-// NewTree returns the tree below path, or all of it for "/".
+// NewTree returns a Tree for the znodes below path. Pass "/" for the whole
+// tree.
 func NewTree(s zk.SessionSource, path string) *Tree { return &Tree{src: s, path: path} }
 
-// WithACL returns a Tree for the same paths, which gives acl to all znodes that are
-// created through it, also by recipes, as [zk.Session.WithACL] does. Existing znodes
-// keep theirs. If the tree's own znode is missing, the first call on each session
-// creates it with acl, so even a read can fail as a write does. The znodes above
-// it do not get acl, because other programs may share them.
+// WithACL returns a Tree for the same paths that gives acl to every znode
+// created through it, including the znodes that recipes create, as
+// [zk.Session.WithACL] does. Existing znodes keep their ACLs.
+//
+// If the znode at the Tree's own path is missing, the first call on each
+// session creates it with acl. For that reason, even a read can fail with one
+// of the usual write errors. The ancestors of that znode do not get acl,
+// because other programs may share them.
 func (t *Tree) WithACL(acl ...zk.ACL) *Tree {
 	return &Tree{src: t.src, path: t.path, acl: new(slices.Clone(acl))}
 }
 
-// Session returns the present session, with paths that start below the tree's
-// own. Recipes call it.
+// Session returns the current session of the Tree's source, with paths that are
+// relative to the Tree's own path. It implements [zk.SessionSource], so that
+// recipes can use a Tree.
 func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 	var below *zk.Session
 	err := onSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
@@ -60,8 +71,9 @@ func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 	return below, err
 }
 
-// derive returns s with the tree's prefix and ACL. Every call returns the same
-// session, because recipes compare sessions.
+// derive returns a session that applies the tree's prefix and ACL to s. It
+// caches the result, so that calls with the same s return the same pointer,
+// because recipes compare sessions.
 func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 	t.mu.Lock()
 	whole, below := t.whole, t.below
@@ -84,8 +96,9 @@ func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 	return t.below, nil
 }
 
-// createRoot creates the tree's own znode, unless it exists. Otherwise the
-// first create with zk.Parents would give the ACL to the znodes above it too.
+// createRoot creates the znode at the tree's own path with the tree's ACL,
+// unless it exists. Without this step, the first create with zk.Parents would
+// give the ACL to that znode's missing ancestors too.
 func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 	dir := zkpath.Parent(t.path)
 	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)
@@ -116,7 +129,7 @@ func (t *Tree) Get(ctx context.Context, path string, opt ...zk.ReadOption) (data
 	return data, st, err
 }
 
-// Exists returns a znode's Stat. It is false if there is no such znode.
+// Exists returns a znode's Stat. ok is false if the znode does not exist.
 func (t *Tree) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (st zk.Stat, ok bool, err error) {
 	err = eachSession(ctx, t, "exists", path, func(s *zk.Session) (err error) {
 		st, ok, err = s.Exists(ctx, path, opt...)
@@ -134,13 +147,13 @@ func (t *Tree) Children(ctx context.Context, path string, opt ...zk.ReadOption) 
 	return names, err
 }
 
-// Put writes data, whatever is there. It creates the znode if it is missing,
-// with its parents.
+// Put writes data to a znode, overwriting any previous data. If the znode is
+// missing, Put creates it along with its missing parents.
 func (t *Tree) Put(ctx context.Context, path string, data []byte) error {
 	return putOn(ctx, t, "put", path, data)
 }
 
-// Create is [zk.Session.Create].
+// Create creates a znode, as [zk.Session.Create] does.
 func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (z zk.Znode, err error) {
 	err = eachSession(ctx, t, "create", "/", func(s *zk.Session) (err error) {
 		z, err = s.Create(ctx, path, data, mode)
@@ -149,8 +162,8 @@ func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.Cre
 	return z, err
 }
 
-// Set is zk.Session.Set: it replaces the data if the znode has the version
-// given, or with [zk.AnyVersion].
+// Set replaces a znode's data if the znode has the given version, as
+// [zk.Session.Set] does. Pass [zk.AnyVersion] to skip the version check.
 func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32) (st zk.Stat, err error) {
 	err = eachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
 		st, err = s.Set(ctx, path, data, version)
@@ -159,12 +172,13 @@ func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32)
 	return st, err
 }
 
-// Delete is [zk.Session.Delete].
+// Delete deletes a znode, as [zk.Session.Delete] does.
 func (t *Tree) Delete(ctx context.Context, path string, version int32) error {
 	return eachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
 }
 
-// Txn is zk.Session.Txn: all operations or none.
+// Txn applies either all of the operations or none of them, as [zk.Session.Txn]
+// does.
 func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err error) {
 	err = eachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
 		results, err = s.Txn(ctx, ops...)
@@ -173,9 +187,10 @@ func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err 
 	return results, err
 }
 
-// Watch yields a znode as it is now, and again after it has changed. You only
-// get the newest state, as with [zk.Session.WatchValue]. It continues with the
-// next session, and ends with ctx.
+// Watch yields a znode's current state, and yields the znode again after each
+// change. As with [zk.Session.WatchValue], a slow consumer gets only the newest
+// state. When a session ends, Watch continues on the next one. The sequence
+// ends when ctx is done.
 func (t *Tree) Watch(ctx context.Context, path string) iter.Seq2[zk.Znode, error] {
 	return watchDecoded(ctx, t, "watch", path, func(z zk.Znode) (zk.Znode, error) { return z, nil })
 }

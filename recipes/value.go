@@ -13,62 +13,94 @@ import (
 	"github.com/zk/zk"
 )
 
-// Value is one value that all members share, can change atomically, and can
-// follow: a configuration, a switch, a small document.
+// Value is a typed value that all members share, such as a configuration, a
+// feature switch or a small document. Any process can read it, change it
+// atomically, and be notified of changes.
 //
-// Layout: the znode PATH itself, with what the codec makes of the value.
-// Curator's SharedValue and DistributedAtomicValue and kazoo's DataWatch use
-// the same znode with the same bytes. PATH-lock is a wait queue that Update
-// uses after several conflicts, and otherwise empty.
+// Most programs use [Value.Live], which keeps the newest value in memory:
 //
-// Cost: Get is a local read. Set, [Value.SetIf] and Update are one write each without
-// contention. A conflict costs one more write. Calls of Update that wait on one
-// Value at the same time are one write, so share a Value among the goroutines
-// of a process. Watch takes one local watch, of data and children, which
-// [zk.Stats] counts as two, and one local read for each change.
+//	conf := recipes.NewValue[Config](m, "/app/config")
+//	live, err := conf.Live(ctx)
+//	if err != nil {
+//		return err
+//	}
+//	workers := live.Get().Workers // takes no I/O
 //
-// You read what this member knows, which may be behind others. If that matters,
-// call [zk.Session.Sync] first. SetIf and Update never build on an old value.
+// Reads return this member's copy of the value, which may be behind other
+// members. If a read must see the latest write, call [zk.Session.Sync] first.
+// [Value.SetIf] and [Value.Update] do not need that call, because they never
+// base a write on an outdated value.
+//
+// # Cost
+//
+// Get is a local read. Without contention, Set, SetIf and Update take one write
+// each, and every conflict with another writer costs one more write. Concurrent
+// calls to Update on the same Value are combined into one write, so share a
+// Value among the goroutines of a process.
+//
+// Watch takes one local read for each change. It sets one local watch, which
+// [zk.Stats] counts as two because it covers both data and children.
+//
+// # Znodes
+//
+// The encoded value is the data of the znode PATH. After several conflicts,
+// Update waits for its turn in a queue at PATH-lock, which is otherwise empty.
+//
+// # Sharing a value with Curator or kazoo
+//
+// Curator's SharedValue and DistributedAtomicValue, and kazoo's DataWatch, use
+// the same znode with the same bytes.
 type Value[T any] struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Codec   Codec[T] // default: []byte and string as they are, everything else as JSON
-	// Default is the value while there is none: no znode, or one that is only
-	// the parent of others. Each caller gets a copy.
+	Codec   Codec[T] // by default, []byte and string are stored as they are, and other types as JSON
+	// Default is what reads return while no value is stored, that is, while the
+	// znode is missing or was only created as the parent of other znodes. Each
+	// caller gets its own copy of Default.
 	Default T
 
-	// MergeDefault lays the stored value over Default, so that a field which a
-	// new release adds has its default until somebody stores it. Objects, both
-	// structs and maps, are merged field by field. Whatever else is stored wins,
-	// also zero, null and a whole array. It needs the codec JSON.
+	// MergeDefault makes reads take from Default every field that the stored
+	// value lacks. A field that a new release adds then has its default value
+	// until somebody stores it. MergeDefault requires the [JSON] codec.
 	//
-	// A write that lacks a field of Default would read back with it, so it fails
-	// with zk.ErrBadArguments. Do not tag such a field omitempty or omitzero.
+	// JSON objects, whether structs or maps, are merged field by field. Any
+	// other stored value overrides the default, even if it is zero or null, and
+	// a stored array replaces the default array as a whole.
+	//
+	// With MergeDefault, a write fails with zk.ErrBadArguments if its JSON
+	// lacks a field that Default has, because readers would see the default
+	// instead of what was written. For that reason, do not tag such a field
+	// with omitempty or omitzero.
 	MergeDefault bool
 
 	updates lazyCombiner
-	check   atomic.Pointer[func(T) error] // a pointer keeps Value comparable
+	check   atomic.Pointer[func(T) error] // set by ValidateWith; a pointer keeps Value comparable
 }
 
-// NewValue returns the value at path.
+// NewValue returns a Value that is stored at the given path.
 func NewValue[T any](s zk.SessionSource, path string) *Value[T] {
 	return &Value[T]{Session: s, Path: path}
 }
 
-// ValidateWith makes check decide which values are good, and returns v. Call it
-// before any other method; nil removes the check. check must not change its
-// argument, and must be safe for concurrent use.
+// ValidateWith sets a function that checks every value before it is written and
+// after it is read, and returns v. Call ValidateWith before any other method.
+// The check function must not modify its argument, and must be safe for
+// concurrent use. A nil function removes the check.
 //
-// Set, [Value.SetIf] and Update refuse a value for which check returns an error. They
-// change nothing, and return [zk.ErrBadArguments] wrapping that error. Other
-// clients can still store such a value. Get and Watch report it as a
-// [*DecodeError] that wraps check's error, and Live keeps the last good value.
-// Update passes it to its function, which can repair it.
+// If check returns an error for the value that Set, [Value.SetIf] or Update is
+// about to write, the call changes nothing and fails with [zk.ErrBadArguments],
+// which wraps check's error.
 //
-// Default is checked too. So with an invalid Default the value is required: a
-// missing znode is a *DecodeError.
+// Clients that do not use the check can still store an invalid value. Get and
+// Watch then report a [*DecodeError] that wraps check's error, and Live keeps
+// the last valid value. Update passes the invalid value to its function, so
+// that the function can repair it.
+//
+// The check also applies to Default. You can therefore make the value required
+// by leaving Default invalid: reading a missing znode then fails with a
+// *DecodeError.
 func (v *Value[T]) ValidateWith(check func(T) error) *Value[T] {
 	v.check.Store(&check)
 	return v
@@ -81,7 +113,8 @@ func (v *Value[T]) validate(x T) error {
 	return nil
 }
 
-// plain is the default codec of bytes and strings.
+// plain is the default codec for []byte and string. It stores the bytes
+// unchanged.
 type plain[T any] struct{}
 
 func (plain[T]) Encode(v T) ([]byte, error) {
@@ -138,7 +171,8 @@ func (v *Value[T]) warnIfEmpty(s *zk.Session, x T, data []byte) {
 	}
 }
 
-// decode returns the value of z if it is valid.
+// decode returns the value that z holds. It fails with a *DecodeError if the
+// data cannot be decoded, or if the value fails the check of ValidateWith.
 func (v *Value[T]) decode(z zk.Znode) (T, error) {
 	x, err := v.decodeUnchecked(z)
 	if err != nil {
@@ -159,7 +193,9 @@ func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
 		if x, err = v.codec().Decode(data); err == nil {
 			return x, nil
 		}
-		// A znode that was created empty and never set is no error: it has no value yet.
+		// Undecodable data is an error, unless the znode was created empty and
+		// has never been set. Such a znode has no value yet, so Default
+		// applies.
 		if z.Stat.Version != 0 || z.Data != "" {
 			return *new(T), &DecodeError{z.Path, z.Stat.Mzxid, err}
 		}
@@ -167,9 +203,12 @@ func (v *Value[T]) decodeUnchecked(z zk.Znode) (x T, err error) {
 	return deepCopy(v.Default), nil
 }
 
-// Get returns the value and the Stat of its znode, as far as this member knows.
-// If there is none, it returns Default and a zero Stat. Errors: [*DecodeError],
-// with the Stat, so that [Value.SetIf] can repair the data; and those of every read.
+// Get returns the value and the Stat of its znode, as far as this member knows
+// them. If the znode does not exist, Get returns Default and a zero Stat.
+//
+// If the stored data cannot be decoded or is invalid, Get returns a
+// [*DecodeError] together with the Stat, which you can pass to [Value.SetIf] to
+// repair the data. Get can also return the usual read errors.
 func (v *Value[T]) Get(ctx context.Context) (x T, st zk.Stat, err error) {
 	s, err := session(ctx, v.Session, "get value", v.Path)
 	if err != nil {
@@ -183,9 +222,12 @@ func (v *Value[T]) Get(ctx context.Context) (x T, st zk.Stat, err error) {
 	return x, z.Stat, err
 }
 
-// Set writes the value, whatever is there, and creates the znode if it is
-// missing. Errors: the codec's, and those of every write. [zk.MaybeApplied] tells
-// you whether the value may have been written.
+// Set stores x, overwriting any previous value. It creates the znode if it is
+// missing.
+//
+// Set can return the codec's error and the usual write errors. Use
+// [zk.MaybeApplied] to find out whether a failed call may have written the
+// value.
 func (v *Value[T]) Set(ctx context.Context, x T) error {
 	data, err := v.encode(x)
 	if err != nil {
@@ -197,10 +239,14 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	})
 }
 
-// SetIf is [Value.Set] if nothing has changed since Get returned at: the znode is the
-// same one, in the same version, or there is still none if at is zero.
-// Otherwise the error is [zk.ErrBadVersion]. After a backup was restored, an
-// older Stat is worthless: get the value again.
+// SetIf is a compare-and-set. Pass the Stat that [Value.Get] returned as at,
+// and SetIf stores x only if the znode has been neither written nor recreated
+// since. If at is zero, SetIf stores x only if the znode still does not exist.
+// When the condition does not hold, SetIf fails with [zk.ErrBadVersion]. In all
+// other respects it is like [Value.Set].
+//
+// A Stat that was read before a backup was restored is no longer valid, so call
+// Get again after a restore.
 func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	data, err := v.encode(x)
 	if err != nil {
@@ -216,28 +262,39 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 	})
 }
 
-// Update replaces the value by what fn makes of it, and returns the new one.
-// Nothing can come in between. fn runs on the caller's goroutine, and several
-// times if others interfere or if it refuses, so it should do nothing else. If
-// fn returns an error, nothing is changed, and Update returns that error. It
-// was made from a value that was current after the call began. Other errors:
-// the codec's, [*DecodeError] for the stored data, and those of every write.
+// Update atomically replaces the value with the result of calling fn on it, and
+// returns the new value. No other write can come between the value that fn
+// received and the value that Update stores.
 //
-// With the codec JSON, fields that T does not know stay as they are, at any depth.
-// So an older program keeps what a newer one has stored. They go only with their
-// object, if fn removes that, or empties one that is tagged omitzero.
+// fn runs on the caller's goroutine. It must have no side effects, because it
+// can be called several times, either after a conflict with another writer or
+// after it has returned an error.
 //
-// Give the elements of a list distinct ids that never change, in a field that is
-// called ID in Go or in JSON. Then the id alone decides: an element with the same
-// id keeps its unknown fields, and one with a new id inherits none.
+// If fn returns an error, Update changes nothing and returns that error. The
+// error is never based on an outdated value: fn has seen a value that was
+// current at some point after Update was called. Update can also return the
+// codec's error, a [*DecodeError] if the stored data cannot be decoded, and the
+// usual write errors.
 //
-// Without ids Update has to guess, and an element that takes another's place may
-// inherit its fields. An unchanged element keeps them wherever fn moves it. A
-// changed one is recognised by a key that differs among all elements: a field
-// called Name, or else a string, or else a number. Of several, one that is
-// unchanged at every index counts, or else the first. Failing that it is recognised
-// by its index, if no element has moved, and the list has the same length or a later
-// element has stayed. Any other element is new.
+// # Unknown JSON fields
+//
+// With the [JSON] codec, Update preserves stored fields that T does not have,
+// at any depth, so that an older program does not erase what a newer program
+// has stored. Such unknown fields are dropped only together with the object
+// that contains them. That happens if fn removes the object, or empties an
+// object that is tagged omitzero.
+//
+// To preserve unknown fields inside a list, Update has to match each new
+// element with an old element. Give the elements distinct IDs that never
+// change, in a field that is called ID in Go or in JSON. Update then matches by
+// ID alone: an element whose ID was in the list before keeps its unknown
+// fields, and an element with a new ID inherits none.
+//
+// If the elements of a list have no IDs, Update has to guess. An unchanged
+// element keeps its unknown fields wherever fn moves it. A changed element is
+// matched by a field whose value differs among all elements, such as Name, or
+// failing that by its position. As a result, an element that takes the place of
+// another may inherit the other's unknown fields.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
 	s, err := session(ctx, v.Session, "update value", v.Path)
 	if err != nil {
@@ -253,7 +310,7 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 		}
 		var known []byte
 		if _, ok := v.codec().(JSON[T]); ok && z.Data != "" {
-			known, _ = v.codec().Encode(old) // old is encoded now, because fn may change it in place
+			known, _ = v.codec().Encode(old) // encode old now, because fn may modify it in place
 		}
 		if x, err = fn(old); err != nil {
 			return nil, false, err
@@ -274,15 +331,20 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 	return x, nil
 }
 
-// Watch yields the value as it is now, and again after it has changed. You only
-// get the newest: a slow consumer skips values, and never falls behind. It
-// yields Default while the znode does not exist, and logs a warning when a
-// deletion brings Default back. If the stored data cannot be decoded, it yields
-// a [*DecodeError] and continues. It ends with ctx, and with an error of reading.
-// It ends with the session only if the value was made with a [*zk.Session]; a
-// [*zk.Member] opens another one.
+// Watch yields the current value, and yields the value again after each change.
+// A slow consumer skips intermediate values and gets only the newest, so it
+// never falls behind. While the znode does not exist, Watch yields Default. It
+// logs a warning if Default applies again because the stored value was deleted.
 //
-// If an ACL locks the session out later, it yields [zk.ErrNoAuth] and continues.
+// Watch continues after yielding these errors:
+//
+//   - A [*DecodeError], if the stored data cannot be decoded.
+//   - [zk.ErrNoAuth], if an ACL denies the session read access after the first
+//     read.
+//
+// The sequence ends when ctx is done, or with any other read error. If the
+// Value was created with a [*zk.Session], the sequence also ends when that
+// session does. With a [*zk.Member], it continues on a new session.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) { (&valueWatch[T]{value: v}).all(ctx, v.decode, yield) }
 }

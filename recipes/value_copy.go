@@ -4,15 +4,16 @@ package recipes
 
 import "reflect"
 
-// deepCopy returns x with its own maps, slices and pointers, so that the caller
-// may change it. What is reachable only through unexported fields stays shared.
+// deepCopy returns a copy of x that has its own maps, slices and pointers, so
+// that the caller may modify it. Data that is reachable only through unexported
+// fields is still shared with x.
 func deepCopy[T any](x T) T {
 	unshare(reflect.ValueOf(&x).Elem(), map[reference]reflect.Value{})
 	return x
 }
 
-// reference identifies a pointer, map or slice, so that the copy keeps aliases
-// and cycles.
+// reference identifies a pointer, map or slice. deepCopy copies each reference
+// only once, so that the copy has the same aliases and cycles as the original.
 type reference struct {
 	at  uintptr
 	len int
@@ -55,12 +56,13 @@ func unshare(v reflect.Value, copies map[reference]reflect.Value) {
 	}
 }
 
-// unshared returns a copy of what a pointer, a map or a slice refers to.
+// unshared returns a deep copy of the pointer, map or slice v, and records it
+// in copies under key.
 func unshared(v reflect.Value, copies map[reference]reflect.Value, key reference) (own reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		own = reflect.New(v.Type().Elem())
-		copies[key] = own // the copy is recorded before it is filled, because the value may have a cycle
+		copies[key] = own // record the copy before filling it, in case the value has a cycle
 		own.Elem().Set(v.Elem())
 		unshare(own.Elem(), copies)
 	case reflect.Map:

@@ -10,8 +10,10 @@ import (
 	"strings"
 )
 
-// originsByID is origins for a list whose elements have the type t. It returns
-// nil unless the elements of before have distinct ids.
+// originsByID matches the elements of two versions of a JSON list by their ID
+// fields. For each element of after, it returns the index of the same element
+// in before, or -1 if the element is new. t is the Go type of the elements. The
+// result is nil unless the elements of before have distinct IDs.
 func originsByID(t reflect.Type, before, after []json.RawMessage) []int {
 	ids := idsOf(t, slices.Concat(before, after))
 	if ids == nil {
@@ -28,7 +30,8 @@ func originsByID(t reflect.Type, before, after []json.RawMessage) []int {
 	for _, id := range is {
 		uses[id]++
 	}
-	// Where the update has repeated an id, the other fields show which element is the old one.
+	// If the update has duplicated an ID, the ID cannot tell which element is
+	// the original, so let origins decide that from the other fields.
 	origin := make([]int, len(is))
 	if len(uses) < len(is) {
 		origin = origins(before, after)
@@ -43,8 +46,8 @@ func originsByID(t reflect.Type, before, after []json.RawMessage) []int {
 	return origin
 }
 
-// idsOf returns the JSON of each element's id, which is "" if it is omitted as
-// empty. It returns nil if no element has an id.
+// idsOf returns the JSON text of each element's ID, or "" for an element that
+// omits its ID as empty. It returns nil if no element has an ID.
 func idsOf(t reflect.Type, list []json.RawMessage) []string {
 	for _, path := range [][]string{idPath(t), {"id"}} {
 		if path == nil {
@@ -62,8 +65,9 @@ func idsOf(t reflect.Type, list []json.RawMessage) []string {
 	return nil
 }
 
-// valueAt follows path through nested objects. It returns nil if there is no
-// such field.
+// valueAt returns the field of a JSON object that path leads to, where path has
+// one field name for each level of nesting. It returns nil if there is no such
+// field.
 func valueAt(value json.RawMessage, path []string) json.RawMessage {
 	for _, name := range path {
 		var fields map[string]json.RawMessage
@@ -79,7 +83,8 @@ func valueAt(value json.RawMessage, path []string) json.RawMessage {
 	return value
 }
 
-// idPath returns where a struct's field ID is in its JSON, or nil.
+// idPath returns the JSON field names that lead to the ID field of the struct
+// type t, or nil if t has no such field.
 func idPath(t reflect.Type) []string {
 	for _, f := range structFields(t) {
 		if strings.EqualFold(f.Name, "id") {
@@ -89,8 +94,9 @@ func idPath(t reflect.Type) []string {
 	return nil
 }
 
-// fieldTypes returns a function for the type of what a struct or a map encodes
-// under a name. That is nil if it is unknown.
+// fieldTypes returns a function that maps a JSON field name to the Go type of
+// that field in t, which is a struct or map type. The function returns nil if
+// the field's type is unknown.
 func fieldTypes(t reflect.Type) func(name string) reflect.Type {
 	named := map[string]reflect.Type{}
 	for _, f := range structFields(t) {
@@ -101,7 +107,8 @@ func fieldTypes(t reflect.Type) func(name string) reflect.Type {
 	return func(name string) reflect.Type { return cmp.Or(named[name], elementType(t)) }
 }
 
-// elementType returns the type of the elements of a list or a map, or nil.
+// elementType returns the element type of a slice, array or map type, or nil
+// for any other type.
 func elementType(t reflect.Type) reflect.Type {
 	t = withoutPointers(t)
 	if t == nil || t.Kind() != reflect.Slice && t.Kind() != reflect.Array && t.Kind() != reflect.Map {
@@ -122,8 +129,9 @@ func structFields(t reflect.Type) []reflect.StructField {
 	})
 }
 
-// jsonPath returns the names that lead to a field of t. An embedded struct adds
-// one only if it is tagged.
+// jsonPath returns the JSON field names that lead to the field f of the struct
+// type t. An embedded struct adds a name to the path only if its json tag has a
+// name, because package json otherwise inlines its fields.
 func jsonPath(t reflect.Type, f reflect.StructField) (path []string) {
 	for _, i := range f.Index {
 		step := withoutPointers(t).Field(i)

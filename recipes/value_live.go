@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// Live keeps the newest state of a Value at hand, such as a configuration that
-// changes while the program runs. All methods are safe for concurrent use.
+// Live keeps the newest state of a [Value] in memory, for example a
+// configuration that changes while the program runs. Create a Live with
+// [Value.Live]. All methods are safe for concurrent use.
 type Live[T any] struct {
 	_ noCopy
 
@@ -26,22 +27,32 @@ type liveSnapshot[T any] struct {
 	replaced chan struct{}
 }
 
-// Live reads the value and follows it until ctx is canceled, on a goroutine of
-// its own. After that the last value stays, and [Live.Err] says that it is no
-// longer followed. If the stored value cannot be decoded or is invalid (see
-// [Value.ValidateWith]), the log says so, and the last good value stays. The same holds
-// if the codec or the check panics on it. If the znode is deleted, a valid
-// Default comes back, and the log says so too.
+// Live reads the value, and starts a goroutine that keeps the returned [Live]
+// up to date until ctx is canceled. After that, [Live.Get] keeps returning the
+// last value, and [Live.Err] reports why the updates have stopped.
 //
-// Live waits while the session has no room for its watch. If an ACL locks the
-// session out later, the last value stays until that is over.
+// The error that Live returns is the error of the first read. If it is a
+// [*DecodeError], Live also returns a usable Live, which holds Default until a
+// valid value is written. It cannot fall back on an earlier value, because the
+// last valid value is only kept in memory. Unless your program can run on
+// Default, treat this error as fatal, so that a rolling restart stops at its
+// first instance.
 //
-// The error is that of the first read. If it is a [*DecodeError], you also get a
-// Live, which has Default until a good value is written. The last good value is
-// kept only in memory. So treat that error as fatal unless the program may run
-// on Default: a rolling restart then stops at its first instance.
+// # Failures after the first read
 //
-// Cost: that of Watch. [Live.Get] copies the value, and reads nothing.
+//   - If the stored value cannot be decoded, is invalid (see
+//     [Value.ValidateWith]), or makes the codec or the check function panic,
+//     the Live logs a warning and keeps the last valid value.
+//   - If the znode is deleted, the Live logs a warning and returns to Default,
+//     provided that Default is valid.
+//   - If an ACL denies the session read access, the Live keeps the last value
+//     until access is restored.
+//
+// # Cost
+//
+// Live costs the same as [Value.Watch]. If the session has reached its limit on
+// watches, Live waits until it can set its watch. [Live.Get] only copies the
+// value from memory.
 func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	s, err := session(ctx, v.Session, "watch value", v.Path)
 	if err != nil {
@@ -68,8 +79,9 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	return l, err
 }
 
-// follow publishes each new value, and sends the result of the first read to
-// first.
+// follow watches the znode and publishes each new value in l. It sends the
+// result of the first read to the channel first, unless that read fails with an
+// error other than a *DecodeError, which follow returns instead.
 func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, first chan error) error {
 	values := func(yield func(T, error) bool) { l.watch.all(ctx, v.decodeIsolated, yield) }
 	for x, err := range values {
@@ -99,8 +111,9 @@ func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, fir
 	return nil
 }
 
-// decodeIsolated is decode, but returns a panic as a *DecodeError. Otherwise
-// one bad write would crash all instances at once.
+// decodeIsolated is like decode, but turns a panic in the codec or the check
+// function into a *DecodeError. Otherwise a single bad write would crash all
+// instances of the service at the same time.
 func (v *Value[T]) decodeIsolated(z zk.Znode) (x T, err error) {
 	err = isolate(func() (err error) {
 		x, err = v.decode(z)
@@ -119,20 +132,28 @@ func (l *Live[T]) publish(x T, err error) {
 	}
 }
 
-// Get returns the last good value. You may change it.
+// Get returns a copy of the last valid value, which the caller may modify.
 func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 
-// Err returns nil while the value is followed and the stored one is good.
-// Otherwise Get may return an old value, and Err says why: a [*DecodeError],
-// [zk.ErrNoAuth] while an ACL locks the session out, or what has ended the
-// following, such as the context's error.
+// Err returns nil while the Live is receiving updates and the stored value is
+// valid. Otherwise Get may return an outdated value, and Err returns the
+// reason:
+//
+//   - A [*DecodeError], if the stored value cannot be decoded or is invalid.
+//   - [zk.ErrNoAuth], while an ACL denies the session read access.
+//   - The error that has stopped the updates, such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
-// Stale reports whether the value may be out of date: it is not followed now,
-// its session is stale ([zk.Session.Stale]), or a change has been on its way for
-// more than 3 s. It takes no I/O. Changed does not report it.
+// Stale reports whether the value may be out of date. That is the case if the
+// Live is not currently receiving updates, if its session is stale (see
+// [zk.Session.Stale]), or if it learned of a change more than 3 s ago and has
+// not read that change yet.
+//
+// Stale takes no I/O. Poll it if you need it, because [Live.Changed] does not
+// signal when its result changes.
 func (l *Live[T]) Stale() bool { return l.watch.fresh.stale() }
 
-// Changed returns a channel that is closed when there is another value, or
-// another Err. Call it before Get, so that you miss nothing.
+// Changed returns a channel that is closed the next time the value or the
+// result of [Live.Err] changes. Call Changed before Get, so that you cannot
+// miss a change between the two calls.
 func (l *Live[T]) Changed() <-chan struct{} { return l.now.Load().replaced }

@@ -9,8 +9,9 @@ import (
 	"slices"
 )
 
-// overDefault returns data as the codec must see it: with MergeDefault, laid
-// over Default. taken names the fields that come from Default.
+// overDefault implements MergeDefault. It returns data with the fields that it
+// lacks filled in from Default, and lists the names of those fields in taken.
+// If MergeDefault is not set, it returns data unchanged.
 func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err error) {
 	if !v.MergeDefault {
 		return data, nil, nil
@@ -26,8 +27,9 @@ func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err 
 	return merged, taken, nil
 }
 
-// withMissing adds to a JSON object the fields that only defaults has, at any
-// depth, and returns their names. It leaves any other stored value as it is.
+// withMissing returns the JSON object stored, extended by the fields that only
+// defaults has, at any depth. taken lists the names of the added fields. If
+// stored is not an object, it is returned unchanged.
 func withMissing(stored, defaults json.RawMessage) (merged json.RawMessage, taken []string) {
 	var has, all map[string]json.RawMessage
 	if json.Unmarshal(stored, &has) != nil || has == nil || json.Unmarshal(defaults, &all) != nil {

@@ -10,10 +10,13 @@ import (
 	"strings"
 )
 
-// withUnknown copies into next the JSON fields of stored that the Go type does
-// not know, so that an older program keeps what a newer one wrote. known is the
-// result of decoding stored into the type and encoding it again. t is that
-// type, or nil inside an interface.
+// withUnknown returns next, the JSON that Value.Update is about to write,
+// extended by the fields of the stored JSON that the Go type does not have.
+// This keeps an older program from erasing what a newer program wrote.
+//
+// known is the result of decoding stored into the Go type and encoding it
+// again, so it shows which fields the type has. t is the Go type, or nil for a
+// value inside an interface.
 func withUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
 	switch {
 	case bytes.Equal(stored, known):
@@ -34,11 +37,11 @@ func objectWithUnknown(t reflect.Type, stored, known, next json.RawMessage) json
 	types, changed := fieldTypes(t), false
 	for name, value := range was {
 		if k, found := field(knew, name); found {
-			if now[k] == nil { // the update has removed it
+			if now[k] == nil { // the update has removed this field
 				continue
 			}
 			name, value = k, withUnknown(types(k), value, knew[k], now[k])
-		} else if n, set := field(now, name); set { // the type had omitted it as empty
+		} else if n, set := field(now, name); set { // the type has this field, but omitted it as empty
 			name, value = n, withUnknown(types(n), value, json.RawMessage("{}"), now[n])
 		}
 		changed = changed || !bytes.Equal(value, now[name])
@@ -57,7 +60,7 @@ func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) 
 	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
 		return next
 	}
-	storedAt := origins(was, knew) // a type's own decoder may sort or filter
+	storedAt := origins(was, knew) // the type's own decoder may have sorted or filtered the list
 	knownAt := originsByID(element, knew, now)
 	if knownAt == nil {
 		knownAt = origins(knew, now)
@@ -73,8 +76,19 @@ func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) 
 	return next
 }
 
-// origins returns for each element of after its index in before, or -1 if it is
-// new. Value.Update has the rules, for a list without ids.
+// origins guesses which elements of two versions of a JSON list are the same
+// element, for lists that have no IDs. For each element of after, it returns
+// the element's index in before, or -1 if the element is new. It applies these
+// rules in order:
+//
+//  1. An unchanged element is matched wherever it has moved.
+//  2. A changed element is matched by a key, which is a field whose value
+//     differs among all elements (see elementKeys).
+//  3. A remaining element is matched by its index, provided that no element has
+//     moved, and that either the list has the same length as before or a later
+//     element has kept its index.
+//
+// Any other element is new.
 func origins(before, after []json.RawMessage) []int {
 	p := pairing{origin: slices.Repeat([]int{-1}, len(after)), taken: make([]bool, len(before))}
 	inPlace := len(before) == len(after)
@@ -91,13 +105,16 @@ func origins(before, after []json.RawMessage) []int {
 	return p.origin
 }
 
-// pairing relates the elements of a list to those of its earlier version.
+// pairing records which elements of a list have been matched with elements of
+// the list's earlier version.
 type pairing struct {
-	origin []int  // of each element; -1 if it has none yet
-	taken  []bool // the earlier element is an origin
+	origin []int  // for each element, its index in the earlier version, or -1 if it has no match yet
+	taken  []bool // for each earlier element, whether it has been matched
 }
 
-// pairEqual pairs the remaining elements for which the given texts are equal.
+// pairEqual matches the unmatched elements that have equal texts. before and
+// after hold one text for each element, which is either its whole JSON or its
+// key.
 func (p pairing) pairEqual(before, after []json.RawMessage) {
 	free := map[string][]int{}
 	for i, text := range before {
@@ -113,8 +130,10 @@ func (p pairing) pairEqual(before, after []json.RawMessage) {
 	}
 }
 
-// pairByIndex pairs the remaining elements if none has moved. If the length has
-// changed, it stops at the last one that is known to have stayed.
+// pairByIndex matches each unmatched element with the earlier element at the
+// same index. It does nothing if any matched element has moved. If the length
+// of the list has changed, it only goes as far as the last element that is
+// known to have kept its index.
 func (p pairing) pairByIndex() {
 	end := 0
 	for i, from := range p.origin {
@@ -132,8 +151,13 @@ func (p pairing) pairByIndex() {
 	}
 }
 
-// elementKeys returns the values of the field that best tells the elements of
-// each list apart, or nil if there is none. after is not empty.
+// elementKeys chooses the field that best identifies the elements of a list,
+// and returns that field's values in both versions of the list. It returns nil
+// if no field has distinct values in both versions. after must not be empty.
+//
+// It prefers a field called Name or ID, then a string, and then a number. Among
+// several fields of the same kind, it takes one that is unchanged at every
+// index, or else the first.
 func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
 	was, is := scalarsByPath(before), scalarsByPath(after)
 	for _, paths := range keyFields(after) {
@@ -156,9 +180,10 @@ func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
 	return old, now
 }
 
-// keyFields returns the paths of the fields that could identify an element, in
-// groups from the most likely to the least. It reads two elements, because one may
-// omit its key as empty.
+// keyFields returns the paths of the fields that could identify a list's
+// elements, in three groups from the most likely to the least: fields called ID
+// or Name, other strings, and numbers. It inspects the first two elements,
+// because one of them may omit its key as empty.
 func keyFields(list []json.RawMessage) [][]string {
 	var named, texts, numbers []string
 	add := func(path string, value json.RawMessage) {
@@ -177,7 +202,8 @@ func keyFields(list []json.RawMessage) [][]string {
 	return [][]string{named, texts, numbers}
 }
 
-// scalarsByPath returns the strings and numbers of each element.
+// scalarsByPath returns, for each element of list, a map from field path to
+// value that holds the element's strings and numbers.
 func scalarsByPath(list []json.RawMessage) []map[string]json.RawMessage {
 	objects := make([]map[string]json.RawMessage, len(list))
 	for i, text := range list {
@@ -187,8 +213,9 @@ func scalarsByPath(list []json.RawMessage) []map[string]json.RawMessage {
 	return objects
 }
 
-// eachScalar visits the strings and numbers of an object and of the objects in
-// it, in their order. Paths are in lower case, because decoding ignores case.
+// eachScalar calls visit for each string and number in a JSON object and in its
+// nested objects, in the order in which they appear. The paths are in lower
+// case, because package json ignores case when it decodes.
 func eachScalar(object json.RawMessage, prefix string, visit func(path string, value json.RawMessage)) {
 	d := json.NewDecoder(bytes.NewReader(object))
 	if open, _ := d.Token(); open != json.Delim('{') {
@@ -211,7 +238,8 @@ func eachScalar(object json.RawMessage, prefix string, visit func(path string, v
 	}
 }
 
-// distinctValues returns a field of each object, or nil if two have the same.
+// distinctValues returns the value of the named field in each object, or nil if
+// two objects have the same value.
 func distinctValues(objects []map[string]json.RawMessage, name string) (values []json.RawMessage) {
 	seen := map[string]bool{}
 	for _, object := range objects {

@@ -10,14 +10,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// valueWatch follows a Value, for Watch and for Live.
+// valueWatch watches the znode of a Value. It implements both Value.Watch and
+// Value.Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
 	fresh  freshness
-	stored bool // the last good value came from the znode, and not from Default
+	stored bool // whether the last valid value came from the znode rather than from Default
 }
 
-// all yields what decode makes of each state of the znode.
+// all calls decode on the znode's current state and again after each change,
+// and passes the results to yield. It also yields the errors of the watch.
 func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error), yield func(T, error) bool) {
 	v := w.value
 	show := func(s *zk.Session, z zk.Znode, refusal error) bool {
@@ -38,8 +40,9 @@ func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error
 	}
 }
 
-// watchDecoded yields what decode makes of a znode each time it has changed, as
-// Value.Watch says.
+// watchDecoded yields the result of calling decode on a znode, first for its
+// current state and then after each change. It skips states and ends in the
+// same way as Value.Watch.
 func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
@@ -56,10 +59,13 @@ func watchDecoded[T any](
 	}
 }
 
-// watchZnode calls fn with the newest state of a znode after each change, across
-// sessions, or with the refusal of an ACL. It returns nil if fn has returned false, or if
-// the first read is refused. Unlike zk.Session.WatchValue, it knows how long a change has
-// been on its way.
+// watchZnode calls fn with a znode's current state, and with its newest state
+// after each change. When a session ends, it continues on the next one. If an
+// ACL denies the read, fn gets that error as refusal.
+//
+// watchZnode returns nil if fn returns false, or if an ACL denies the very
+// first read. It differs from zk.Session.WatchValue in that it records in fresh
+// how long a change has been waiting to be read.
 func watchZnode(
 	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness,
 	fn func(s *zk.Session, z zk.Znode, refusal error) bool,
@@ -101,8 +107,9 @@ func watchZnode(
 	})
 }
 
-// awaitData waits for an event that may concern a znode's data, and takes all
-// that have piled up. It reports false if the watch has ended.
+// awaitData waits for an event that may indicate a change to a znode's data,
+// and then discards any further events that are already queued. It returns
+// false if the watch has ended.
 func awaitData(events <-chan zk.Event) bool {
 	for found := false; !found || len(events) > 0; {
 		ev, ok := <-events

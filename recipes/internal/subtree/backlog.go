@@ -10,22 +10,25 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Backlog collects the paths that must be read again.
+// Backlog collects the events of a watch as a set of paths, which a [Reader]
+// must read again to bring a copy of the subtree up to date.
 type Backlog struct {
-	Events *watchqueue.Queue[zk.Event] // for Wait and Drain
-	Whole  bool                        // read the whole tree again
+	Events *watchqueue.Queue[zk.Event] // the queue from which Wait and Drain take events
+	Whole  bool                        // the whole subtree must be read again
 	Ended  bool                        // the watch has ended
 	Since  time.Time                   // when the first event was recorded
 
 	paths  map[string]struct{}
-	access map[string]struct{} // the roots of subtrees that an ACL has opened or closed
+	access map[string]struct{} // the paths that an ACL may have made readable or unreadable
 }
 
-// maxBacklog bounds the paths of a backlog. Beyond it, a full walk costs little
-// more.
+// maxBacklog is the maximum number of paths in a Backlog. With more paths, the
+// Backlog sets Whole instead, because reading the whole subtree then costs
+// little more than reading each path.
 const maxBacklog = 1 << 16
 
-// Wait records events until there is something to do.
+// Wait blocks, recording events as they arrive, until there is something to
+// read or the watch has ended.
 func (b *Backlog) Wait() {
 	for !b.Whole && !b.Ended && len(b.paths)+len(b.access) == 0 {
 		<-b.Events.Ready()
@@ -54,7 +57,7 @@ func (b *Backlog) record(ev zk.Event) {
 	case ev.Type == zk.EventACL:
 		b.Recheck(ev.Path)
 	case ev.Type == zk.EventCreated || ev.Type == zk.EventDeleted:
-		dir := zkpath.Parent(ev.Path) // its Stat has changed, and no event says so
+		dir := zkpath.Parent(ev.Path) // the parent's Stat has changed too, but gets no event of its own
 		b.touch(dir)
 		b.touch(ev.Path)
 	default:
@@ -62,10 +65,12 @@ func (b *Backlog) record(ev zk.Event) {
 	}
 }
 
-// Recheck records that an ACL may have opened or closed path.
+// Recheck records that an ACL change may have made path readable or unreadable,
+// so that its subtree must be read again.
 func (b *Backlog) Recheck(path string) { b.insert(&b.access, path) }
 
-// ReadsAll reports whether everything in a copy of root must be read again.
+// ReadsAll reports whether the backlog requires reading the whole subtree at
+// root again.
 func (b *Backlog) ReadsAll(root string) bool {
 	_, recheck := b.access[root]
 	return b.Whole || recheck
@@ -86,7 +91,7 @@ func (b *Backlog) insert(set *map[string]struct{}, path string) {
 	}
 }
 
-// Add records in b all that o has collected.
+// Add merges the paths and flags of o into b.
 func (b *Backlog) Add(o *Backlog) {
 	for path := range o.paths {
 		b.touch(path)

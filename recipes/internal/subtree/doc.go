@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package subtree keeps copies of znodes up to date, for recipes.Cache and
-// recipes.Provider.
+// Package subtree keeps in-memory copies of subtrees up to date, for
+// recipes.Cache and recipes.Provider.
 //
-// A [Tree] is one immutable version of a copy, and [Diff] compares two. A [Backlog]
-// collects the paths that a watch has reported, and a [Reader] reads them to make
-// the next version. A Cache does that on its own goroutine. A [Mirror] does it
-// when a caller needs the copy.
+// A [Tree] is one immutable version of such a copy, and [Diff] lists the
+// changes between two versions. To produce the next version, a [Backlog]
+// collects the paths that a watch reports as changed, and a [Reader] reads
+// those paths again.
+//
+// A recipes.Cache runs these steps on its own goroutine. A recipes.Provider
+// uses a [Mirror] instead, which runs them only when a caller needs the copy.
 package subtree

@@ -13,59 +13,67 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// mirrorIdle is how long an unused Mirror keeps its watch. So a Provider that is
-// never closed leaves nothing behind.
+// mirrorIdle is how long a Mirror keeps its watch after it was last used. The
+// watch is then removed, so that a recipes.Provider that is never closed does
+// not leak it.
 const mirrorIdle = time.Minute
 
-// mirrorPatience is how long a client's read may hold up the readers of a Mirror
-// that has an older state.
+// mirrorPatience is how long CatchUp waits for a read on a client before it
+// lets the caller continue with the previous version of the copy.
 const mirrorPatience = time.Second
 
-// Mirror is a copy of a directory that its readers bring up to date. Unlike a
-// Cache it needs no goroutine, and is never behind its session. The zero value is
-// ready for use.
+// Mirror is a copy of a directory, meaning a znode and its children, that is
+// updated on demand: a caller checks [Mirror.Current], and calls
+// [Mirror.CatchUp] if there are changes to read. Unlike a recipes.Cache, a
+// Mirror needs no goroutine of its own, and does not lag behind its session.
+// The zero value is ready for use.
 type Mirror struct {
 	watch  atomic.Pointer[mirrorWatch]
 	closed atomic.Bool
-	primed atomic.Bool // a state has been published
+	primed atomic.Bool // at least one version has been published
 
 	mu       sync.Mutex // guards the field below
 	detached *detachedRead
 
 	readMu   wait.Mutex // guards the fields below
 	tree     *Tree
-	children int   // in tree
-	hidden   int   // further children, which the session may not read
-	refused  error // why the session may not read the directory; tree is then the last that it could read
+	children int   // the number of children in tree
+	hidden   int   // the number of further children, which the session may not read
+	refused  error // the ACL error while the directory is unreadable; tree is then the last readable version
 }
 
-// Source says what a Mirror copies, and who gets each version.
+// Source tells a Mirror which directory to copy, and where to deliver each
+// version of the copy.
 type Source struct {
 	Session *zk.Session
 	Dir     string
 
-	// Publish gets each version, or the last one again with the refusal of an ACL.
-	// Its calls do not overlap.
+	// Publish is called with each new version of the copy. If an ACL denies
+	// reading the directory, it is called with the previous version and the
+	// error. Calls to Publish never overlap.
 	Publish func(tree *Tree, refused error)
 
-	// AwaitNextView pauses before another attempt, after a View has expired.
+	// AwaitNextView is called when a zk.View has expired during a read. It
+	// waits until the read should be retried.
 	AwaitNextView func(ctx context.Context, expired error, attempt int) error
 }
 
-// mirrorWatch collects what a Mirror must read again. The watch and the timer
-// refer only to it, so that an abandoned Mirror is garbage at once.
+// mirrorWatch collects the paths that a Mirror must read again. The watch
+// callback and the idle timer refer only to the mirrorWatch and not to the
+// Mirror, so that an abandoned Mirror can be garbage collected immediately.
 type mirrorWatch struct {
 	session zk.SessionID
 	cancel  context.CancelFunc
 	idle    *time.Timer
-	heard   atomic.Uint64 // counts events
-	shown   atomic.Uint64 // how many of them the Mirror has read
+	heard   atomic.Uint64 // the number of events received
+	shown   atomic.Uint64 // how many of those events the published version reflects
 
 	mu   sync.Mutex // guards the field below
 	todo Backlog
 }
 
-// detachedRead is a catchUp that continues when its callers stop waiting.
+// detachedRead is a call to catchUp that runs on its own goroutine, so that it
+// can continue after the callers of CatchUp have stopped waiting for it.
 type detachedRead struct {
 	session zk.SessionID
 	began   time.Time
@@ -74,8 +82,9 @@ type detachedRead struct {
 	err     error
 }
 
-// Current reports whether CatchUp has nothing to do: the last version has all
-// changes that s has heard of, or the Mirror is closed.
+// Current reports whether a call to CatchUp is unnecessary, either because the
+// published version reflects every event that the session s has received, or
+// because the Mirror is closed.
 func (m *Mirror) Current(s *zk.Session) bool {
 	if m.closed.Load() {
 		return true
@@ -88,15 +97,21 @@ func (m *Mirror) Current(s *zk.Session) bool {
 	return w.heard.Load() <= w.shown.Load()
 }
 
-// CatchUp publishes a version with all changes that the session could read before
-// the call. If a client's read takes long, the last version stays in use instead,
-// because without a quorum that read waits indefinitely.
+// CatchUp publishes a version of the copy that includes every change that the
+// session could read before the call.
+//
+// On a client, a read blocks indefinitely while there is no quorum. If a
+// version has been published before, CatchUp therefore waits for at most
+// mirrorPatience for a client's read. It then returns nil, and the previous
+// version stays in use.
 func (m *Mirror) CatchUp(ctx context.Context, src Source) error {
 	s := src.Session
 	if s.Member() != nil || !m.primed.Load() {
 		return m.catchUp(ctx, src)
 	}
-	// A read that has begun before this call may lack changes. The next one has them.
+	// A read that was already running when this call began may miss recent
+	// changes. In that case, wait for it to end and then wait for the next
+	// read, which includes them.
 	for first := true; ; first = false {
 		r, began := m.detach(src)
 		if r == nil || s.State() == zk.StateSuspended {
@@ -118,8 +133,9 @@ func (m *Mirror) CatchUp(ctx context.Context, src Source) error {
 	}
 }
 
-// detach returns the read that is under way, or begins one. It returns nil after
-// Close.
+// detach returns the background read that is in progress, or starts one, in
+// which case began is true. After Close it starts no new read, and returns nil
+// instead.
 func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -140,11 +156,13 @@ func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 	return r, true
 }
 
-// catchUp is CatchUp that waits however long the read takes.
+// catchUp does the work of CatchUp. It waits for the read to finish, however
+// long that takes.
 func (m *Mirror) catchUp(ctx context.Context, src Source) error {
 	s := src.Session
-	// wanted counts the events that the version must include. If the watch is
-	// replaced meanwhile, the first read of the new one is recent enough.
+	// wanted is the number of events that the published version must reflect.
+	// If another caller replaces the watch while we wait for readMu, the first
+	// read on the new watch is recent enough, so wanted becomes 1.
 	first, wanted := m.watch.Load(), uint64(1)
 	if first != nil && first.session == s.ID() {
 		wanted = first.heard.Load()
@@ -169,7 +187,9 @@ func (m *Mirror) catchUp(ctx context.Context, src Source) error {
 	return m.read(ctx, src, w)
 }
 
-// rewatch replaces the watch. ctx bounds only the call.
+// rewatch sets a new watch on dir, closes the previous watch, and marks the
+// whole directory to be read again. ctx bounds only this call, not the life of
+// the watch.
 func (m *Mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirrorWatch, error) {
 	life, cancel := context.WithCancel(context.Background())
 	w := &mirrorWatch{session: s.ID(), cancel: cancel}
@@ -191,7 +211,8 @@ func (m *Mirror) rewatch(ctx context.Context, s *zk.Session, dir string) (*mirro
 	return w, nil
 }
 
-// read reads what w has collected.
+// read reads the paths that w has collected, and publishes the resulting
+// version. If it fails, it returns the paths to w for the next attempt.
 func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 	var todo Backlog
 	var heard uint64
@@ -203,13 +224,16 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		}
 	}()
 	update := func(v *zk.View) error {
-		// The events that have come since todo was taken may be older or newer
-		// than v. So this read and the next both cover them.
+		// Events that have arrived since todo was taken may describe changes
+		// from before or after the view v. Add them to todo but also leave them
+		// in w, so that both this read and the next cover them.
 		w.locked(func() { todo.Add(&w.todo) })
 		if m.refused != nil {
 			todo.Recheck(src.Dir)
 		}
-		// A wrong ACL would stop all callers at once, so the tree stays unless it is known to be outdated.
+		// If an ACL denies the read, keep publishing the previous version
+		// unless it is known to be outdated. Otherwise one wrong ACL would make
+		// all callers fail at the same time.
 		outdated := todo.Whole || len(todo.paths) > 0
 		err := m.refresh(src.Session, v, src.Dir, &todo)
 		if err != nil && (outdated || !errors.Is(err, zk.ErrNoAuth)) {
@@ -219,7 +243,7 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		src.Publish(m.tree, m.refused)
 		m.primed.Store(true)
 		done = true
-		if !todo.Ended { // otherwise the next reader must set another watch
+		if !todo.Ended { // if the watch has ended, Current must stay false so that a new watch is set
 			w.shown.Store(heard)
 		}
 		return nil
@@ -235,7 +259,8 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 	}
 }
 
-// refresh brings the tree to v. It fails if the session may not read dir.
+// refresh updates m.tree to the state of the view v, by reading the paths in
+// todo. It fails if the session may not read dir.
 func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) error {
 	r := Reader{Root: dir, Depth: 2, View: v, Remote: s.Member() == nil, Pause: func() {}}
 	tree, err := r.Refresh(m.tree, todo)
@@ -252,8 +277,9 @@ func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) e
 			children--
 		}
 	})
-	// No event reports the deletion of a child whose ACL has locked us out. So
-	// everything is read again if the number of hidden children has changed.
+	// The watch gets no event when a child that the session may not read is
+	// deleted. To notice such a deletion, read the whole directory again
+	// whenever the number of unreadable children has changed.
 	hidden := root.Stat.NumChildren - children
 	if !todo.Whole && (hidden != m.hidden || !found) {
 		todo.Whole = true
@@ -263,7 +289,8 @@ func (m *Mirror) refresh(s *zk.Session, v *zk.View, dir string, todo *Backlog) e
 	return nil
 }
 
-// Close ends the watch, and waits for the end of a detached read.
+// Close removes the watch. If a background read is in progress, Close cancels
+// it and waits for it to end.
 func (m *Mirror) Close() {
 	m.closed.Store(true)
 	m.mu.Lock()
@@ -294,13 +321,14 @@ func (w *mirrorWatch) ended() (ended bool) {
 	return ended
 }
 
-// end tells the readers before it removes the watch.
+// end removes the watch. It first records that the watch has ended, so that
+// callers of the Mirror know to set a new one.
 func (w *mirrorWatch) end() {
 	w.record(zk.Event{Type: zk.EventSession})
 	w.cancel()
 }
 
-// close is end for a watch that may be nil, and stops its timer.
+// close stops the idle timer and removes the watch. w may be nil.
 func (w *mirrorWatch) close() {
 	if w != nil {
 		w.idle.Stop()

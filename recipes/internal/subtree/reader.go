@@ -12,21 +12,22 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// readsAtOnce is how many znodes a client asks for in one round trip. Read one
-// by one, they could change faster than they arrive.
+// readsAtOnce is how many znodes a client requests in one round trip. If it
+// read them one by one, the znodes could change faster than the client can
+// fetch them.
 const readsAtOnce = 256
 
-// Reader brings a copy of a subtree to the state of a View.
+// Reader updates a copy of a subtree to the state that a zk.View shows.
 type Reader struct {
 	Root   string
-	Depth  int // as recipes.Cache.Depth
+	Depth  int // has the same meaning as recipes.Cache.Depth
 	View   *zk.View
-	Remote bool   // each read is a round trip
-	Pause  func() // called between reads
+	Remote bool   // whether View belongs to a client, where each read is a round trip
+	Pause  func() // called between reads, so that the caller can drain its watch
 }
 
-// Refresh reads the paths of todo again, and returns the next version of tree.
-// It fails if the session may not read the root.
+// Refresh reads the paths in todo again, and returns a new version of tree with
+// the results. It fails if the session may not read Root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 	if todo.Whole {
 		list, err := r.all()
@@ -39,7 +40,10 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 	if todo.ReadsAll(r.Root) || len(opened) > maxOpened {
 		return r.reread(tree)
 	}
-	gone := "" // the top of the last subtree that has left the copy; its other paths follow it, and need no read
+	// gone is the root of the subtree that was last removed from the copy. The
+	// paths of its descendants come next in the sorted list, and can be removed
+	// without reading them.
+	gone := ""
 	below := func(path string) bool { return gone != "" && zkpath.Within(path, gone) }
 	for some := range slices.Chunk(r.covered(todo.paths), readsAtOnce) {
 		for ; len(some) > 0 && below(some[0]); some = some[1:] {
@@ -71,11 +75,13 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 	return tree, nil
 }
 
-// maxOpened bounds the opened znodes that are read one by one, because each costs a
-// client round trips.
+// maxOpened is the maximum number of newly readable subtrees that Refresh reads
+// separately, because each of them costs a client several round trips. If ACL
+// changes affect more subtrees, Refresh reads everything again.
 const maxOpened = 256
 
-// covered returns the paths that belong into the copy, parents first.
+// covered returns the paths in set that lie within Root and Depth, sorted so
+// that parents come before their children.
 func (r *Reader) covered(set map[string]struct{}) []string {
 	paths := make([]string, 0, len(set))
 	for path := range set {
@@ -87,8 +93,10 @@ func (r *Reader) covered(set map[string]struct{}) []string {
 	return paths
 }
 
-// open reads the subtree of a znode below the root, which an ACL has opened. An operator
-// opens znodes one by one, so to read the whole copy each time would take quadratic time.
+// open reads the subtree at path, a znode below Root that an ACL change has
+// made readable, and returns tree with that subtree updated. Operators change
+// ACLs one znode at a time, so reading the whole copy after each change would
+// take quadratic time.
 func (r *Reader) open(tree *Tree, path string) (*Tree, error) {
 	dir, reachable := tree.Get(zkpath.Parent(path))
 	if !reachable {
@@ -98,7 +106,7 @@ func (r *Reader) open(tree *Tree, path string) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	if now[0].Stat.Pzxid > dir.Stat.Pzxid { // closed children have come or gone
+	if now[0].Stat.Pzxid > dir.Stat.Pzxid { // unreadable siblings were created or deleted, so read the parent
 		path = dir.Path
 	}
 	sub := *r
@@ -107,13 +115,15 @@ func (r *Reader) open(tree *Tree, path string) (*Tree, error) {
 		sub.Depth -= level(path) - level(r.Root)
 	}
 	next, err := sub.reread(tree)
-	if r.leavesOut(path, err) { // it is closed again
+	if r.leavesOut(path, err) { // the znode has become unreadable again, or was deleted
 		return tree, nil
 	}
 	return next, err
 }
 
-// reread replaces the part of tree at and below the root, but keeps the znodes that are closed.
+// reread reads the subtree at Root again, and returns tree with that subtree
+// replaced. Znodes that the session may no longer read keep their old versions
+// (see keepClosed).
 func (r *Reader) reread(tree *Tree) (*Tree, error) {
 	list, err := r.all()
 	if err != nil && !r.leavesOut(r.Root, err) {
@@ -128,10 +138,12 @@ func (r *Reader) reread(tree *Tree) (*Tree, error) {
 	return merge(merge(before, tree), after), err
 }
 
-// keepClosed adds to next the znodes of old that it lacks only because of an ACL. An
-// operator opens a tree from the top down, and it must not look empty in between.
+// keepClosed copies into next those znodes of old that are missing from next
+// only because an ACL makes them unreadable. An operator who repairs ACLs works
+// from the top of the tree down, and the copy must not look empty while the
+// lower znodes are still unreadable.
 func (r *Reader) keepClosed(old, next *Tree) (_ *Tree, err error) {
-	exists := map[string]bool{} // has the children of the directories in listed
+	exists := map[string]bool{} // the paths of the children of the directories in listed
 	listed := map[string]bool{}
 	read := next
 	old.Ascend(func(z zk.Znode) bool {
@@ -157,19 +169,24 @@ func (r *Reader) keepClosed(old, next *Tree) (_ *Tree, err error) {
 	return next, err
 }
 
-// leavesOut reports whether err says that a znode has no place in a copy.
+// leavesOut reports whether err, the error from reading path, only means that
+// the znode should be left out of the copy. That is the case if the znode does
+// not exist, or if it is unreadable and is not Root.
 func (r *Reader) leavesOut(path string, err error) bool {
 	return errors.Is(err, zk.ErrNoNode) || errors.Is(err, zk.ErrNoAuth) && path != r.Root
 }
 
 func level(path string) int { return strings.Count(strings.TrimSuffix(path, "/"), "/") }
 
-// covers reports whether a path belongs into the copy.
+// covers reports whether path lies within Root and Depth, and so belongs in the
+// copy.
 func (r *Reader) covers(path string) bool {
 	return zkpath.Within(path, r.Root) && (r.Depth == 0 || level(path)-level(r.Root) < r.Depth)
 }
 
-// get reads znodes, on a client all at once. Those that it leaves out are zero.
+// get reads the znodes at the given paths, concurrently if it runs on a client.
+// The result has a zero Znode for each path that is to be left out of the copy
+// (see leavesOut).
 func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 	defer r.Pause()
 	znodes, errs := make([]zk.Znode, len(paths)), make([]error, len(paths))
@@ -190,9 +207,11 @@ func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 	return znodes, nil
 }
 
-// all reads everything that belongs into the copy, in the order of a walk.
+// all reads every znode that belongs in the copy, in depth-first order.
 func (r *Reader) all() ([]zk.Znode, error) {
-	// Descending costs a client a round trip for each directory.
+	// Use walk if the depth is unlimited. On a client, also try walk for a copy
+	// of more than two levels, because descend costs a round trip for each
+	// directory.
 	if r.Depth == 0 || r.Remote && r.Depth > 2 {
 		if list, complete, err := r.walk(); complete || err != nil {
 			return list, err
@@ -201,8 +220,9 @@ func (r *Reader) all() ([]zk.Znode, error) {
 	return r.descend(nil, []string{r.Root}, r.Depth)
 }
 
-// walk reads the subtree with View.Walk. It gives up if most of the znodes that
-// it finds lie too deep.
+// walk reads the subtree with View.Walk, which has no depth limit. If most of
+// the znodes that it finds are deeper than Depth, it gives up and returns false
+// for complete.
 func (r *Reader) walk() (list []zk.Znode, complete bool, err error) {
 	deeper := 0
 	for z, err := range r.View.Walk(r.Root) {
@@ -222,7 +242,9 @@ func (r *Reader) walk() (list []zk.Znode, complete bool, err error) {
 	return list, true, nil
 }
 
-// descend appends siblings to list, each followed by its subtree down to depth.
+// descend reads the znodes at the paths in siblings, and appends each to list,
+// followed by its descendants. depth is the number of levels to read, including
+// the level of the siblings.
 func (r *Reader) descend(list []zk.Znode, siblings []string, depth int) ([]zk.Znode, error) {
 	znodes, err := r.get(siblings)
 	if err != nil {
@@ -256,8 +278,9 @@ func (r *Reader) descend(list []zk.Znode, siblings []string, depth int) ([]zk.Zn
 	return list, nil
 }
 
-// EachChild calls fn with the names of a znode's children in a view, in byte
-// order, until it returns an error. A missing znode has no children.
+// EachChild calls fn with the name of each child of dir in the view v, in byte
+// order, and stops if fn returns an error. A missing dir is treated as having
+// no children.
 func EachChild(v *zk.View, dir string, fn func(name string) error) error {
 	for name, err := range v.Children(dir) {
 		if errors.Is(err, zk.ErrNoNode) {

@@ -10,12 +10,13 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Tree is an immutable map of znodes by path, in the order of zkpath.Compare. nil
-// is the empty one.
+// Tree is an immutable map from paths to znodes, sorted by zkpath.Compare. A
+// nil *Tree is the empty map.
 //
-// It is a treap whose ranks are hashes of the paths, so the same paths always make
-// the same shape. Two versions share the nodes that they have in common, and a
-// comparison skips those.
+// It is implemented as a treap whose ranks (priorities) are hashes of the
+// paths, so the same set of paths always produces the same shape. Two versions
+// of a Tree share the nodes that they have in common, which lets [Diff] skip
+// the unchanged parts.
 type Tree struct {
 	z           zk.Znode
 	rank        uint64
@@ -24,8 +25,9 @@ type Tree struct {
 
 var rankSeed = maphash.MakeSeed()
 
-// Beyond returns a bound that sorts after path and its descendants, and
-// before every later path. No path has this character (DM-2).
+// Beyond returns a search bound that sorts after path and all its descendants,
+// but before every later path. The bound never equals a real path, because
+// paths cannot contain the character that it appends (DM-2).
 func Beyond(path string) string { return path + "\x01" }
 
 // above reports whether t belongs nearer to the root of the treap than o.
@@ -39,7 +41,7 @@ func newNode(z zk.Znode) *Tree {
 
 // grow builds a treap from sorted znodes, in linear time.
 func grow(sorted []zk.Znode) *Tree {
-	var spine []*Tree // the right edge
+	var spine []*Tree // the nodes on the right edge of the treap, from the root down
 	for _, z := range sorted {
 		t := newNode(z)
 		for len(spine) > 0 && t.above(spine[len(spine)-1]) {
@@ -57,7 +59,7 @@ func grow(sorted []zk.Znode) *Tree {
 	return spine[0]
 }
 
-// Get finds a znode.
+// Get returns the znode at path, and reports whether there is one.
 func (t *Tree) Get(path string) (zk.Znode, bool) {
 	for t != nil {
 		switch c := zkpath.Compare(path, t.z.Path); {
@@ -72,7 +74,7 @@ func (t *Tree) Get(path string) (zk.Znode, bool) {
 	return zk.Znode{}, false
 }
 
-// Ceiling finds the first znode at or after a bound.
+// Ceiling returns the first znode whose path sorts at or after bound.
 func (t *Tree) Ceiling(bound string) (z zk.Znode, ok bool) {
 	for t != nil {
 		if zkpath.Compare(t.z.Path, bound) < 0 {
@@ -84,12 +86,15 @@ func (t *Tree) Ceiling(bound string) (z zk.Znode, ok bool) {
 	return z, ok
 }
 
-// with returns a copy of t with other children.
+// with returns a copy of the treap node t that has the given left and right
+// subtrees.
 func (t *Tree) with(left, right *Tree) *Tree {
 	return &Tree{z: t.z, rank: t.rank, left: left, right: right}
 }
 
-// split returns what is before path, at it (nil if nothing is), and after it.
+// split divides t into the tree of the paths that sort before path, the node
+// for path itself, and the tree of the paths that sort after it. at is nil if t
+// does not contain path.
 func (t *Tree) split(path string) (before, at, after *Tree) {
 	if t == nil {
 		return nil, nil, nil
@@ -119,7 +124,8 @@ func merge(a, b *Tree) *Tree {
 	return b.with(merge(a, b.left), b.right)
 }
 
-// put returns t with z added, or in place of the znode at its path.
+// put returns a version of t that contains z, replacing any znode with the same
+// path.
 func (t *Tree) put(z zk.Znode) *Tree {
 	n := newNode(z)
 	return t.insert(n)
@@ -140,7 +146,7 @@ func (t *Tree) insert(n *Tree) *Tree {
 	return t.with(t.left, t.right.insert(n))
 }
 
-// remove returns t without path.
+// remove returns a version of t without the znode at path.
 func (t *Tree) remove(path string) *Tree {
 	if _, ok := t.Get(path); !ok {
 		return t
@@ -149,13 +155,15 @@ func (t *Tree) remove(path string) *Tree {
 	return merge(before, after)
 }
 
-// Ascend calls fn with all znodes in order until it returns false.
+// Ascend calls fn for each znode in path order, and stops if fn returns false.
+// It reports whether fn returned true for every znode.
 func (t *Tree) Ascend(fn func(zk.Znode) bool) bool {
 	return t == nil || t.left.Ascend(fn) && fn(t.z) && t.right.Ascend(fn)
 }
 
-// differ calls fn, in order, for each path whose node a and b do not share. old
-// or now is nil if that tree lacks the path.
+// differ calls fn, in path order, for each path for which the trees a and b do
+// not share the same treap node. fn gets the node from a as old and the node
+// from b as now, and either is nil if its tree lacks the path.
 func differ(a, b *Tree, fn func(old, now *Tree)) {
 	switch {
 	case a == b:
@@ -176,13 +184,14 @@ func differ(a, b *Tree, fn func(old, now *Tree)) {
 	}
 }
 
-// Diff lists the changes that lead from a to b. The removed znodes come first,
-// children before their parents. The added and updated ones follow in order.
-// change makes each element: old is zero for an added znode, and now for a
-// removed one.
+// Diff lists the changes that turn a into b. Removed znodes come first, with
+// children before their parents. Added and updated znodes follow in path order.
+// Diff builds each element of the list by calling change, with a zero old for
+// an added znode, and a zero now for a removed znode.
 //
-// It compares zxids, because the versions start again when a znode is created
-// again. Such a znode is both removed and added.
+// A znode that was deleted and created again is reported as both removed and
+// added. Diff detects this by comparing zxids, because version numbers start
+// over when a znode is recreated.
 func Diff[C any](a, b *Tree, change func(old, now zk.Znode) C) []C {
 	var removed, rest []C
 	differ(a, b, func(old, now *Tree) {

@@ -11,6 +11,7 @@ import (
 	"go/parser"
 	"go/token"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -367,14 +368,33 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			t.Errorf("%q, want %q", seen, want)
 		}
 	},
-	"followChanges": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
-		given(t, ctx, m, "/app/routes/a", "1")
-		wants(t, followChanges(ctx, m, 0, func(u zk.Update) error {
-			if !u.Snapshot || len(u.Changes) != 2 {
-				t.Errorf("got %+v, want a snapshot of two znodes", u)
+	"mirrorTree": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		s, err := m.Session(ctx)
+		must(t, err)
+		writeOnly := zk.OpenACL()
+		writeOnly[0].Perm &^= zk.PermRead
+		var cursor zk.Zxid
+		mirror := map[string]string{}
+		for _, step := range []struct {
+			ops  []zk.Op
+			want map[string]string
+		}{
+			{[]zk.Op{zk.OpCreate("/app/a", []byte("1"), zk.Parents)}, map[string]string{"/app": "", "/app/a": "1"}},
+			{
+				[]zk.Op{zk.OpCreate("/app/b", []byte("2"), zk.Persistent), zk.OpDelete("/app/a", 0)},
+				map[string]string{"/app": "", "/app/b": "2"},
+			},
+			{[]zk.Op{zk.OpSetACL("/app/b", writeOnly, zk.AnyVersion)}, map[string]string{"/app": ""}},
+			{[]zk.Op{zk.OpSetACL("/app/b", zk.OpenACL(), zk.AnyVersion)}, map[string]string{"/app": "", "/app/b": "2"}},
+		} {
+			_, err := s.Txn(ctx, step.ops...)
+			must(t, err)
+			following, stop := context.WithCancel(ctx)
+			err = mirrorTree(following, m, cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
+			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
+				t.Errorf("%v, the mirror is %q; want an end with the context, and %q", err, mirror, step.want)
 			}
-			return errEnough
-		}), errEnough)
+		}
 	},
 	"beThere, whoIsThere": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		s := given(t, ctx, m, "/app/workers", "")

@@ -9,7 +9,6 @@ import (
 	"go/parser"
 	"go/token"
 	"log"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -141,57 +140,6 @@ func TestWatchLoopOutlastsAWrongACL(t *testing.T) {
 		stop()
 		if err := <-ended; !recipes.Ended(watching, err) || strings.Join(seen, " ") != "old new" {
 			t.Errorf("%v, saw %q; want an end with the context, after old and new", err, seen)
-		}
-	})
-}
-
-func mirrorTree(ctx context.Context, m *zk.Member, cursor zk.Zxid, mirror map[string]string, save func(zk.Zxid)) error {
-	for update, err := range recipes.Follow(ctx, m, "/app", zk.FeedOptions{After: cursor, Snapshot: true}) {
-		if err != nil {
-			return err
-		}
-		if update.Snapshot { // the whole subtree follows
-			clear(mirror)
-		}
-		for _, c := range update.Changes {
-			if c.Gone() { // deleted, or no longer readable
-				delete(mirror, c.Path)
-			} else {
-				mirror[c.Path] = c.Data
-			}
-		}
-		save(update.Zxid) // the next cursor for this mirror; an empty one starts at 0
-	}
-	return nil
-}
-
-func TestMirrorResumes(t *testing.T) {
-	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s, err := c.Member(0).Session(ctx)
-		must(t, err)
-		writeOnly := zk.OpenACL()
-		writeOnly[0].Perm &^= zk.PermRead
-		var cursor zk.Zxid
-		mirror := map[string]string{}
-		for _, step := range []struct {
-			ops  []zk.Op
-			want map[string]string
-		}{
-			{[]zk.Op{zk.OpCreate("/app/a", []byte("1"), zk.Parents)}, map[string]string{"/app": "", "/app/a": "1"}},
-			{
-				[]zk.Op{zk.OpCreate("/app/b", []byte("2"), zk.Persistent), zk.OpDelete("/app/a", 0)},
-				map[string]string{"/app": "", "/app/b": "2"},
-			},
-			{[]zk.Op{zk.OpSetACL("/app/b", writeOnly, zk.AnyVersion)}, map[string]string{"/app": ""}},
-			{[]zk.Op{zk.OpSetACL("/app/b", zk.OpenACL(), zk.AnyVersion)}, map[string]string{"/app": "", "/app/b": "2"}},
-		} {
-			_, err := s.Txn(ctx, step.ops...)
-			must(t, err)
-			following, stop := context.WithCancel(ctx)
-			err = mirrorTree(following, c.Member(0), cursor, mirror, func(z zk.Zxid) { cursor = z; stop() })
-			if !recipes.Ended(following, err) || !maps.Equal(mirror, step.want) {
-				t.Errorf("%v, the mirror is %q; want an end with the context, and %q", err, mirror, step.want)
-			}
 		}
 	})
 }

@@ -12,32 +12,33 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// contender is our znode in a wait queue, or among the holders of a semaphore.
-// It may consist of several znodes that one transaction created, which are then
-// treated as one.
+// contender is the znode that represents one caller in a wait queue, or among
+// the holders of a semaphore. A contender can also consist of several znodes
+// that were created in one transaction, which are then treated as a unit.
 type contender struct {
 	s     *zk.Session
 	path  string
 	token zk.Token
-	more  []string // further znodes that were created with the one at path
+	more  []string // the paths of any other znodes created in the same transaction
 }
 
 // createContender runs a transaction whose last operation creates the
-// contender's znode. If it returns an error, no znode remains: if ctx is done
-// before the outcome is known, a znode that is created late is deleted at once
-// (E10).
+// contender's znode. If it returns an error, no znode is left behind. In
+// particular, if ctx is done before the outcome is known and the transaction
+// succeeds later, the znode is deleted as soon as that result arrives (E10).
 func createContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*contender, error) {
 	return createContenderN(ctx, s, 1, steps...)
 }
 
-// createContenderN is createContender for n znodes, which the last n operations
-// create.
+// createContenderN is like createContender for a contender with n znodes, which
+// the last n operations create.
 func createContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*contender, error) {
 	return createContenderUndo(ctx, s, n, nil, steps...)
 }
 
-// createContenderUndo is createContenderN that applies undo when it deletes a
-// znode that was created late.
+// createContenderUndo is like createContenderN. If the transaction succeeds
+// after the caller has stopped waiting, the cleanup that deletes the znodes
+// also applies the operations in undo.
 func createContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op, steps ...zk.Op) (*contender, error) {
 	made := func(results []zk.Result) *contender {
 		results = results[len(results)-n:]
@@ -54,8 +55,8 @@ func createContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op
 	}, steps...)
 	if err != nil {
 		if e, ok := errors.AsType[*zk.Error](err); ok && ctx.Err() != nil && e.Code == zk.ErrUnavailable {
-			// The error leaves out MaybeApplied, because the callback above
-			// deletes a znode that is created late.
+			// Return the error without MaybeApplied. Even if the transaction
+			// does succeed later, the callback above deletes the znode again.
 			return nil, &zk.Error{Op: e.Op, Path: steps[len(steps)-1].Path(), Code: e.Code, Err: e.Err}
 		}
 		return nil, preferContextError(ctx, err)
@@ -74,7 +75,8 @@ func (c *contender) znodes() []contender {
 
 func (c *contender) guard() zk.Op { return zk.OpCheckCreated(c.path, c.token) }
 
-// guards make a transaction fail unless all the znodes are there.
+// guards returns the preconditions that make a transaction fail unless all of
+// c's znodes still exist.
 func (c *contender) guards() (steps []zk.Op) {
 	for _, z := range c.znodes() {
 		steps = append(steps, z.guard())
@@ -82,8 +84,8 @@ func (c *contender) guards() (steps []zk.Op) {
 	return steps
 }
 
-// deleteOps returns the operations that delete these incarnations of the
-// znodes.
+// deleteOps returns the operations that delete c's znodes. They include guards,
+// so they never delete a newer znode that has the same path.
 func (c *contender) deleteOps() []zk.Op {
 	steps := c.guards()
 	for _, z := range c.znodes() {
@@ -92,12 +94,14 @@ func (c *contender) deleteOps() []zk.Op {
 	return steps
 }
 
-// remove deletes these incarnations of the znodes, and applies extra in the
-// same transaction if it can. It returns nil if they are already gone.
+// remove deletes c's znodes, but never a newer znode that has the same path. If
+// possible, it applies the operations in extra in the same transaction. It
+// returns nil if the znodes are already gone.
 //
-// If one of them is gone, or their paths are too long for one transaction, the
-// others go in several. The znode at c.path goes first, so no lock is free while
-// Held.Guard still passes.
+// If one of the znodes is already gone, or their paths are too long for one
+// transaction, remove deletes them in several transactions. It deletes the
+// znode at c.path first, because Held.Guard checks only that znode, and must
+// not pass once any of the locks is free.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	if len(extra) > 0 {
 		if done, err := c.removeWith(ctx, extra); done {
@@ -115,57 +119,67 @@ func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	})
 }
 
-// removeWith tries to delete the znodes together with extra. It is not done if some must still go.
+// removeWith tries to delete c's znodes and apply extra in one transaction. It
+// reports done as false if the caller still has to delete some of the znodes.
 func (c *contender) removeWith(ctx context.Context, extra []zk.Op) (done bool, err error) {
 	own := c.deleteOps()
 	_, err = c.s.Txn(ctx, append(own, extra...)...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
-	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || overLimit(err) { // extra has failed
+	// The operations in extra made the transaction fail, so the caller must
+	// delete the znodes without them.
+	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || overLimit(err) {
 		return false, nil
 	}
-	if errors.Is(err, zk.ErrGuard) { // one znode is gone
+	if errors.Is(err, zk.ErrGuard) { // one of the znodes is already gone
 		return len(c.more) == 0, nil
 	}
 	return true, err
 }
 
-// deleteTogether deletes these incarnations of the znodes in one transaction.
+// deleteTogether deletes the given znodes in one transaction, which fails if
+// any of them has been deleted or replaced.
 func deleteTogether(ctx context.Context, s *zk.Session, znodes []contender) error {
 	var guards, deletes []zk.Op
 	for _, z := range znodes {
 		guards, deletes = append(guards, z.guard()), append(deletes, zk.OpDelete(z.path, zk.AnyVersion))
 	}
 	_, err := s.Txn(ctx, append(guards, deletes...)...)
-	// MaxTxnOps does not count the guards of a session, so this takes no more
-	// operations than the creation. But it hides why a guard has failed.
+	// If the transaction is too large, attach the guards to the session
+	// instead. MaxTxnOps does not count a session's guards, so the deletion
+	// then needs no more operations than creating the znodes did. This is only
+	// the fallback, because the resulting error does not say why a guard
+	// failed.
 	if tooLarge(err) {
 		_, err = s.Guarded(nil, guards...).Txn(ctx, deletes...)
 	}
 	return err
 }
 
-// guardFailed reports whether a guard of a transaction, or of its session, has failed.
+// guardFailed reports whether a transaction was rejected by one of its own
+// guards, or by a guard attached to its session.
 func guardFailed(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrRolledBack)
 }
 
-// removeDetached is remove without a deadline. It returns at the latest when
-// the session ends, which deletes the znode too. If an ACL refuses the removal,
-// it returns that error, and keeps trying in the background.
+// removeDetached is like remove, but has no deadline. It returns at the latest
+// when the session ends, which also deletes the znodes. If an ACL denies the
+// deletion, removeDetached returns that error, and keeps retrying in the
+// background.
 func (c *contender) removeDetached(extra ...zk.Op) error {
 	err := c.awaitRemoval(extra)
 	if noAuth(err) {
-		own := *c // the caller may reuse c
+		own := *c // make a copy, because the caller may reuse c
 		own.s.Logger().Warn(refusedRemoval, "path", own.path, "err", err)
 		go outlastRefusal(context.Background(), own.s, func() error { return own.awaitRemoval(extra) })
 	}
 	return err
 }
 
-// awaitRemoval is one attempt of removeDetached.
+// awaitRemoval makes one attempt to delete c's znodes, without a deadline. The
+// end of the session counts as success.
 func (c *contender) awaitRemoval(extra []zk.Op) error {
-	// With a context that can be canceled, the write waits when too many are
-	// pending. With context.Background it would fail.
+	// Use a cancelable context, so that the write waits if too many writes are
+	// pending. With context.Background, it would fail instead.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if err := c.remove(ctx, extra...); !sessionOver(err) {
@@ -174,12 +188,13 @@ func (c *contender) awaitRemoval(extra []zk.Op) error {
 	return nil
 }
 
-// removeAsync is removeDetached in the background, for a caller that has
+// removeAsync runs removeDetached in the background, for a caller that has
 // stopped waiting.
 func (c *contender) removeAsync(extra ...zk.Op) { go c.removeDetached(extra...) }
 
-// check returns nil if the znode is there and ours; its name is not enough,
-// because an earlier session of this process may have created it.
+// check returns ErrBroken unless st is the Stat of the very znode that c
+// created. A matching path is not proof of that, because an earlier session of
+// this process may have created a znode with the same name.
 func (c *contender) check(st zk.Stat) error {
 	if zk.Token(st.Czxid) != c.token || st.EphemeralOwner != c.s.ID() {
 		return ErrBroken
@@ -187,19 +202,26 @@ func (c *contender) check(st zk.Stat) error {
 	return nil
 }
 
-// wakeup lists the events that make a contender check again, besides a change
-// of its own znode.
+// wakeup lists the events that make a waiting contender check its condition
+// again. A change to the contender's own znode always does so, and is not
+// listed here.
 type wakeup struct {
-	changed [2]<-chan zk.Event // unused entries are nil
-	after   time.Duration      // 0: no timer
+	changed [2]<-chan zk.Event // watches to wait on; unused entries are nil
+	after   time.Duration      // check again after this long; 0 means no timer
 	deleted func()             // called if changed[0] reports a deletion; may be nil
-	overdue bool               // there is nothing to wait for only because those ahead have timed out
+
+	// overdue means that there are still contenders ahead, which no longer
+	// block only because they are older than waitQueue.timeout.
+	overdue bool
 }
 
-// awaitCondition calls check until it reports done, and again whenever c's
-// znode changes or check's wakeup fires. The watches that check sets on its
-// context end before the next call. The error is check's, or says that the
-// znode, the session or ctx is done.
+// awaitCondition calls check repeatedly until it reports done. Between calls,
+// it waits until c's znode changes or the wakeup that check returned fires. The
+// context passed to check is canceled before the next call, which removes any
+// watches that check has set.
+//
+// awaitCondition fails if check returns an error, c's znode is deleted, the
+// session ends or ctx is done.
 func (c *contender) awaitCondition(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) error {
@@ -214,8 +236,10 @@ func (c *contender) awaitCondition(
 	}
 }
 
-// notAcquired is waitError. If ctx has ended the wait, it adds whether a holder
-// or a suspension was in the way.
+// notAcquired converts the error that ended a wait, as waitError does. If the
+// wait ended because ctx is done, it also adds why the caller was still
+// waiting: zk.ErrSuspended if the session is not active, and otherwise
+// ErrNotAcquired.
 func (c *contender) notAcquired(ctx context.Context, err error) error {
 	if err = c.waitError(ctx, err); ctx.Err() == nil || sessionOver(err) {
 		return err
@@ -246,7 +270,8 @@ func (c *contender) checkCondition(
 	return false, awaitWakeup(ctx, w, own)
 }
 
-// awaitWakeup returns when w or own fires, or with ctx's error.
+// awaitWakeup blocks until one of w's events occurs or the channel own
+// delivers. If ctx is done first, it returns the context's error.
 func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	var due <-chan time.Time
 	if w.after > 0 {
@@ -268,12 +293,16 @@ func awaitWakeup[T any](ctx context.Context, w wakeup, own <-chan T) error {
 	return nil
 }
 
-// awaitAndGrant is awaitCondition followed by awaitGrant. It sets the grant's watch
-// before it waits, which saves a client two round trips in each handoff.
+// awaitAndGrant waits until check reports done and then returns the grant, like
+// awaitCondition followed by awaitGrant. Unlike that pair, it sets the grant's
+// watch before it starts waiting, which saves a client two round trips each
+// time a lock changes hands.
 func (c *contender) awaitAndGrant(
 	ctx context.Context, check func(watching context.Context) (done bool, w wakeup, err error),
 ) (*grant, error) {
-	for done := false; ; { // done outlasts a suspension, because c keeps its place
+	// done is kept while the session is suspended, because c keeps its place in
+	// the wait queue.
+	for done := false; ; {
 		r, err := watchContender(ctx, *c)
 		if errors.Is(err, zk.ErrSuspended) {
 			if err = awaitActive(ctx, c.s); err == nil {
@@ -291,7 +320,7 @@ func (c *contender) awaitAndGrant(
 			}
 			cancel()
 		}
-		// The lease is checked last, as in awaitGrant.
+		// Check the session's lease last, for the reason given at awaitGrant.
 		if done && err == nil && c.s.State() == zk.StateActive && r.ctx.Err() == nil {
 			r.begin()
 			return r, nil
@@ -303,16 +332,17 @@ func (c *contender) awaitAndGrant(
 	}
 }
 
-// strayError reports a znode that blocks others and that no session owns, so
-// that it never goes away.
+// strayError returns the error for a stray znode, meaning one that blocks other
+// contenders but is not owned by any session, and so is never deleted
+// automatically.
 func strayError(path string) error {
 	return fmt.Errorf("%w: %s is in the way and is not ephemeral: delete it",
 		ErrMismatch, path)
 }
 
-// acquire returns the grant once no predecessor blocks c and the session's
-// lease is valid. It watches c's znode and the nearest predecessor, and does
-// not poll.
+// acquire waits until no predecessor blocks c and the session's lease is valid,
+// and then returns the grant. It watches c's own znode and its nearest
+// predecessor, and does not poll.
 func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 	return c.awaitAndGrant(ctx, func(watching context.Context) (bool, wakeup, error) {
 		blocked, w, err := l.watchPredecessor(watching, c)
@@ -320,9 +350,10 @@ func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 	})
 }
 
-// awaitGrant returns the grant of a contender that has no predecessor left,
-// waiting for a valid lease if necessary. The lease is checked last, so a
-// lagging member can delay a grant but never make a wrong one.
+// awaitGrant returns the grant for a contender that has no predecessor left. If
+// the session is suspended, it first waits until the session has a valid lease
+// again. The lease is checked after everything else, so a member that lags
+// behind can delay a grant, but can never grant one wrongly.
 func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
 		r, err := newGrant(ctx, *c)
@@ -338,8 +369,8 @@ func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	}
 }
 
-// held returns a Held for r. If err is not nil, it removes c from the wait
-// queue instead.
+// held returns a Held for grant r if err is nil. Otherwise it deletes c's
+// znodes in the background and returns err.
 func (c *contender) held(r *grant, err error) (*Held, error) {
 	if err != nil {
 		c.removeAsync()
@@ -348,10 +379,12 @@ func (c *contender) held(r *grant, err error) (*Held, error) {
 	return &Held{grant: r}, nil
 }
 
-// waitError turns the error that ended a wait into the one for the caller.
+// waitError converts the error that ended a wait into the error to return to
+// the caller. If c's znode is gone, that is the session's error if the session
+// has ended, and otherwise ErrBroken.
 func (c *contender) waitError(ctx context.Context, err error) error {
 	if noNode(err) || errors.Is(err, ErrBroken) {
-		// The znode may have been deleted with the session.
+		// The znode may have been deleted because its session ended.
 		if _, err := c.s.Session(context.Background()); err != nil {
 			return err
 		}
@@ -360,8 +393,8 @@ func (c *contender) waitError(ctx context.Context, err error) error {
 	return endOfWait(ctx, c.s, err)
 }
 
-// awaitActive returns once the session is active. It is the session's error if
-// it ends instead.
+// awaitActive blocks until the session is active. If the session ends instead,
+// it returns the session's error.
 func awaitActive(ctx context.Context, s *zk.Session) error {
 	for st, err := range s.States(ctx) {
 		if err != nil {

@@ -13,55 +13,76 @@ import (
 	"github.com/zk/zk"
 )
 
-// Held is a lock, lease, leadership or claim that you hold. It belongs to a
-// session and to a znode, or to several that were created together. It ends
-// when you release it, when the session's lease ends, or when one of the znodes
-// is deleted. It then stays ended, and it ends here before another contender
-// acquires it. A Held from [TimedLease] ends by the clock, and not with the
-// session.
+// Held is a handle on something that you have acquired: a lock, a lease, a
+// leadership or the claim on a job. Use it to find out whether you still hold
+// that thing ([Held.Lost], [Held.Context]), to fence your writes
+// ([Held.Fenced], [Held.Token]), and to release it ([Held.Release]).
 //
-// Valid is never true for two handles of one exclusive path at the same time,
-// as long as the clocks of two members differ by less than the lease margin in
-// a timeout. The tokens of successive grants strictly increase. If an operator
-// deletes a holder's znode, or calls [Lock.Break], the first guarantee does not
-// hold: until the holder's member has applied that, only tokens and guards
-// protect.
+// A Held is tied to a session and to a znode, or to several znodes that were
+// created together. It ends when you release it, when the session's lease runs
+// out, or when one of its znodes is deleted. Once it has ended, it never
+// becomes valid again. The Held of a [TimedLease] ends at a fixed time instead
+// of with the session.
 //
-// Cost: nothing while it is held, neither messages nor goroutines, except for
-// those of TimedLease, [Lock.Grace] and Revoked. One write releases it. All methods
-// are safe for concurrent use. Do not copy a Held: Retain makes another handle.
+// All methods are safe for concurrent use. Do not copy a Held. If you need a
+// second handle, call [Held.Retain].
+//
+// # Guarantees
+//
+// A Held ends in the holder's process before another contender can acquire the
+// same thing. For an exclusive path, [Held.Valid] is therefore never true for
+// two holders at the same time. This assumes that, within one session timeout,
+// the clocks of two members drift apart by less than the safety margin of the
+// session's lease. In addition, the fencing tokens of successive holders
+// strictly increase.
+//
+// Two holders can overlap if an operator deletes a holder's znode or calls
+// [Lock.Break]. The old Held then stays valid until its member has applied the
+// deletion, and in the meantime only fencing tokens and guards protect against
+// the old holder.
+//
+// # Cost
+//
+// Keeping a Held needs no messages and no goroutines, except with a TimedLease,
+// [Lock.Grace] or [Held.Revoked]. Releasing it takes one write.
 type Held struct {
 	_        noCopy
 	grant    *grant
 	released atomic.Bool // this handle was released
 }
 
-// grant is the state that all Helds of one acquisition share.
+// grant is the state of one acquisition of a lock, lease, leadership or claim.
+// The original Held and all handles that Retain makes from it share one grant.
 type grant struct {
 	contender
-	fence zk.Token        // what Held.Token returns
-	lease context.Context // the session's lease at the time of the grant
+	fence zk.Token        // the fencing token that Held.Token returns
+	lease context.Context // the session's lease at the time of the acquisition
 	ctx   context.Context // canceled when the grant ends
 	free  func()          // ends the grant; may be called twice
 	gone  chan struct{}   // closed when cleanUp has finished
-	stale func() error    // may report the end before ctx does; may be nil
+	stale func() error    // optional; can report the end of the grant before ctx is canceled
 
-	skipCleanUp func() bool // prevents cleanUp, or reports false if that has begun; set by begin
+	// skipCleanUp keeps cleanUp from running, or reports false if cleanUp has
+	// already started. It is set by begin.
+	skipCleanUp func() bool
 
-	acking atomic.Bool // the holder is deleting the znode, which is not a loss
+	acking atomic.Bool // the holder is deleting the znode itself, so the deletion is not a loss
 
 	mu      sync.Mutex   // guards the fields below
-	refs    int          // Helds not yet released
-	release func() error // replaces the deletion in an orderly release; may be nil
-	orderly bool         // it was released, not lost
-	err     error        // of the removal; set before gone is closed
+	refs    int          // the number of Helds that have not been released yet
+	release func() error // optional; called in an orderly release instead of deleting the znodes
+	orderly bool         // the grant ended because it was released, not because it was lost
+	err     error        // the error from deleting the znodes; set before gone is closed
 	revoked chan struct{}
 }
 
-// newGrant returns a grant that lasts while the contender's znodes exist and
-// the lease is valid. It returns zk.ErrNoNode if one of those incarnations is
-// gone, zk.ErrSuspended if the lease is not valid, or the session's error.
-// waiting limits only this call, in which a client needs its member.
+// newGrant returns a grant that lasts as long as the contender's znodes exist
+// and the session's lease is valid. It returns zk.ErrNoNode if one of the
+// znodes has been deleted or replaced, zk.ErrSuspended if the lease is not
+// valid, or the session's error.
+//
+// The context waiting bounds only this call, not the grant. The call can block
+// on a client, which has to contact its member.
 func newGrant(waiting context.Context, c contender) (*grant, error) {
 	r, err := watchContender(waiting, c)
 	if err == nil {
@@ -70,8 +91,10 @@ func newGrant(waiting context.Context, c contender) (*grant, error) {
 	return r, err
 }
 
-// watchContender is newGrant for a contender that may still have to wait. Call
-// begin once it has acquired, or else free.
+// watchContender is like newGrant, but does not start the grant, so it can be
+// used for a contender that may still have to wait. Call the grant's begin
+// method once the contender has become the holder, or its free function if the
+// contender gives up.
 func watchContender(waiting context.Context, c contender) (*grant, error) {
 	lease := c.s.Context()
 	ctx, abort := context.WithCancel(context.Background())
@@ -95,7 +118,9 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 		free()
 		return nil, checkContext(waiting, "grant", c.path)
 	}
-	if lease.Err() != nil { // a new lease may have begun, but Valid checks this one
+	// The session may have a new lease by now, but Held.Valid would check the
+	// lease that was read above, which has ended.
+	if lease.Err() != nil {
 		free()
 		return nil, opError("grant", c.path, zk.ErrSuspended)
 	}
@@ -103,7 +128,8 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 	return r, nil
 }
 
-// freeDeleted ends a grant whose holder has deleted its znode.
+// freeDeleted ends a grant whose holder has already deleted the znode, so that
+// there is nothing to clean up.
 func (r *grant) freeDeleted() {
 	if r.skipCleanUp() {
 		close(r.gone)
@@ -111,19 +137,21 @@ func (r *grant) freeDeleted() {
 	r.free()
 }
 
-// begin starts the grant: from now on, its end deletes its znodes.
+// begin starts the grant. From now on, cleanUp deletes the grant's znodes when
+// the grant ends.
 func (r *grant) begin() { r.skipCleanUp = context.AfterFunc(r.ctx, r.cleanUp) }
 
 // cleanUp deletes the znodes of a grant that has ended, unless they are already
-// gone. It runs once, in the background and without a deadline, so a holder
-// that stops waiting leaves nothing behind.
+// gone. It runs once, in the background and without a deadline, so the znodes
+// are deleted even if the holder stops waiting for the release.
 func (r *grant) cleanUp() {
 	defer close(r.gone)
-	r.free() // this ends the watches on the lease and on any other znodes of the grant
+	r.free() // stop watching the session's lease and any other znodes of the grant
 	switch cause := context.Cause(r.ctx); {
 	case sessionOver(cause), errors.Is(cause, zk.ErrNoNode) && len(r.more) == 0:
 		return
-	// A timed lease has expired or may have a new holder, so its znode stays.
+	// These causes mean that a TimedLease has expired or may have a new holder,
+	// so its znode must not be deleted.
 	case errors.Is(cause, context.DeadlineExceeded), errors.Is(cause, ErrMismatch), noAuth(cause):
 		return
 	}
@@ -139,21 +167,23 @@ func (r *grant) cleanUp() {
 	r.err = err
 }
 
-// onRelease adds operations to the transaction of an orderly release.
+// onRelease adds operations to the transaction that deletes the grant's znodes.
+// They run only if the holder releases the grant, not if the grant is lost.
 func (r *grant) onRelease(steps []zk.Op) {
 	r.setRelease(func() error { return r.contender.removeDetached(steps...) })
 }
 
-// setRelease makes an orderly release call release instead of deleting the znodes.
+// setRelease sets a function to call instead of deleting the znodes when the
+// holder releases the grant. The function is not called if the grant is lost.
 func (r *grant) setRelease(release func() error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.release = release
 }
 
-// releaseWith makes the coming end of the grant an orderly release that calls
-// release instead of deleting the znodes. It reports false, and changes
-// nothing, if h is not the only handle.
+// releaseWith marks h as released, and arranges for release to be called
+// instead of deleting the znodes. The caller must then end the grant. If h is
+// not the grant's only handle, releaseWith changes nothing and reports false.
 func (h *Held) releaseWith(release func() error) (alone bool) {
 	r := h.grant
 	r.mu.Lock()
@@ -165,9 +195,12 @@ func (h *Held) releaseWith(release func() error) (alone bool) {
 	return true
 }
 
-// lost returns nil while the grant is valid, and then why it is not.
+// lost returns nil while the grant is valid. After the grant has ended, it
+// returns ErrReleased, or ErrLost with the cause.
 func (r *grant) lost() error {
-	r.s.State() // State checks the clock, so a holder that was paused past its lease finds out now
+	// State checks the clock, so a holder that was paused past the end of its
+	// lease detects that now.
+	r.s.State()
 	var cause error
 	switch {
 	case r.ctx.Err() != nil:
@@ -186,13 +219,15 @@ func (r *grant) lost() error {
 	return fmt.Errorf("%w: %w", ErrLost, cause)
 }
 
-// Lost returns a channel that is closed when the Held ends for any reason, even
-// by a release, like a context's Done. It needs no network: a local timer
-// closes it at the end of the lease at the latest.
+// Lost returns a channel that is closed when the Held ends for any reason,
+// including a release, much like a context's Done channel. This works without
+// the network: a local timer closes the channel at the latest when the lease
+// runs out.
 func (h *Held) Lost() <-chan struct{} { return h.grant.ctx.Done() }
 
-// Err returns nil while the Held is valid, [ErrReleased] after you have released
-// it, or [ErrLost] with the cause.
+// Err returns nil while the Held is valid. It returns [ErrReleased] after you
+// have released the Held, and an error that wraps [ErrLost] and the cause if
+// the Held was lost.
 func (h *Held) Err() error {
 	if err := h.grant.lost(); err != nil {
 		return err
@@ -203,49 +238,61 @@ func (h *Held) Err() error {
 	return nil
 }
 
-// Valid reports whether you still hold it. It only looks at the local clock and
-// lease, without I/O.
+// Valid reports whether the Held has been neither lost nor released. It checks
+// only local state, such as the clock and the lease, and does no I/O.
 func (h *Held) Valid() bool { return h.Err() == nil }
 
-// Token returns the fencing token, which is the zxid of the grant's znode. It
-// strictly increases from one holder of a path to the next, forever. Send it
-// along with everything that you do outside the tree.
+// Token returns the fencing token, a number that strictly increases from one
+// holder of a path to the next, forever. It is the zxid at which the holder's
+// znode was created.
+//
+// Send the token with every request that you make to a system outside the tree.
+// That system can then reject requests from an earlier holder, which carry a
+// lower token.
 func (h *Held) Token() zk.Token { return h.grant.fence }
 
-// Session returns the session of the Held. Use [Held.Guard] in its transactions.
+// Session returns the session that the Held belongs to. Writes through that
+// session are not fenced, so add [Held.Guard] to its transactions.
 func (h *Held) Session() *zk.Session { return h.grant.s }
 
-// Path returns the znode of the Held, or the first one if it has several.
+// Path returns the path of the Held's znode. If the Held has several znodes,
+// Path returns the first.
 func (h *Held) Path() string { return h.grant.path }
 
 // Guard returns a precondition that makes a transaction fail with [zk.ErrGuard]
-// if the znode at Path is gone, or another one has taken its place. Put it
-// first. Use it with Session, or with a session of the same prefix. A Held from
-// [LockAll] or [Semaphore.AcquireN] has several znodes, and Guards returns a
-// precondition for each.
+// if the holder's znode, at [Held.Path], has been deleted or replaced. Make it
+// the first operation of the transaction. Run the transaction on
+// [Held.Session], or on another session that has the same path prefix.
+//
+// A Held from [LockAll] or [Semaphore.AcquireN] has several znodes, of which
+// Guard checks only the first. Use [Held.Guards] to check them all.
 func (h *Held) Guard() zk.Op { return h.grant.guard() }
 
-// Guards returns the preconditions that make a transaction fail with
-// [zk.ErrGuard] unless all znodes of the Held still exist: Guard, and more of its
-// kind if there are more znodes.
+// Guards is like [Held.Guard], but returns one precondition for each znode of
+// the Held. Together they make a transaction fail with [zk.ErrGuard] unless all
+// of those znodes still exist.
 func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
-// Fenced returns the session with a check of the Held in every write. Create,
-// Txn and all other writes are rejected unless you still hold it at that very
-// moment. Give it to recipes in place of a [*zk.Member], and their writes are
-// fenced too:
+// Fenced returns a view of the Held's session in which every write also checks
+// the Held. Create, Txn and all other writes are rejected unless you still hold
+// the Held at the moment when the write is applied. Pass the fenced session to
+// another recipe in place of a [*zk.Member] to fence that recipe's writes too:
 //
 //	jobs := recipes.NewCounter(h.Fenced(), "/app/jobs")
 //
-// A write that is rejected fails with the error of Err: [ErrLost], or
-// [ErrReleased]. No recipe tries it again. Reads and watches still work. What you
-// have created stays when the Held ends, and ephemerals stay as long as the
-// session. You can still release locks, claims and the like that you got
-// through it. If you take a lock through it, the Fenced of that lock checks
-// both. Its Close does nothing.
+// Once the Held has ended, writes through the fenced session fail with the same
+// error as [Held.Err], which is [ErrLost] or [ErrReleased]. No recipe retries
+// such a write. Reads and watches keep working, and you can still release
+// locks, claims and the like that you acquired through the fenced session.
 //
-// Cost: one more operation in each write for each znode of the Held, and no
-// message.
+// Znodes that you create through the fenced session are not deleted when the
+// Held ends. Ephemeral znodes last as long as the underlying session.
+//
+// If you acquire another lock through the fenced session, that lock's Fenced
+// session checks both Helds. Calling Close on a fenced session does nothing.
+//
+// Fencing adds one operation to each write for each znode of the Held, and
+// needs no additional message.
 func (h *Held) Fenced() *zk.Session {
 	r := h.grant
 	return r.s.Guarded(func(refused bool) error {
@@ -257,15 +304,20 @@ func (h *Held) Fenced() *zk.Session {
 	}, r.guards()...)
 }
 
-// errDeleted does not wrap zk.ErrNoNode, because a writer would conclude that
-// its target is missing, and create it.
+// errDeleted is the error of a fenced write after the holder's znode was
+// deleted. It deliberately does not wrap zk.ErrNoNode, because the caller would
+// conclude that the znode it was writing to is missing, and try to create it.
 var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
-// Verify asks the leader whether you still hold it, in one round trip. So it
-// notices that the znode was deleted even if this member does not know it yet.
-// It returns nil, the error of Err, or that of the read. The answer was true at
-// some time after the call began. Only a guard can tell you at the moment of a
-// write.
+// Verify checks with the ensemble's leader that you still hold the Held, which
+// takes one round trip. Unlike [Held.Valid], it detects that the holder's znode
+// was deleted even if this member has not learned of that yet. It returns nil
+// if the Held is valid, and otherwise the error of [Held.Err] or the error of
+// the read.
+//
+// A nil result means that the Held was valid at some moment after the call
+// began, but it can be lost immediately afterwards. To be sure at the moment of
+// a write, use [Held.Fenced] or [Held.Guard].
 func (h *Held) Verify(ctx context.Context) error {
 	if err := checkContext(ctx, "verify", h.grant.path); err != nil {
 		return err
@@ -282,14 +334,15 @@ func (h *Held) Verify(ctx context.Context) error {
 		if !ok || zk.Token(st.Czxid) != z.token {
 			return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
 		}
-		opts = nil // this member is now as current as the first read
+		opts = nil // the first read has brought this member up to date
 	}
 	return nil
 }
 
-// Context returns a copy of parent that also ends when the Held is lost or
-// released. The error of Err is then its cause. Call cancel when the work is
-// done. A nil parent is context.Background.
+// Context returns a copy of parent that is also canceled when the Held is lost
+// or released. In that case, context.Cause returns the error of [Held.Err].
+// Call cancel when the work is done. A nil parent is treated as
+// context.Background.
 func (h *Held) Context(parent context.Context) (ctx context.Context, cancel context.CancelFunc) {
 	if parent == nil {
 		parent = context.Background()
@@ -305,9 +358,12 @@ func (h *Held) Context(parent context.Context) (ctx context.Context, cancel cont
 	}
 }
 
-// Revoked returns a channel that is closed when another client asks the holder
-// to release, with Revoke or with Curator. This ends nothing by itself. The
-// first call starts a goroutine for each znode, which ends with the Held.
+// Revoked returns a channel that is closed when someone asks the holder to
+// release the Held, by calling [Revoke] or through Curator. The request does
+// not end the Held: it is up to you to release it.
+//
+// The first call to Revoked starts one goroutine for each znode of the Held.
+// These goroutines exit when the Held ends.
 func (h *Held) Revoked() <-chan struct{} {
 	r := h.grant
 	r.mu.Lock()
@@ -324,12 +380,12 @@ func (h *Held) Revoked() <-chan struct{} {
 }
 
 const (
-	revokeData = "__REVOKE__" // the mark that Curator writes
-	unlockData = "unlock"     // the mark that ZooKeeper's recipes page describes
+	revokeData = "__REVOKE__" // the revocation marker that Curator writes
+	unlockData = "unlock"     // the revocation marker that ZooKeeper's recipes page describes
 )
 
-// watchRevocation calls onRevoke when the znode's data becomes a revocation
-// mark.
+// watchRevocation calls onRevoke when the data of c's znode is set to a
+// revocation marker.
 func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 	watch := func() error {
 		for {
@@ -341,16 +397,18 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 				onRevoke()
 				return nil
 			}
-			<-changed // the channel is closed when ctx ends, so this cannot hang
+			<-changed // the channel is closed when ctx is done, so this cannot hang
 		}
 	}
 	outlastLimits(ctx, c.s, noRoomToFollow, c.path, func() error { return outlastRefusal(ctx, c.s, watch) })
 }
 
-// Retain returns another handle on the same lock or lease, which is held until
-// all its handles are released. Use it in code that is called under a lock and
-// wants to keep it for longer than its caller. If h has ended or was released,
-// the new handle is released too.
+// Retain returns another handle on the same lock or lease, which then stays
+// held until all of its handles have been released. Use Retain in code that is
+// called with a lock held, and needs to keep the lock after its caller has
+// released it.
+//
+// If h has already been lost or released, the new handle is not valid either.
 func (h *Held) Retain() *Held {
 	again := &Held{grant: h.grant}
 	h.grant.mu.Lock()
@@ -363,15 +421,21 @@ func (h *Held) Retain() *Held {
 	return again
 }
 
-// Release ends the Held: first here, at once, and then in the ensemble. It
-// returns nil when the znode or the session is gone, even if that was long ago.
-// It deletes only the znode that it has created itself. If ctx is done first,
-// it returns ctx's error, and the deletion continues. Call Release again to
-// wait for it. The deletion also continues after [zk.ErrNoAuth], until the ACL
-// allows it. After Retain only the last release counts.
+// Release gives up the Held. The Held ends immediately in this process, and
+// Release then deletes the holder's znode so that the next contender can
+// proceed. Release only ever deletes a znode that was created for this Held. If
+// [Held.Retain] has made other handles, only the release of the last handle has
+// these effects.
 //
-// ctx may be one that the release itself ends, such as that of Context or Do.
-// Release then waits for at most the session's timeout.
+// Release returns nil once the znode or its session is gone, even if that
+// happened long before the call. If ctx is done first, Release returns the
+// context's error and the deletion continues in the background. You can call
+// Release again to wait for it. After [zk.ErrNoAuth], the deletion is also
+// retried in the background until the ACL allows it.
+//
+// It is safe to pass a context that the release itself cancels, such as the one
+// from [Held.Context] or [Do]. Release then waits for the deletion for at most
+// the session's timeout.
 func (h *Held) Release(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("release", h.grant.path, "nil context")
@@ -398,8 +462,9 @@ func (h *Held) Release(ctx context.Context) error {
 	return r.err
 }
 
-// do runs fn while h is held, and then calls end with a context that outlives
-// ctx.
+// do calls fn with a context that is canceled when h ends, and then calls end
+// to give up h. The context passed to end is not canceled with ctx. If fn
+// panics, do releases h instead of calling end.
 func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(context.Context) error) (err error) {
 	finish := func(end func(context.Context) error) error {
 		return finishWithin(ctx, h.grant.s, h.grant.s.Timeout(), end)
@@ -417,8 +482,9 @@ func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(
 	return errors.Join(err, finish(end))
 }
 
-// withLoss adds the loss of h, if any, to the result of a function that has run
-// under h. ctx is the caller's.
+// withLoss takes the error of a function that ran while h was held, and joins
+// it with h's own error if h was lost. ctx is the caller's context, not the one
+// that the function was given.
 func (h *Held) withLoss(ctx context.Context, err error) error {
 	lost := h.Err()
 	if !errors.Is(lost, ErrLost) {
@@ -430,9 +496,9 @@ func (h *Held) withLoss(ctx context.Context, err error) error {
 	return errors.Join(err, lost)
 }
 
-// interrupted wraps the error of a function whose Held was lost. It hides
-// context.Canceled, so that the caller does not mistake the loss for the end of
-// its own context.
+// interrupted wraps the error of a function whose Held was lost while it ran.
+// It does not match context.Canceled even if the wrapped error does, so that
+// the caller does not mistake the loss for the cancellation of its own context.
 type interrupted struct{ err error }
 
 func (e *interrupted) Error() string { return e.err.Error() }
@@ -441,15 +507,18 @@ func (e *interrupted) Is(target error) bool {
 }
 func (e *interrupted) As(target any) bool { return errors.As(e.err, target) }
 
-// serve runs fn while h is held, and then releases h, in the background if that
-// takes too long. It returns fn's error, unless that results from the end of
-// ctx, or h was lost. Any error may come from a loss: a command that is killed,
-// for example, does not return the context's.
+// serve runs fn while h is held, and then releases h. If the release takes too
+// long, it continues in the background. serve reports whether h was lost.
+//
+// serve returns fn's error, except if that error only says that ctx is done, or
+// if h was lost. After a loss serve returns no error of fn at all, because the
+// loss can cause any error. For example, a subprocess that is killed when its
+// context is canceled does not return the context's error.
 func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost bool, err error) {
 	var failure error
 	loss := h.do(ctx, func(ctx context.Context) error {
 		ctx, end := context.WithCancel(ctx)
-		defer end() // fn's context ends before the release begins
+		defer end() // cancel fn's context before the release begins
 		failure = fn(ctx)
 		return nil
 	}, func(rest context.Context) error {
@@ -466,31 +535,37 @@ func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost 
 	return false, failure
 }
 
-// logInterruption logs the error of a canceled function that no caller will
-// see, unless it only repeats the cause.
+// logInterruption logs the error of a function that was canceled, for cases in
+// which that error is not returned to any caller. It skips errors that only
+// repeat the cause of the cancellation.
 func (h *Held) logInterruption(err, cause error) {
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, cause) && !isRecoverable(err) {
 		h.Session().Logger().Warn("function failed after it was canceled", "path", h.Path(), "cause", cause, "err", err)
 	}
 }
 
-// Right is what Do acquires and releases: a *Held, or a *Leadership,
-// *Membership or *Message, which embed one.
+// Right is the type constraint for what [Do] acquires and releases. It is
+// satisfied by *Held, and by *Leadership, *Membership and *Message, which embed
+// a Held.
 type Right interface{ self() *Held }
 
 func (h *Held) self() *Held { return h }
 
-// Do acquires a lock, lease or claim, calls fn, and releases it, even if fn
-// panics or ctx is done. acquire is the method that acquires it:
+// Do acquires a lock, lease or claim by calling acquire, calls fn, and then
+// releases what it acquired, even if fn panics or ctx is done. The context
+// passed to fn is canceled when the Held is lost or ctx is done. For acquire,
+// pass a method of a recipe:
 //
 //	err := recipes.Do(ctx, semaphore.Acquire, func(ctx context.Context, h *recipes.Held) error { ... })
 //
-// fn's context is canceled when the Held is lost or ctx is done. The error is
-// that of acquire. Otherwise it joins those of fn and of the release, and
-// [ErrLost] if the Held was lost before fn returned. The release waits for at
-// most the session's timeout, and then continues in the background. A message
-// that fn has not acknowledged can be received again. Do costs what acquire and
-// [Held.Release] cost.
+// If acquire fails, Do returns that error without calling fn. Otherwise it
+// joins fn's error with any error from the release, and with [ErrLost] if the
+// Held was lost before fn returned.
+//
+// Do waits for the release for at most the session's timeout, after which the
+// release continues in the background. If Do acquired a queue's [Message] and
+// fn did not acknowledge it, the message can be received again. Do adds no cost
+// to that of acquire and [Held.Release].
 func Do[R Right](
 	ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error,
 ) error {
@@ -508,7 +583,7 @@ func Do[R Right](
 	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, held) }, h.Release)
 }
 
-// Close is [Held.Release] for callers whose context is already done, as in a graceful
-// shutdown: defer h.Close(). It waits for at most the session's timeout. It is
-// idempotent.
+// Close is like [Held.Release], but takes no context, and waits for at most the
+// session's timeout. Use it, typically as defer h.Close(), where your context
+// may already be done, such as during a graceful shutdown. Close is idempotent.
 func (h *Held) Close() error { return closeWithin(h.grant.s, h.grant.s.Timeout(), h.Release) }

@@ -15,21 +15,26 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// waitQueue defines which znodes a contender must wait for.
+// waitQueue is a recipe's rule for which earlier znodes a contender must wait
+// for. It holds no state: the queue itself is a directory of sequential znodes,
+// in the order of their sequence numbers.
 type waitQueue struct {
-	// blocks reports whether an earlier znode with that name goes first. It may
-	// only look at the name.
+	// blocks reports whether the contender must wait for an earlier znode with
+	// the given name. It must only look at the name, because it may run under
+	// the lock of the member's state.
 	blocks    func(name string) bool
-	afterScan func(*slog.Logger) // called after every scan; may be nil
+	afterScan func(*slog.Logger) // optional; called after every search for a predecessor
 
 	// timeout, if not 0, is the age after which a predecessor no longer blocks.
 	timeout time.Duration
 
-	// reader says that the contender is a reader, which other readers do not block.
+	// reader is true if the contender is a reader of an RWLock, which does not
+	// wait for other readers.
 	reader bool
 }
 
-// preceding returns the nearest znode before path that blocks.
+// preceding returns the nearest znode ahead of path that the contender at path
+// must wait for.
 func (l waitQueue) preceding(ctx context.Context, s *zk.Session, path string) (zk.Znode, bool, error) {
 	if l.reader {
 		return l.precedingWriter(ctx, s, path)
@@ -37,9 +42,11 @@ func (l waitQueue) preceding(ctx context.Context, s *zk.Session, path string) (z
 	return s.Preceding(ctx, path, l.blocks)
 }
 
-// watchPredecessor finds and watches the nearest earlier znode that blocks c,
-// without listing the directory. Local reads are enough: a predecessor was
-// created earlier in the log, so it is either visible here or deleted.
+// watchPredecessor finds the nearest earlier znode that blocks c and sets a
+// watch on it, without listing the directory. Local reads are enough for this.
+// Any predecessor was created earlier in the log than c's znode, so this member
+// has already applied its creation, and a predecessor that it does not show has
+// been deleted.
 func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for {
 		nearest, blocked, err := l.preceding(watching, c.s, c.path)
@@ -52,7 +59,9 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 		if l.timeout > 0 {
 			w.after = l.timeout - c.s.Now().Sub(nearest.Stat.Ctime)
 			if w.after <= 0 {
-				return false, wakeup{overdue: true}, nil // and so are all before the nearest contender
+				// The nearest predecessor has timed out. All earlier ones are
+				// older, so they have timed out too.
+				return false, wakeup{overdue: true}, nil
 			}
 		} else if nearest.Stat.Czxid != 0 && nearest.Stat.EphemeralOwner == 0 {
 			return false, wakeup{}, strayError(nearest.Path)
@@ -65,8 +74,9 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 	}
 }
 
-// tryJoin creates a contender in dir with the operation join, if no other would
-// block it. Otherwise it returns ErrNotAcquired and leaves no znode, now or
+// tryJoin runs the operation join to create a contender in dir, provided that
+// the new contender would not have to wait. Otherwise it returns
+// ErrNotAcquired. In that case it leaves no znode behind, and none appears
 // later.
 func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*contender, error) {
 	for current := false; ; {
@@ -78,7 +88,7 @@ func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join 
 			if current {
 				return nil, ErrNotAcquired
 			}
-			if err := s.Sync(ctx); err != nil { // this member may be stale
+			if err := s.Sync(ctx); err != nil { // this member may lag, so catch up before giving up
 				return nil, preferContextError(ctx, err)
 			}
 			current = true
@@ -89,15 +99,15 @@ func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join 
 		}
 		c, err := createContender(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
 		if errors.Is(err, zk.ErrGuard) {
-			current = true // the rejected write was applied here, so this member is current
+			current = true // this member has applied the rejected write, so it is up to date
 			continue
 		}
 		return c, err
 	}
 }
 
-// scanDir reports whether dir has a contender that blocks, and otherwise
-// whether it has any children.
+// scanDir reports as busy whether dir has a contender that would block a new
+// one. If it has none, others reports whether dir has any other children.
 func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy, others bool, err error) {
 	busy, seen, err := l.scanContenders(ctx, s, dir)
 	if busy || err != nil {
@@ -110,8 +120,8 @@ func (l waitQueue) scanDir(ctx context.Context, s *zk.Session, dir string) (busy
 	return busy, !busy && st.NumChildren > 0, err
 }
 
-// scanContenders reports whether dir has a contender that blocks, and whether
-// it has seen any sequential child.
+// scanContenders reports as busy whether dir has a contender that would block a
+// new one, and as seen whether the scan came across any sequential child.
 func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string) (busy, seen bool, err error) {
 	if l.reader {
 		z, busy, err := l.firstWriter(ctx, s, dir)
@@ -135,9 +145,10 @@ func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 	return busy, seen, err
 }
 
-// tryJoinAmong is tryJoin for a directory with other children, where a guard on
-// their number cannot work. It creates the znode, and deletes it if it is
-// blocked.
+// tryJoinAmong implements tryJoin for a directory that has children which do
+// not block the contender. The usual guard, that the directory is empty, cannot
+// work there. Instead, tryJoinAmong creates the znode, and deletes it again if
+// it turns out to have a predecessor that blocks it.
 func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contender, error) {
 	c, err := createContender(ctx, s, join)
 	if err != nil {
@@ -150,9 +161,12 @@ func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) 
 	return nil, c.giveUp(ctx, err)
 }
 
-// giveUp removes a contender whose attempt has failed. It returns
-// ErrNotAcquired, or err if that is set, or the error of the removal, which
-// then continues in the background.
+// giveUp deletes the znode of a contender whose attempt to acquire without
+// waiting has failed.
+//
+// If err is nil, giveUp waits for the deletion and returns ErrNotAcquired. If
+// err is not nil, or the deletion fails, giveUp returns that error and deletes
+// the znode in the background.
 func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error {
 	if err == nil {
 		if err = c.remove(ctx, extra...); err == nil {
@@ -163,9 +177,12 @@ func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error
 	return c.waitError(ctx, err)
 }
 
-// layoutMix warns, once, that a wait queue has contenders of both Curator's and
-// kazoo's layout, or of both a Lock and an RWLock. A scan only takes note of them,
-// because it may run under the lock of the member's state.
+// layoutMix detects two configuration mistakes, and logs a warning about each
+// only once: a wait queue that has contenders in both Curator's and kazoo's
+// layout, and a path that is used by both a Lock and an RWLock.
+//
+// A scan of the wait queue only sets a flag, and the warning is logged
+// afterwards, because the scan may run under the lock of the member's state.
 type layoutMix struct {
 	what   string
 	path   string
@@ -173,11 +190,13 @@ type layoutMix struct {
 	found  atomic.Bool
 	once   sync.Once
 
-	otherLock atomic.Bool // a Lock has passed a contender of an RWLock, or the reverse
+	otherLock atomic.Bool // a Lock has overtaken a contender of an RWLock, or the reverse
 }
 
-// contends is Kind.Contends for several kinds. It also records a contender of
-// another layout than ours, and one of the other lock that it passes.
+// contends reports whether name is a contender of any of the given kinds. As a
+// side effect, it sets m.found if that contender uses a different layout than
+// m.layout, and m.otherLock if a Lock ignores a contender of an RWLock or the
+// reverse.
 func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 	for _, k := range kinds {
 		if l, ok := contenderLayout(k, name); ok {
@@ -187,7 +206,10 @@ func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 			return true
 		}
 	}
-	// A Lock's name comes this far only in an RWLock, and a writer's only in a Lock.
+	// The name is not of a kind that the caller waits for. If it belongs to a
+	// Lock, the caller must therefore be an RWLock, and if it belongs to a
+	// writer, the caller must be a Lock. A reader's name is a mistake only if
+	// the caller is a Lock, because readers ignore each other.
 	if layout.Lock.Contends(name) || layout.Write.Contends(name) ||
 		kinds[0] == layout.Lock && layout.Read.Contends(name) {
 		m.otherLock.Store(true)
@@ -212,32 +234,46 @@ func (m *layoutMix) warnIfMixed(log *slog.Logger) {
 	}
 }
 
-// Contender is a waiter or a holder, as of the moment when it was listed. It is
-// a plain value. A list lacks the contenders that an ACL hides from the caller, and
-// Holding does not take them into account.
+// Contender describes a holder or a waiter of a lock, semaphore or election. It
+// is a snapshot from the moment when it was listed, and is not updated.
+//
+// A list of Contenders leaves out those that an ACL hides from the caller, and
+// the Holding field is computed as if the hidden contenders did not exist.
 type Contender struct {
-	// Path is the contender's znode.
+	// Path is the path of the contender's znode.
 	Path string
 
-	// Seq is the number in its name, which is its place in the wait queue: lower
-	// ones go first. Never use it as a fencing token. It starts again at 0 when
-	// the directory has been reaped or deleted, and other programs may write any
-	// number.
+	// Seq is the sequence number in the znode's name, which determines the
+	// contender's place in the wait queue: lower numbers go first. Never use
+	// Seq as a fencing token. It restarts at 0 when the directory is deleted,
+	// automatically or by hand, and other programs may write any number.
 	Seq int64
 
-	// Token is the zxid that created the znode. Revoke and Lock.Break use it to
-	// find this very znode. It is also the holder's Held.Token, which strictly
-	// increases from one holder of a path to the next, forever. For a reader that
-	// was a writer (RWLock.Downgrade) it is higher than its Held.Token.
+	// Token is the zxid at which the znode was created. Revoke and Lock.Break
+	// use it to tell this znode from a later one with the same path.
+	//
+	// For a holder, Token equals its Held.Token, which strictly increases from
+	// one holder of a path to the next, forever. The exception is a reader that
+	// results from RWLock.Downgrade, whose Token here is higher than its
+	// Held.Token.
 	Token zk.Token
 
-	Session zk.SessionID // the owner of the znode; 0 if it is not ephemeral
-	Data    []byte       // the znode's: what the contender says of itself, or the mark of Revoke
-	Holding bool         // it is a holder, or will be once its own member sees the same
+	// Session is the session that owns the znode, or 0 if the znode is not
+	// ephemeral.
+	Session zk.SessionID
+
+	// Data is the znode's data. It is the contender's description of itself,
+	// unless Revoke has replaced it with a marker.
+	Data []byte
+
+	// Holding is true if the contender is a holder, or will become one as soon
+	// as its own member sees the same state of the tree.
+	Holding bool
 }
 
-// contenders lists the children of dir that are contenders, in the order of
-// their numbers, as this member knows it, and marks the holders.
+// contenders lists the children of dir whose names satisfy contends, in the
+// order of their sequence numbers, and marks the holders among them. The list
+// shows only what this member knows.
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
 	err := forEachSequential(ctx, s, dir, func(z zk.Znode) bool {
@@ -257,13 +293,14 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 		return nil, preferContextError(ctx, err)
 	}
 	for i := range layout.Holders(list, func(c Contender) string { return zkpath.Base(c.Path) }) {
-		list[i].Holding = list[i].Session != 0 // a znode without a session holds nothing
+		list[i].Holding = list[i].Session != 0 // a znode that no session owns is never a holder
 	}
 	return list, nil
 }
 
-// contenderData returns the data of a contender's znode: the user's, or by
-// default the ids of the member and the session.
+// contenderData returns the data for a contender's znode. That is the user's
+// data if it is not nil, and otherwise a label with the IDs of the member and
+// the session.
 func contenderData(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data

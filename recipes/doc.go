@@ -1,29 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package recipes has distributed locks, leader election, cron jobs, job
-// queues, shards, configuration and more, for goroutines of one process or of
-// all processes of an ensemble.
+// Package recipes provides distributed locks, leader election, job queues, cron
+// jobs, sharding, shared configuration and more, built on zk's replicated tree.
+// Each of these building blocks is called a recipe. A recipe coordinates
+// everyone who uses the same path in the tree, whether they are goroutines in
+// one process or instances on different machines.
 //
-// Put [Again] around work that should resume after a network partition, and ask
-// [Ended] before you log an error. The guides in docs have a few lines of code
-// for each problem. In the code below, m is a *zk.Member.
+// The sections below introduce the recipes, followed by the rules and errors
+// that they have in common. In the examples, m is a *zk.Member. The guides in
+// the docs directory have a few lines of code for each common task.
+//
+// Two helpers are useful with most recipes. Wrap work in [Again] if it should
+// resume after a network partition, and call [Ended] before you log an error,
+// to skip errors that only say that your context is done.
 //
 // # Locks
 //
-// Begin with [Lock], for work that only one caller may do at a time.
+// Use [Lock] for work that only one caller may do at a time.
 //
 //	lock := recipes.NewLock(m, "/jobs/report")
 //	err := lock.Do(ctx, func(ctx context.Context, h *recipes.Held) error {
 //		return report(ctx) // ctx is canceled when the lock is lost
 //	})
 //
-// [RWLock] admits many readers, and [Semaphore] at most N holders. [LockAll] takes
-// several locks at once. [KeyedLock] locks and unlocks by name, and [TimedLease]
-// lasts for a fixed time.
+// [RWLock] allows many readers or one writer, and [Semaphore] allows at most N
+// holders. [LockAll] acquires several locks together. [KeyedLock] locks and
+// unlocks by name, and [TimedLease] is held for a fixed time.
 //
 // # Leader election
 //
-// [Election] chooses one leader, and tells the others who it is.
+// [Election] chooses one leader among your instances, and lets the others find
+// out who it is.
 //
 //	election := recipes.NewElection(m, "/scheduler")
 //	err := election.Run(ctx, []byte(addr), func(ctx context.Context, l *recipes.Leadership) error {
@@ -32,19 +39,22 @@
 //
 // # Job queues
 //
-// Begin with [Queue.Enqueue] and [Queue.Work]. They have delays, retries, order
-// by key and a dead-letter queue. Package recipes/jobs adds kinds of job.
+// Add jobs to a queue with [Queue.Enqueue], and process them with [Queue.Work].
+// Queues support delays, retries, ordering by key and a dead-letter queue.
+// Package recipes/jobs adds support for several kinds of job.
 //
 //	mail := recipes.NewQueue[string](m, "/mail")
 //	_, err := mail.Enqueue(ctx, "ada@example.com", recipes.EnqueueOptions{})
 //	err = mail.Work(ctx, 8, recipes.Retry[string]{}, send) // 8 jobs at a time
 //
-// Use [Queue.EnqueueOps] to add jobs in a transaction, and [Queue.Cancel] to end one
-// by its id. A new program needs none of the queue's methods that begin with Put.
+// Use [Queue.EnqueueOps] to add jobs as part of a transaction, and
+// [Queue.Cancel] to cancel a job by its ID. A new program does not need any of
+// the Queue methods whose names begin with Put.
 //
 // # Cron
 //
-// [Cron] runs a scheduled job once for each tick, across all instances.
+// [Cron] runs a job on a schedule. Each scheduled time, called a tick, is run
+// once across all instances.
 //
 //	job := recipes.NewCron(m, "/report", recipes.Daily(2, 30))
 //	err := job.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
@@ -53,7 +63,8 @@
 //
 // # Shards
 //
-// [Partitioner] gives each shard to one instance, and routes requests to it.
+// [Partitioner] assigns each shard to one instance, and routes requests to the
+// instance that has the shard.
 //
 //	p := recipes.NewPartitioner(m, "/shards", m.ID(), []string{"a", "b", "c"})
 //	err := p.Run(ctx, func(ctx context.Context, shard string, h *recipes.Held) error {
@@ -62,141 +73,178 @@
 //
 // # Configuration and shared data
 //
-// Begin with [Value.Live], which keeps a value up to date in memory.
+// Use [Value.Live] to keep an up-to-date copy of a shared value in memory.
 //
 //	live, err := recipes.NewValue[Config](m, "/config").Live(ctx)
 //	...
 //	config := live.Get() // takes no I/O
 //
-// [Cache] copies a whole subtree, and [Follow] delivers every change. [Counter]
-// counts. [Rate] admits N events a second, and after a quiet time a burst of N more.
-// [Atomically] runs a transaction that reads before it writes. [Tree] confines
-// recipes to a subtree.
+// Other recipes for shared data are:
+//
+//   - [Cache] keeps a copy of a whole subtree, and [Follow] delivers every
+//     change.
+//   - [Counter] is a shared counter.
+//   - [Rate] is a rate limiter. It allows N events a second, plus a burst of N
+//     more after an idle period.
+//   - [Atomically] runs a read-modify-write transaction.
+//   - [Tree] confines other recipes to a subtree.
 //
 // # Services and membership
 //
-// Begin with [Registry.Offer] in a server, and [Provider.Do] in its clients.
+// For service discovery, a server announces itself with [Registry.Offer], and
+// its callers pick a server with [Provider.Do].
 //
 //	services := recipes.NewRegistry[struct{}](m, "/services")
 //	here, err := services.Offer(ctx, "search", "10.0.0.7:9000", struct{}{})
 //	search := services.Provider("search", nil) // round robin
 //
 // [Group] lists the processes that have joined it. [Presence] and [TTLPresence]
-// keep one znode alive.
+// each keep one znode alive.
 //
 // # Barriers
 //
-// [Barrier] holds others back while something is under way.
+// [Barrier] makes other processes wait while some work, such as maintenance, is
+// in progress.
 //
 //	gate := recipes.NewBarrier(m, "/maintenance")
 //	err := gate.Do(ctx, maintain) // in one process
 //	err = gate.Wait(ctx)          // in the others
 //
-// [DoubleBarrier] lets a group begin and end together, and [Latch] opens after a
-// count.
+// [DoubleBarrier] lets a group of processes start and finish together. [Latch]
+// makes callers wait until it has been counted down a given number of times.
 //
 // # Rarely needed
 //
-// [Migrate] applies each of a list of changes to the tree once. [Schema] and
-// [Model] describe the shape of the tree. [TwoPhase] lets several participants
-// commit together.
+// [Migrate] applies a list of migrations to the tree, each of them once.
+// [Schema] and [Model] describe the structure of the tree. [TwoPhase] runs a
+// two-phase commit among several participants.
 //
 // # Creating a recipe
 //
-// A recipe is a struct with exported fields for its options, and a constructor
-// that takes what is required. Set options before the first call, and do not
-// change them afterwards. Give it the *zk.Member: each call then uses the
-// member's live session, and the recipe continues after an expiry. A recipe
-// made with a *zk.Session ends with that session.
+// A recipe is a struct whose exported fields are its options, with a
+// constructor that takes the required ones. Set any other options before the
+// first call, and do not change them afterwards.
 //
-// Path is the znode of the recipe, which the descriptions of layouts call PATH.
-// Znodes below it, and its siblings with a suffix, belong to the recipe.
+// Create recipes with the *zk.Member. Each call then uses the member's current
+// session, so the recipe keeps working after a session expires. A recipe that
+// is created with a *zk.Session stops working when that session ends.
 //
-// All methods are safe for concurrent use. What they return by value, such as a
-// [Contender] or a [Leader], is a copy. A recipe keeps a goroutine only where its
-// comment says so; in the background it removes znodes whose owner is done with
-// them.
+// A recipe's Path field names its znode, which the documentation of each recipe
+// writes as PATH. The recipe also owns the znodes below PATH, and the siblings
+// whose names are PATH plus a suffix, such as PATH-grace.
+//
+// All methods are safe for concurrent use. Structs that they return by value,
+// such as a [Contender] or a [Leader], are copies. A recipe keeps a goroutine
+// running only if its documentation says so, apart from the background work of
+// deleting znodes that their owner no longer needs.
 //
 // # Costs
 //
-// Each recipe states its cost on a member, where a read or a watch is local and
-// sends no message. On a client, such as a *zk.Remote, each of them is a round
-// trip to a member. So keep hot data in a [Cache] or a [Live] there.
+// The documentation of each recipe states its cost on a member, where reads and
+// watches are local and send no messages. On a client, such as a *zk.Remote,
+// every read and every watch is a round trip to a member, so a client should
+// keep frequently read data in a [Cache] or a [Live].
 //
-// # Errors of every read
+// # Read errors
 //
-//   - [zk.ErrBadArguments]: the context or the session is nil, or the path or an
-//     option is invalid. A constructor checks nothing.
+// Any call that reads the tree can return these errors, which the documentation
+// calls "the usual read errors":
+//
+//   - [zk.ErrBadArguments] if the context or the session is nil, or if the path
+//     or an option is invalid. Constructors do not validate their arguments, so
+//     this error comes from the calls that follow.
 //   - The context's error, or its cause.
-//   - [zk.ErrSessionExpired], [zk.ErrSessionMoved] or [zk.ErrClosed]: the session
-//     or the member has ended.
-//   - [zk.ErrNoAuth]: an ACL forbids the call.
+//   - [zk.ErrSessionExpired], [zk.ErrSessionMoved] or [zk.ErrClosed] if the
+//     session has ended or the member is closed.
+//   - [zk.ErrNoAuth] if an ACL forbids the call.
 //
-// # Errors of every write
+// # Write errors
 //
-// A write has the errors of every read, and those that package zk lists for every
-// write. The usual ones are:
+// Any call that writes to the tree can return "the usual write errors". These
+// are the read errors above, plus the errors that package zk lists under "Write
+// errors". The most common ones are:
 //
 //   - [zk.ErrUnavailable], which wraps the context's error.
-//   - [zk.ErrQuotaExceeded] or [zk.ErrNoSpace]: a quota, the tree or a disk is full.
-//   - [zk.ErrTooLarge] or [zk.ErrThrottled]: the write exceeds a limit.
+//   - [zk.ErrQuotaExceeded] or [zk.ErrNoSpace] if a quota is used up, or the
+//     tree or a disk is full.
+//   - [zk.ErrTooLarge] or [zk.ErrThrottled] if the write exceeds a limit.
 //
-// A call that failed has done nothing, unless [zk.MaybeApplied] says that the
-// outcome is unknown.
+// A call that returns an error has had no effect, unless [zk.MaybeApplied]
+// reports that its outcome is unknown.
 //
 // # Limits do not end a loop
 //
-// A call that runs until its context ends does not return the refusal of a full tree,
-// a quota or a session's limit. It logs a warning once a minute, and tries again
-// within 5 s. That holds for [Queue.Work], each Run, [Value.Live], and the iterators
-// that follow changes, such as Watch and [Queue.Messages]. It also holds for a [Cache],
-// a [Presence] and a [Registration] once they have started. The last two warn only at
-// the first refusal.
+// Some calls run until their context is done. Such a call does not return when
+// one of its operations is rejected because the tree is full, or because a
+// quota or a session's limit has been reached. Instead, it tries again within
+// 5 s, and logs a warning once a minute. This applies to:
 //
-// All other calls return the refusal, and so does [Again]. So do [Election.Run] and
-// [Partitioner.Run] if it is the error of your own function.
+//   - [Queue.Work], every Run method, and [Value.Live].
+//   - The iterators that follow changes, such as the Watch methods and
+//     [Queue.Messages].
+//   - A [Cache], a [Presence] and a [Registration], once they have started. A
+//     Presence and a Registration warn only about the first rejection.
+//
+// All other calls, including [Again], return an error when the tree is full or
+// such a limit is reached. [Election.Run] and [Partitioner.Run] also return
+// that error if it comes from the function that you passed to them.
 //
 // # Holding and losing
 //
-// A lock, an election or a semaphore returns a [Held], which ends with its
-// session. The invariant of this package is that the holder learns of the loss
-// before another can acquire: [Held.Lost] is closed, and [Held.Err] says why.
-// It stays lost, even if the session recovers. A paused holder learns of it
-// late, so fence its writes with [Held.Fenced] and [Held.Token].
+// Acquiring a lock, a leadership or a unit of a semaphore returns a [Held],
+// which you can lose, because it ends with its session. This package guarantees
+// that the holder is notified of the loss before anyone else can acquire the
+// same thing: [Held.Lost] is closed, and [Held.Err] gives the reason. A lost
+// Held stays lost, even if the session recovers.
 //
-// A context bounds the call that it is given to, never the Held that the call
-// returns: for that see [Held.Context]. A call whose context is canceled leaves
-// nothing behind. The exception is [Rate.Wait]: if it is canceled, its events stay
-// reserved, and delay later callers.
+// A holder whose process is paused notices the loss of its Held late, and may
+// keep working in the meantime. Protect against such a holder by fencing its
+// writes with [Held.Fenced] and [Held.Token].
+//
+// The context that you pass to a call such as Acquire bounds only that call.
+// Canceling the context later does not release the Held that the call returned.
+// For a context that is tied to the Held, see [Held.Context].
+//
+// A call whose context is canceled leaves nothing behind in the tree. The
+// exception is [Rate.Wait]: if it is canceled, the events that it has reserved
+// stay reserved, and delay later callers.
 //
 // # Exceptions to the common rules
 //
-// All recipes follow the [common rules], except in these cases:
+// All recipes follow the [common rules], with these exceptions:
 //
-//   - If somebody breaks a lock, its function is canceled just afterwards. If
-//     somebody lifts a barrier, its function goes on.
-//   - A wait that times out matches zk.ErrUnavailable if its context ends in
-//     the first few round trips, or if the outcome of a write is unknown.
-//   - Between two waits you have no place in a queue or at a barrier, and
-//     [Rate.Wait] reserves nothing beyond its deadline.
-//   - Locks and elections ignore another recipe's Layout, and a sequential
-//     [Presence] ignores Replace. A set, a delete and most checks ignore
-//     zk.Op.WithTTL and zk.Op.WithACL.
-//   - [Queue.Peek] takes nothing, and shows what its member knows.
-//   - Instances that disagree on a limit or a count each check the shared count
-//     against their own number. A [TimedLease] of one slot shares none with a
-//     lease of several. A [Rate] waits out what a lower one has reserved.
-//     [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner] say whose setting
-//     counts.
+//   - A function that runs under a lock is normally canceled before anyone else
+//     can get the lock. If someone breaks the lock, however, the function is
+//     canceled just afterwards. If someone lifts a barrier, the function that
+//     runs under the barrier is not canceled.
+//   - A wait that times out on a healthy ensemble normally does not match
+//     zk.ErrUnavailable. It does match if its context is done within the first
+//     few round trips, or if the outcome of a write is unknown.
+//   - You can repeat a wait that has timed out, but you do not keep your place
+//     in a queue or at a barrier between the two calls. [Rate.Wait] reserves
+//     nothing beyond its deadline.
+//   - An option that does not apply is normally rejected, but a few are
+//     ignored. Locks and elections ignore a Layout that is meant for another
+//     recipe, and a sequential [Presence] ignores Replace. Set and delete
+//     operations and most checks ignore zk.Op.WithTTL and zk.Op.WithACL.
+//   - [Queue.Peek] takes nothing from the queue, and shows only what its own
+//     member knows, which may lag behind.
+//   - If instances are configured with different limits or counts, each
+//     compares the shared count with its own setting. A [TimedLease] with one
+//     slot shares no slot with a TimedLease that has several. A [Rate] first
+//     waits out whatever a lower Rate on the same path has reserved. The
+//     documentation of [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner]
+//     says whose setting applies.
 //
 // # Sharing paths with Curator and kazoo
 //
-// Names and layouts are those of Apache Curator and kazoo, so that programs in
-// other languages can take part. Only for that do you need to set a [Layout] or an
-// [Encoding], or to use [Queue.PutID], [Queue.PutPriority], [Queue.Remove] or
-// [ShardedQueue].
+// The recipes name and arrange their znodes as the ZooKeeper libraries Apache
+// Curator (Java) and kazoo (Python) do, so that programs in other languages can
+// take part. Only if you share paths with such programs do you need to set a
+// [Layout] or an [Encoding], or to use [Queue.PutID], [Queue.PutPriority],
+// [Queue.Remove] or [ShardedQueue].
 //
-// The guarantees of each recipe are in the [specification].
+// The [specification] lists the guarantees of each recipe.
 //
 // [common rules]: https://github.com/zk/zk/blob/main/docs/recipes.md
 // [specification]: https://github.com/zk/zk/blob/main/docs/internals/spec/recipes.md

@@ -17,49 +17,82 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Election provides leader election: the earliest candidate leads until it
-// resigns or loses its session.
+// Election elects one leader among the candidates on a path. The candidate that
+// joined first is the leader until it resigns or loses its session.
 //
-// Layout: PATH/_c_UUID-latch-SEQ, ephemeral, with the candidate's value as its
-// data. PATH is a container, created with the first candidate and reaped after
-// the last. Programs that use Curator's LeaderLatch on the same path take part.
-// With Selector the names are those of Curator's LeaderSelector, and with Kazoo
-// those of kazoo's Election. We always understand all three. But those programs
-// do not understand each other, so they must not share a path.
+// Most callers should use [Election.Run], which calls a function whenever this
+// candidate is elected, and campaigns again if the leadership is lost:
 //
-// Cost: one write to become a candidate, and one to resign or to proclaim. All
-// reads are local on a member. A candidate has two local watches and is woken
-// once. An observer has one watch.
+//	election := recipes.NewElection(m, "/app/scheduler")
+//	err := election.Run(ctx, []byte(addr), func(ctx context.Context, l *recipes.Leadership) error {
+//		return schedule(ctx) // ctx is canceled if the leadership is lost
+//	})
 //
-// If a leader is paused for longer than its lease, it keeps working until it
-// checks. So write to the tree through Leadership.Fenced, and send
-// Leadership.Token with everything else. A failover of the ensemble's Raft
-// leader does not change who leads, and neither does an outage shorter than the
-// lease.
+// Each candidate supplies a value, such as its address. Any instance can read
+// the current leader's value with [Election.Leader], or follow changes with
+// [Election.Observe].
+//
+// # Losing the leadership
+//
+// A leader whose process is paused for longer than its session's lease keeps
+// working until it next checks, although another candidate may have been
+// elected by then. To guard against such a leader, write to the tree through
+// Leadership.Fenced, and send the fencing token Leadership.Token with every
+// request to another system.
+//
+// The leader of an Election is unrelated to the ensemble's Raft leader. A Raft
+// failover does not change who leads the Election, and neither does an outage
+// that is shorter than the session's lease.
+//
+// # Cost
+//
+// Becoming a candidate, resigning and [Leadership.Proclaim] take one write
+// each. On a member, all reads are local. A candidate sets two local watches
+// and is woken once. A call to Observe sets one watch.
+//
+// # Sharing an election with Curator or kazoo
+//
+// Each candidate has an ephemeral znode PATH/_c_UUID-latch-SEQ, whose data is
+// the candidate's value. PATH is a container, which is created with the first
+// candidate and deleted after the last one has gone.
+//
+// With the default Layout, programs that use Curator's LeaderLatch on the same
+// path take part in the election. Set Layout to [Selector] for Curator's
+// LeaderSelector, or to [Kazoo] for kazoo's Election. An Election recognizes
+// all three kinds of candidate, whatever its Layout. The three do not recognize
+// each other, however, so they must not share a path with each other.
 type Election struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Layout  Layout // Curator, Selector or Kazoo; any other counts as Curator
 
-	// Rest is how long Run waits, after lead has returned by itself, before it
-	// becomes a candidate again. So a process that cannot do the job leaves it to
-	// others for a while. It waits for up to half as long again. With 0 it does
-	// not wait, but still calls lead at most ten times a second.
+	// Layout selects whose naming scheme the candidates' znodes follow: Curator
+	// (the default), Selector or Kazoo. Any other value is treated as Curator.
+	Layout Layout
+
+	// Rest is how long Run waits before it campaigns again after its lead
+	// function has returned voluntarily. This lets a process that cannot do the
+	// job leave it to other candidates for a while. Run adds a random delay of
+	// up to half of Rest.
+	//
+	// If Rest is zero, Run does not wait, except that it calls lead at most ten
+	// times a second.
 	Rest time.Duration
 
 	once  sync.Once
 	mixed layoutMix
 }
 
-// NewElection returns an election at path.
+// NewElection returns an Election on the given path. It does not start a
+// campaign.
 func NewElection(s zk.SessionSource, path string) *Election {
 	return &Election{Session: s, Path: path}
 }
 
-// prefix returns the name of a new candidate. Curator's LeaderSelector uses the
-// names of a lock.
+// prefix returns the name of a new candidate's znode, without the sequence
+// number. The Selector layout uses a lock's names, because Curator's
+// LeaderSelector does.
 func (e *Election) prefix() string {
 	if e.Layout == Selector {
 		return contenderPrefix(layout.Lock, Curator)
@@ -72,7 +105,8 @@ func isCandidate(name string) bool {
 	return ok
 }
 
-// candidateLayout reports whether a name is a candidate's, and in which layout.
+// candidateLayout reports whether name is the name of a candidate's znode, and
+// if so, which layout it follows.
 func candidateLayout(name string) (Layout, bool) {
 	if l, ok := contenderLayout(layout.Latch, name); ok {
 		return l, true
@@ -80,7 +114,8 @@ func candidateLayout(name string) (Layout, bool) {
 	return Selector, layout.Lock.Contends(name)
 }
 
-// waitQueue makes a candidate wait for all earlier candidates, of any layout.
+// waitQueue returns the election's waiting rule: a candidate waits for all
+// earlier candidates, whatever their layout.
 func (e *Election) waitQueue() waitQueue {
 	e.once.Do(func() { e.mixed.what, e.mixed.path = "Election", e.Path })
 	return waitQueue{afterScan: e.mixed.warnIfMixed, blocks: func(name string) bool {
@@ -92,15 +127,23 @@ func (e *Election) waitQueue() waitQueue {
 	}}
 }
 
-// Leadership is the Held of an elected leader. Lost is closed before another
-// candidate leads.
+// Leadership is what an elected candidate holds. It embeds a [Held], whose Lost
+// channel is closed before another candidate becomes the leader.
 type Leadership struct{ *Held }
 
-// Campaign becomes a candidate, and waits to lead. Observers see value. Errors:
-// ctx's; [zk.ErrSessionExpired], at once, if the session ends; [ErrBroken] if
-// another client deletes the candidate's znode; [zk.ErrBadArguments] for a value
-// that looks like the mark of Revoke; and those of every write. On any error,
-// no candidate is left behind.
+// Campaign joins the election as a candidate, and blocks until the caller is
+// the leader or ctx is done. While the caller leads, [Election.Leader] and
+// [Election.Observe] report value. If Campaign fails, the candidate's znode is
+// removed in the background.
+//
+// Besides the context's error and the usual write errors, Campaign can return:
+//
+//   - [zk.ErrSessionExpired], as soon as the session ends.
+//   - [ErrBroken] if another client deletes the candidate's znode.
+//   - [ErrMismatch] if the candidate directly ahead of the caller is a znode
+//     that no session owns.
+//   - [zk.ErrBadArguments] if value is one of the markers that are reserved for
+//     [Revoke].
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
@@ -129,9 +172,12 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 
 func revokes(value []byte) bool { return string(value) == revokeData || string(value) == unlockData }
 
-// Proclaim replaces the leader's value. It never takes effect once another
-// candidate leads: the error is then [ErrLost] or [ErrReleased]. Other errors are
-// those of Campaign's value and of every write.
+// Proclaim replaces the value that others see for this leader. It never takes
+// effect once another candidate has become the leader, and returns [ErrLost] or
+// [ErrReleased] in that case.
+//
+// It can also return the usual write errors, and [zk.ErrBadArguments] if value
+// is one of the markers that are reserved for [Revoke].
 func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	if err := l.Err(); err != nil {
 		return err
@@ -141,28 +187,39 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 	}
 	_, err := l.Session().Txn(ctx, l.Guard(), zk.OpSet(l.Path(), value, zk.AnyVersion))
 	if lost := l.Err(); lost != nil && errors.Is(err, zk.ErrGuard) {
-		return lost // the deletion that failed the guard has also ended the leadership, so Err says why
+		// The guard failed because the znode was deleted. That deletion has
+		// also ended the leadership, so return the reason that Err gives.
+		return lost
 	}
 	return err
 }
 
-// Resign gives up the leadership, as Release does. In Run you need not call it:
-// just return from lead.
+// Resign gives up the leadership. It is the same as [Held.Release]. With
+// [Election.Run] you do not need to call Resign, because Run resigns when the
+// lead function returns.
 func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 
-// Run campaigns, and calls lead when elected. When the leadership is lost, or
-// lead returns nil, it campaigns again, in the second case after Rest. lead's
-// context is canceled when the leadership is lost, or when ctx is done. lead
-// never runs twice at the same time. When it returns, with whatever result, or
-// panics, Run gives up the leadership. Use Run with a *zk.Member: it then
-// campaigns again on the next session after an expiry. It also does so if an
-// operator has deleted its znode. If a full tree, a quota or a session's limit
-// refuses the campaign, Run logs that, waits and tries again.
+// Run campaigns in a loop, and calls lead each time the caller is elected. The
+// context passed to lead is canceled when the leadership is lost or ctx is
+// done. Run gives up the leadership whenever lead returns or panics, and it
+// never runs two calls to lead at the same time.
 //
-// It returns ctx's error when ctx is done. It returns an error of lead, unless
-// the leadership was lost: then it only logs the error. And it returns an
-// error of Campaign, unless that is such a refusal, the end of a session or
-// [ErrBroken]. No candidate is left behind.
+// Run campaigns again in these cases:
+//
+//   - The leadership was lost. If lead returns an error after the loss, Run
+//     only logs that error.
+//   - lead returned nil. Run first waits for [Election.Rest].
+//   - The session expired. Create the Election with a [*zk.Member], so that Run
+//     can continue on the member's next session.
+//   - An operator deleted the candidate's znode ([ErrBroken]).
+//   - The campaign was rejected because the tree is full, or because a quota or
+//     a session's limit has been reached. Run logs this, and waits before it
+//     tries again.
+//
+// Run returns the context's error when ctx is done. It returns earlier if lead
+// returns an error without the leadership having been lost, or if
+// [Election.Campaign] fails for a reason that Run does not retry. It leaves no
+// candidate behind.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
 		return badArgument("run", e.Path, "nil function")
@@ -196,12 +253,13 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 	}
 }
 
-// minTerm is the least time for a leadership and the pause after it, so that
-// Run does not spin.
+// minTerm is the minimum duration of one call to lead plus the pause after it.
+// It keeps Run from spinning if lead returns immediately.
 const minTerm = 100 * time.Millisecond
 
-// runTerm runs lead for one leadership, and then pauses. If it returns an
-// error, Run ends with that.
+// runTerm calls lead for one leadership, gives up the leadership, and then
+// pauses if a pause is due before the next campaign. If runTerm returns an
+// error, Run returns that error.
 func (e *Election) runTerm(
 	ctx context.Context, l *Leadership, lead func(ctx context.Context, l *Leadership) error,
 ) error {
@@ -230,15 +288,18 @@ func (e *Election) runTerm(
 	}
 }
 
-// Leader is the leader as an observer sees it.
+// Leader describes the leader of an election, as reported by [Election.Leader]
+// and [Election.Observe].
 type Leader struct {
-	Value   []byte   // of Campaign, or of the last Proclaim
-	Token   zk.Token // of the leadership; 0: there is no leader
+	Value   []byte   // the value passed to Campaign, or to the latest Proclaim
+	Token   zk.Token // the leader's fencing token, or 0 if there is no leader
 	Session zk.SessionID
 }
 
 func leaderOf(z zk.Znode) Leader {
-	if z.Stat.EphemeralOwner == 0 { // there is no candidate, or the first is a stray znode that blocks all
+	// Either there is no candidate, or the first candidate is a znode that no
+	// session owns, which blocks all the others.
+	if z.Stat.EphemeralOwner == 0 {
 		return Leader{}
 	}
 	l := Leader{Token: zk.Token(z.Stat.Czxid), Session: z.Stat.EphemeralOwner}
@@ -248,13 +309,21 @@ func leaderOf(z zk.Znode) Leader {
 	return l
 }
 
-// Leader returns the leader that this member knows. It takes two local reads, however
-// many candidates there are, and lists their names only if the leader leaves in between.
-// The error is [ErrNoLeader] if there is no leader or an ACL hides it,
-// with [ErrMismatch] if there can be none, because the first candidate is a znode
-// that no session owns; or that of a read. The leader may have lost its place
-// already. What it does with its token or guard then fails. But a Leadership of this
-// instance that is lost counts as no leader, even in a partition.
+// Leader returns the election's current leader, as far as this member knows.
+//
+// The result can be out of date: the reported leader may already have lost its
+// leadership, in which case anything that it does with its fencing token or
+// guard fails. However, if a [Leadership] of this instance has been lost,
+// Leader never reports it as the leader, even during a network partition.
+//
+// Besides the usual read errors, Leader returns [ErrNoLeader] if there is no
+// leader, or if an ACL hides the leader from the caller. The error also matches
+// [ErrMismatch] if the first candidate is a znode that no session owns, because
+// nobody can be elected while that znode exists.
+//
+// Leader takes two local reads, however many candidates there are. It lists the
+// candidates' names only if the leader's znode is deleted between those two
+// reads.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	s, err := session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
@@ -274,11 +343,15 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 	return Leader{}, ErrNoLeader
 }
 
-// Candidates lists the candidates that no ACL hides, the leader first. Data is the
-// value with which they campaigned, or which they have proclaimed. It shows what this
-// member knows, and may or may not reflect concurrent changes. It costs no
-// message, but time and memory grow with the number of candidates. If you only
-// need the leader, call Leader. Errors: those of every read.
+// Candidates lists the election's candidates in order, starting with the
+// leader. It leaves out candidates that an ACL hides from the caller.
+// [Contender.Data] is the value that each candidate passed to Campaign or
+// Proclaim. If you only need the leader, call [Election.Leader] instead.
+//
+// The list shows only what this member knows, and may or may not reflect
+// concurrent changes. On a member, Candidates needs no network message, but its
+// time and memory grow with the number of candidates. It can return the usual
+// read errors.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
@@ -287,16 +360,19 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	return contenders(ctx, s, e.Path, isCandidate)
 }
 
-// Observe yields the leader, and then every change of the leader or its value.
-// Token is 0 if there is no leader. A slow consumer skips leaders, and never
-// falls behind. Tokens never go back. It stops when ctx is done, or on a read
-// error. It stops with the session only if the election was made with a
-// [*zk.Session]; a [*zk.Member] opens another one.
+// Observe returns an iterator that yields the current leader, and yields again
+// whenever the leader or its value changes. While there is no leader, it yields
+// a Leader whose Token is 0. A slow consumer skips intermediate leaders instead
+// of falling behind, and the tokens of the yielded leaders never decrease.
 //
-// When a Leadership of this instance is lost, it yields no leader, even in a
-// partition. Of other leaders it then knows only the last.
+// The iteration ends when ctx is done or a read fails. If the Election was
+// created with a [*zk.Session], it also ends with that session, whereas with a
+// [*zk.Member] it continues on a new session. If an ACL denies any read but the
+// first, Observe yields [zk.ErrNoAuth] and continues.
 //
-// If an ACL refuses any read but the first, it yields [zk.ErrNoAuth] and continues.
+// When a [Leadership] of this instance is lost, Observe reports that there is
+// no leader, even during a network partition. If the leader is another
+// instance, a partitioned caller knows only the last leader that it saw.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		o := observer{election: e, yield: yield, seen: seenNothing}
@@ -310,23 +386,28 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	}
 }
 
-// observer is one iteration of Observe.
+// observer is the state of one range loop over Election.Observe.
 type observer struct {
 	election *Election
 	yield    func(Leader, error) bool
 	stopped  bool
-	seen     zk.Zxid    // the mzxid of the last leader yielded; 0: no leader
-	own      *candidacy // of that leader, or nil
+	seen     zk.Zxid    // the Mzxid of the last leader yielded, or 0 if "no leader" was yielded
+	own      *candidacy // that leader's candidacy if it belongs to this process, and otherwise nil
 }
 
-// These values of observer.seen are no mzxid.
+// These are special values of observer.seen, which no real Mzxid can have.
+// seenNothing means that nothing has been yielded yet, and seenRefusal that the
+// last thing yielded was zk.ErrNoAuth.
 const (
 	seenNothing zk.Zxid = -1
 	seenRefusal zk.Zxid = -2
 )
 
-// follow yields leaders until one of this process is lost. That interrupts it, because
-// a client may be waiting for a member or a session.
+// follow yields each change of leader until the iteration ends, or until the
+// last yielded leader belongs to this process and loses its leadership. In the
+// second case it yields "no leader" and returns nil, so that Observe calls it
+// again. The loss has to interrupt follow, because a client may be blocked
+// waiting for a member or a session.
 func (o *observer) follow(ctx context.Context) error {
 	e := o.election
 	following, interrupt := context.WithCancel(ctx)
@@ -346,7 +427,7 @@ func (o *observer) follow(ctx context.Context) error {
 			}
 			disarm = o.own.afterLoss(interrupt)
 			select {
-			case <-changed.events: // the channel is closed when following ends, so this cannot hang
+			case <-changed.events: // the channel is closed when following is done, so this cannot hang
 			case <-changed.poll:
 			}
 			changed.stop()
@@ -361,7 +442,9 @@ func (o *observer) follow(ctx context.Context) error {
 	return nil
 }
 
-// read is firstW. After the first result it yields the refusal of an ACL, and waits for its end.
+// read calls firstW to read and watch the first candidate. If an ACL denies the
+// read after something has already been yielded, read yields that error, and
+// then retries until the ACL allows the read again.
 func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed leaderWatch, err error) {
 	read := func() (err error) {
 		z, changed, err = o.election.firstW(ctx, s)
@@ -376,7 +459,9 @@ func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed
 	return z, changed, err
 }
 
-// show yields the first candidate if that is news.
+// show yields the first candidate z as the leader, unless z is unchanged since
+// the last yield. If z is a candidate of this process that has lost its
+// leadership, show treats that as "no leader".
 func (o *observer) show(z zk.Znode, own *candidacy) {
 	if own.over() {
 		z, own = zk.Znode{}, nil
@@ -388,7 +473,8 @@ func (o *observer) show(z zk.Znode, own *candidacy) {
 	}
 }
 
-// first reads the first candidate. Czxid is 0 if there is none, or if an ACL hides it.
+// first reads the znode of the first candidate. The result's Czxid is 0 if
+// there is no candidate, or if an ACL hides the first one.
 func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden bool, err error) {
 	if z, err = e.firstVisible(ctx, s); err != nil || z.Path == "" {
 		return z, false, err
@@ -399,7 +485,7 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden
 	return z, false, err
 }
 
-// firstVisible reads the first candidate that s may read.
+// firstVisible reads the first candidate that session s is allowed to read.
 func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
 	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
 		ok := isCandidate(zkpath.Base(z.Path))
@@ -411,8 +497,12 @@ func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Zn
 	return first, err
 }
 
-// preceded reports whether a candidate is ahead of the one at path, even if that has left.
-// A distant client that started over instead would never catch up with short leaderships.
+// preceded reports whether any candidate is ahead of the candidate at path.
+//
+// It gives an answer even if the znode at path has been deleted in the
+// meantime, so that the caller does not have to start over. If leaders change
+// quickly, a client with high latency that started over each time would never
+// get a result.
 func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
 	if _, found, err := s.Preceding(ctx, path, isCandidate); !noNode(err) {
 		return found, err
@@ -433,11 +523,16 @@ func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bo
 type leaderWatch struct {
 	events <-chan zk.Event
 	stop   func()
-	poll   <-chan time.Time // nil, unless an ACL hides the first candidate, and so its deletion
+
+	// poll is nil unless an ACL hides the first candidate. No event reports the
+	// deletion of a hidden znode, so the observer then has to poll.
+	poll <-chan time.Time
 }
 
-// firstW is first, with a watch. No candidate can get ahead of the first, so it
-// watches only that znode, or the directory if there is none or an ACL hides it.
+// firstW is like first, but also returns a watch for changes. No candidate can
+// get ahead of the first one, so it is enough to watch the first candidate's
+// znode. If there is no candidate, or an ACL hides the first one, firstW
+// watches the election's directory instead.
 func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderWatch, error) {
 	for {
 		z, err := e.firstVisible(ctx, s)
@@ -445,7 +540,8 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 			return z, leaderWatch{}, err
 		}
 		if z.Stat.Czxid != 0 {
-			// The watch is set before the check, during which the candidate may leave.
+			// Set the watch before checking for hidden predecessors, because
+			// the candidate's znode may be deleted during that check.
 			watching, stop := context.WithCancel(ctx)
 			data, st, events, err := s.GetW(watching, z.Path)
 			hidden := false
@@ -457,13 +553,15 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 			}
 			stop()
 			if noNode(err) {
-				continue // it left in between
+				continue // the candidate was deleted between the two reads
 			}
 			if err != nil {
 				return z, leaderWatch{}, err
 			}
 		}
-		w, err := s.Watch(ctx, e.Path, zk.WatchSubtree|zk.WatchAccess) // an ACL may also open a candidate
+		// Also watch for changes of access, because a new ACL may make a hidden
+		// candidate visible.
+		w, err := s.Watch(ctx, e.Path, zk.WatchSubtree|zk.WatchAccess)
 		if err != nil {
 			return z, leaderWatch{}, err
 		}

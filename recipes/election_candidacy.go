@@ -13,19 +13,25 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// candidacy is what this process knows of its own candidate beyond the tree. The
-// znode of a lost leadership stays until its deletion arrives, which in a partition
-// it does not. An observer may have another Election and another session, so the
-// candidacies belong to the process.
+// candidacy records whether one of this process's own candidates has lost its
+// leadership, so that Election.Leader and Election.Observe do not report it as
+// the leader. The tree alone cannot tell them: the old leader's znode stays in
+// this member's copy until the deletion is replicated, which does not happen
+// during a partition.
+//
+// Candidacies are kept in a process-wide table, because the code that observes
+// the election may use a different Election value and a different session than
+// the candidate.
 type candidacy struct {
 	key   candidacyKey
-	grant atomic.Pointer[grant] // from the election until end
+	grant atomic.Pointer[grant] // set from when the candidate is elected until end is called
 	lost  context.Context
 	lose  context.CancelFunc
 }
 
-// candidacyKey has a candidate's name without its number, which is unique. It has the
-// member's id too, because the members of one process share nothing.
+// candidacyKey identifies a candidacy by the name of the candidate's znode
+// without the sequence number, which is already unique. The key also includes
+// the member's ID, because several members in one process must not share state.
 type candidacyKey struct{ member, name string }
 
 func candidacyKeyOf(s *zk.Session, name string) candidacyKey {
@@ -36,8 +42,9 @@ func candidacyKeyOf(s *zk.Session, name string) candidacyKey {
 	return key
 }
 
-// maxLostCandidacies bounds those that are remembered. A session that has ended cannot
-// tell when its znode goes.
+// maxLostCandidacies is how many lost candidacies the process remembers. A
+// fixed bound is needed because a session that has ended cannot find out when
+// its znode is deleted, and so when the entry is no longer needed.
 const maxLostCandidacies = 4096
 
 var candidacies struct {
@@ -47,7 +54,8 @@ var candidacies struct {
 	lost []candidacyKey // oldest first
 }
 
-// newCandidacy comes before the znode, so that no observer sees that first.
+// newCandidacy registers a candidacy. Call it before creating the candidate's
+// znode, so that no observer can see the znode without finding its candidacy.
 func newCandidacy(s *zk.Session, prefix string) *candidacy {
 	c := &candidacy{key: candidacyKeyOf(s, prefix)}
 	c.lost, c.lose = context.WithCancel(context.Background())
@@ -55,7 +63,8 @@ func newCandidacy(s *zk.Session, prefix string) *candidacy {
 	return c
 }
 
-// candidacyOf returns nil for the znode of another process.
+// candidacyOf returns the candidacy for the candidate znode z, or nil if z
+// belongs to another process.
 func candidacyOf(s *zk.Session, z zk.Znode) *candidacy {
 	if z.Stat.Czxid == 0 {
 		return nil
@@ -65,8 +74,11 @@ func candidacyOf(s *zk.Session, z zk.Znode) *candidacy {
 	return c
 }
 
-// elected makes c end with r. A resignation that is confirmed within the lease is no
-// loss: observers go straight to the next leader.
+// elected records that candidate c has become the leader with grant r, and
+// arranges for c to end when r does. A resignation that the ensemble confirms
+// while the session's lease is still valid does not count as a loss, so
+// observers go straight to the next leader without seeing "no leader" in
+// between.
 func (c *candidacy) elected(r *grant) {
 	c.grant.Store(r)
 	context.AfterFunc(r.ctx, func() {
@@ -94,7 +106,8 @@ func (c *candidacy) end(lost bool) {
 	}
 }
 
-// over reports whether the candidate is known to have lost. c may be nil.
+// over reports whether the candidate is known to have lost its leadership. It
+// returns false if c is nil.
 func (c *candidacy) over() bool {
 	if c == nil {
 		return false
@@ -103,7 +116,8 @@ func (c *candidacy) over() bool {
 	return c.lost.Err() != nil || r != nil && errors.Is(r.lost(), ErrLost)
 }
 
-// afterLoss is context.AfterFunc for the loss of c, which may be nil.
+// afterLoss arranges for fn to run when candidacy c is lost, like
+// context.AfterFunc. If c is nil, fn never runs.
 func (c *candidacy) afterLoss(fn func()) (stop func() bool) {
 	if c == nil {
 		return func() bool { return false }

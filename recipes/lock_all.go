@@ -9,28 +9,39 @@ import (
 	"github.com/zk/zk"
 )
 
-// LockAll acquires the locks on several paths: all of them or none. Each is a
-// Lock of the default layout, and competes with all its other users. You may
-// give the paths in any order, and more than once. LockAll waits for the grace
-// of a crashed holder.
+// LockAll acquires the locks on several paths, and either gets all of them or
+// none. The paths may be given in any order, and duplicates are ignored. Each
+// lock is an ordinary [Lock] with the default layout, so LockAll competes with
+// every other user of that lock, and waits out the grace period of a crashed
+// holder (see [Lock.Grace]).
 //
-// One transaction joins all the wait queues. So two calls are in the same order
-// in every queue that they share, and never wait for each other, however their
-// paths overlap. A program that takes the same locks one by one, and holds some
-// while it waits for others, can deadlock with a LockAll as with any other
-// holder.
+// Two LockAll calls never deadlock with each other, however their paths
+// overlap. Each call joins all of its wait queues in one transaction, so the
+// two calls are in the same order in every queue that they share. However, code
+// that acquires the same locks one at a time, and holds some while it waits for
+// others, can deadlock with LockAll just as with any other holder.
 //
-// The Held has a znode on each path, and ends as a whole. If one znode is
-// deleted, Lost is closed, and the others are deleted too. Path and Guard are
-// about the first path in byte order. Put all of [Held.Guards] into a
-// transaction. The token is valid for every path: on each, the next holder's is
-// higher.
+// LockAll can return the errors of [Lock.Acquire], and [zk.ErrTooLarge] if the
+// paths do not fit into one transaction. If it fails, its znodes are removed
+// from all wait queues in the background.
 //
-// Cost: one write to acquire, one to release, and one wake-up on each path. The
-// release takes a few more if the znodes' paths add up to about 500 KiB. While it waits
-// it has a goroutine for each path. Errors are those of [Lock.Acquire], and
-// [zk.ErrTooLarge] if the paths do not fit into one transaction. On any error,
-// nothing is left in any wait queue.
+// # Using the Held
+//
+// The returned [Held] stands for all the locks together, and has one znode
+// under each path. If any of these znodes is deleted, [Held.Lost] is closed and
+// the other znodes are deleted too.
+//
+// [Held.Path] and [Held.Guard] refer only to the path that sorts first in byte
+// order, so to protect a transaction, add all of [Held.Guards] to it.
+// [Held.Token] is a valid fencing token for every path: the next holder of any
+// of the locks gets a higher token.
+//
+// # Cost
+//
+// LockAll takes one write to acquire the locks and one to release them. The
+// release takes a few more writes if the paths of the znodes add up to about
+// 500 KiB. While LockAll waits, it uses one goroutine for each path, and is
+// woken once for each path.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")
@@ -61,7 +72,7 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 }
 
 // awaitAll waits until each znode of c is first in its wait queue. It fails as
-// soon as one of them is deleted.
+// soon as any of those znodes is deleted.
 func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	waiting, cancel := context.WithCancel(ctx)
 	first := make(chan error, 2*len(locks))
@@ -70,10 +81,12 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 	defer cancel()
 	for i, z := range c.znodes() {
 		all.Go(func() {
-			var releaseOps []zk.Op // stays empty, because these locks have no grace
+			var releaseOps []zk.Op // stays empty, because these locks do not set Grace
 			err := z.awaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
 			first <- err
-			if err == nil { // keep watching for a deletion while the others wait
+			// This znode is now first in its queue. Keep watching it while the
+			// other znodes wait, in case it is deleted.
+			if err == nil {
 				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) {
 					return false, wakeup{}, nil
 				})

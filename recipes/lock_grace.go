@@ -12,33 +12,45 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// grace is the content of PATH-grace while a holder with Lock.Grace has the
-// lock. A release deletes it, so a successor that finds it knows that the
-// holder vanished, and waits. It is a sibling of the lock's znode, because that
-// container is reaped when it is empty, and the record must survive a crash.
+// grace is the grace record, which lets the next holder of a lock tell a crash
+// from a release. A holder that has set Lock.Grace stores the record as JSON in
+// the znode PATH-grace, and deletes it when it releases the lock. If the next
+// contender still finds the record, the holder must have vanished without
+// releasing, so the contender waits out the grace period.
+//
+// The record is a sibling of the lock's znode rather than a child. The lock's
+// znode is a container, which is meant to be deleted once it has no contenders,
+// whereas the record must survive the holder's crash.
 type grace struct {
 	Holder zk.Token `json:"holder"`
-	Millis int64    `json:"millis"` // to wait from the moment the vacancy was seen
-	// Until is the end of the grace in ms of the ensemble's time. The first
-	// contender that sees the vacancy sets it.
+	Millis int64    `json:"millis"` // length of the grace period, counted from when the holder is seen to be gone
+	// Until is the end of the grace period, in Unix milliseconds of the
+	// ensemble's time. It is set by the first contender that sees that the
+	// holder is gone.
 	Until int64 `json:"until,omitempty"`
 
-	exists  bool  // the znode exists, whatever it holds
-	version int32 // of the znode
-	fresh   bool  // Until is not in the tree yet
+	exists  bool  // the znode exists, even if its data is not a valid record
+	version int32 // the znode's version
+	fresh   bool  // Until was computed locally, and has not been stored yet
 }
 
 const (
 	graceSuffix = "-grace"
 
-	// graceMargin is how much longer than its grace a record lives. A time to live
-	// counts from the last write, so the holder renews it three times in that margin.
+	// graceMargin is how long the grace record's TTL exceeds the grace period.
+	// A TTL counts from the znode's last write, so a live holder rewrites the
+	// record three times per graceMargin to keep it from expiring.
 	graceMargin = time.Hour
 )
 
-// readGrace reads the record that the last holder left, if any. The caller is
-// first in the wait queue, so it has seen the vacancy. seen is the result of
-// its previous call, whose deadline is kept.
+// readGrace reads the grace record that the previous holder left behind, if
+// any. The caller must be first in the wait queue, which means that the
+// previous holder is gone. If the record has no end time yet, readGrace starts
+// the grace period now.
+//
+// seen is the result of the caller's previous call to readGrace. An end time
+// that was computed then is kept, so that reading again does not restart the
+// grace period.
 func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
 	if noNode(err) {
@@ -52,8 +64,9 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
-	// A grace ends no later than Millis from now. A later end was stored before
-	// the ensemble's time was set back, and is replaced.
+	// A grace period can end no later than Millis from now. If the record has a
+	// later end, that end was stored before the ensemble's time was set back,
+	// so replace it.
 	latest := ceilMillis(delayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
 	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
 	if g.fresh {
@@ -65,7 +78,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	return g, nil
 }
 
-// remaining returns how much of the grace is left.
+// remaining returns how much of the grace period is left.
 func (g grace) remaining(s *zk.Session) time.Duration {
 	if g.Holder == 0 {
 		return 0
@@ -73,8 +86,9 @@ func (g grace) remaining(s *zk.Session) time.Duration {
 	return time.UnixMilli(g.Until).Sub(s.Now())
 }
 
-// deadlineOps returns the operations that store the end of the grace, so that
-// it does not begin again for the next contender.
+// deadlineOps returns the operations that store the end of the grace period in
+// the record, so that the period does not restart for the next contender. It
+// returns nil if there is no new end time to store.
 func (g grace) deadlineOps(path string) []zk.Op {
 	if !g.fresh {
 		return nil
@@ -91,8 +105,10 @@ func (l *Lock) graceOf(c *contender) grace {
 	return grace{Holder: c.token, Millis: max(l.Grace.Milliseconds(), 1)}
 }
 
-// writeGrace deletes a predecessor's record, and stores ours. The first contender
-// calls it before the grant, so that the lock is never held without the record.
+// writeGrace deletes the previous holder's grace record, if there is one, and
+// stores a record for c if l.Grace is set. The first contender calls it before
+// taking the lock, so that a lock with a grace period is never held without its
+// record.
 func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err error) {
 	if l.Grace == 0 && !old.exists {
 		return nil
@@ -114,7 +130,8 @@ func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err err
 	return err
 }
 
-// renewGrace keeps the record of r from expiring, until r ends.
+// renewGrace periodically rewrites the grace record of grant r, so that the
+// record's TTL does not expire while the lock is held. It returns when r ends.
 func (l *Lock) renewGrace(r *grant) {
 	renewal := zk.OpSet(l.Path+graceSuffix, l.graceOf(&r.contender).encode(), zk.AnyVersion)
 	for wait.Sleep(r.ctx, graceMargin/3) {
@@ -128,7 +145,8 @@ func (l *Lock) renewGrace(r *grant) {
 	}
 }
 
-// clearGraceOps returns the operations that delete our grace record on release.
+// clearGraceOps returns the operations that delete this holder's grace record
+// when it releases the lock.
 func (l *Lock) clearGraceOps() []zk.Op {
 	if l.Grace <= 0 {
 		return nil

@@ -9,20 +9,25 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// handoff is how a client waits for a Lock. Once woken, a waiter must know that
-// nobody else is ahead, and that no crashed holder has left a grace. Those reads
-// cost a client two round trips, during which nobody has the lock. So it reads
-// them one handoff early: it waits for its second predecessor, and then for the
-// last.
+// handoff shortens the time that a Lock stays unused when it passes to a waiter
+// on a client, where every read is a round trip.
+//
+// Before a waiter takes the lock, it must check that no other contender is
+// ahead of it, and that no crashed holder has left a grace record. If it made
+// these two reads after its predecessor had released, nobody would hold the
+// lock for two round trips. The waiter therefore makes them early: it first
+// watches the contender two places ahead, makes the reads when only one
+// predecessor is left, and then watches that last predecessor.
 type handoff struct {
 	queue     waitQueue
 	gracePath string
 
-	first   bool // all predecessors are gone, and no new one can come
-	noGrace bool // there was no record of a grace when the last one went
+	first   bool // all predecessors are gone, and no new one can appear
+	noGrace bool // no grace record existed when the last predecessor was deleted
 }
 
-// watch does for a client what waitQueue.watchPredecessor does on a member.
+// watch reports whether an earlier contender still blocks c, and if so, what to
+// wait for. Clients use it in place of waitQueue.watchPredecessor.
 func (h *handoff) watch(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for !h.first && !blocked {
 		var nearest string
@@ -51,9 +56,11 @@ func (h *handoff) watch(watching context.Context, c *contender) (blocked bool, w
 	return blocked, w, nil
 }
 
-// watchLast watches the only predecessor, and the grace record. Events come in
-// order. So if the predecessor writes a record, that event is here by the time
-// its own znode is reported deleted.
+// watchLast watches the only remaining predecessor, and also the grace record.
+// Watch events are delivered in order, so if the predecessor writes a grace
+// record, that event arrives before the event for the deletion of the
+// predecessor's znode. The waiter then knows whether a record exists without
+// another read.
 func (h *handoff) watchLast(watching context.Context, s *zk.Session, last string) (bool, wakeup, error) {
 	_, recorded, written, err := s.ExistsW(watching, h.gracePath)
 	if err != nil {
@@ -68,7 +75,9 @@ func (h *handoff) watchLast(watching context.Context, s *zk.Session, last string
 	return blocked, w, err
 }
 
-// watchBlocker watches a predecessor, and reports whether it is still there.
+// watchBlocker sets a watch on the predecessor at path, and reports whether
+// that znode still exists. It fails with ErrMismatch if no session owns the
+// znode.
 func watchBlocker(watching context.Context, s *zk.Session, path string) (blocked bool, w wakeup, err error) {
 	var st zk.Stat
 	st, blocked, w.changed[0], err = s.ExistsW(watching, path)

@@ -14,22 +14,43 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// KeyedLock has a Lock for each key, which you lock and unlock by that key. Use
-// it where you cannot pass a Held on, as behind another library's interface with
-// Lock(name) and Unlock(name). Any string is a key, up to the length of a path.
+// KeyedLock is a set of distributed locks that you lock and unlock by key. Use
+// it where you cannot pass a [Held] around, for example to implement another
+// library's interface with Lock(name) and Unlock(name) methods. Any string is a
+// valid key, as long as the resulting path is not too long.
 //
-// A key stays locked in this KeyedLock until Unlock, even if its lock is lost,
-// for example with the session. Other instances can then have it, but other
-// callers of this KeyedLock still wait. So a late Unlock never releases the lock
-// of the next caller. Held tells you of a loss, and fences your writes. Relock
-// gets the lock back.
+//	files := recipes.NewKeyedLock(m, "/app/files")
+//	if err := files.Lock(ctx, name); err != nil {
+//		return err
+//	}
+//	defer files.Unlock(name)
 //
-// Layout: the Lock at PATH/KEY.lock, with the key escaped as by url.PathEscape.
+// A KeyedLock is not reentrant. All its methods are safe for concurrent use,
+// and a key may be unlocked by a different goroutine than the one that locked
+// it.
 //
-// Cost: that of a Lock. Callers of one KeyedLock wait for each other locally, so
-// it has one place in a key's wait queue. A key that nobody has locked or waits
-// for takes no memory, and its znode is reaped. It is not reentrant. All methods
-// are safe for concurrent use, and any goroutine may unlock a key.
+// # Losing a lock
+//
+// The distributed lock of a key can be lost, for example when the session
+// expires, and other instances can then acquire it. Within this KeyedLock,
+// however, the key stays locked until Unlock is called, and other callers keep
+// waiting. This ensures that a late Unlock never releases the next caller's
+// lock.
+//
+// Use [KeyedLock.Held] to detect the loss of a key's lock and to fence your
+// writes, and [KeyedLock.Relock] to acquire a lost lock again.
+//
+// # Cost
+//
+// Each key costs the same as a [Lock]. Callers that share a KeyedLock wait for
+// each other inside the process, so together they take only one place in a
+// key's wait queue. A key that nobody holds or waits for uses no memory, and
+// its znode is deleted automatically.
+//
+// # Znodes
+//
+// The lock of a key is the Lock at PATH/KEY.lock, where the key is escaped as
+// by url.PathEscape.
 type KeyedLock struct {
 	_ noCopy
 
@@ -40,27 +61,33 @@ type KeyedLock struct {
 	keys map[string]*keyGate
 }
 
-// keyGate admits the local callers for one key, one at a time.
+// keyGate is the in-process mutex for one key. It lets only one caller of the
+// KeyedLock at a time contend for or hold the key's distributed lock.
 type keyGate struct {
-	taken   wait.Mutex // held from before the lock is acquired until after its release
-	callers int        // how many hold taken or wait for it; guarded by KeyedLock.mu
+	taken   wait.Mutex // locked before the distributed lock is acquired, unlocked after its release
+	callers int        // how many callers hold or wait for the taken mutex; guarded by KeyedLock.mu
 	hold    *keyHold   // nil unless the key is locked; guarded by KeyedLock.mu
 }
 
-// keyHold lasts from a Lock to its Unlock.
+// keyHold is the state of a locked key, from a successful KeyedLock.Lock until
+// the matching Unlock.
 type keyHold struct {
-	held      *Held      // the latest lock, which Relock replaces; guarded by KeyedLock.mu
-	relocking wait.Mutex // held during a Relock, so that another does not queue behind it
+	held *Held // the key's distributed lock, which Relock replaces; guarded by KeyedLock.mu
+
+	// relocking serializes calls to Relock, so that a second call does not join
+	// the wait queue behind the lock that the first call acquires.
+	relocking wait.Mutex
 }
 
-// NewKeyedLock returns the locks below path.
+// NewKeyedLock returns a KeyedLock that keeps its locks under path.
 func NewKeyedLock(s zk.SessionSource, path string) *KeyedLock {
 	return &KeyedLock{Session: s, Path: path}
 }
 
-// Lock waits for the lock of a key. If the session expires meanwhile, it waits
-// again on the next one. Otherwise its errors are those of [Lock.Acquire]. On any
-// error, the key is not locked.
+// Lock blocks until the caller holds the lock for key or ctx is done. If the
+// session expires during the wait, Lock starts waiting again on the next
+// session, as [Again] does. Apart from that, it can return the errors of
+// [Lock.Acquire]. If Lock returns an error, the caller has not locked the key.
 func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	if err := k.check(ctx, "lock", key); err != nil {
 		return err
@@ -69,7 +96,8 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	if gate.taken.TryLock() {
 		return k.lock(ctx, key, gate, l.Acquire)
 	}
-	// The metrics count the wait at the gate and the one in the tree as one.
+	// The caller must first wait for other callers in this process, and then
+	// for the distributed lock. Record both as a single wait in the metrics.
 	if s, noSession := l.session(ctx, "lock"); noSession == nil {
 		defer endWait(ctx, beginWait(s, l.Path), &err)
 	}
@@ -86,8 +114,9 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	})
 }
 
-// TryLock is Lock without waiting for a holder. It returns false and no error if
-// another caller has the key, or waits for it.
+// TryLock is like [KeyedLock.Lock], but does not wait for another holder. It
+// returns false and no error if another caller holds the key or is waiting for
+// it.
 func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
 	if err := k.check(ctx, "try lock", key); err != nil {
 		return false, err
@@ -104,10 +133,12 @@ func (k *KeyedLock) TryLock(ctx context.Context, key string) (bool, error) {
 	return err == nil, err
 }
 
-// Unlock releases the lock of a key, as [Held.Close] does: it waits for at most the
-// session's timeout, and the release then continues in the background. The key is
-// unlocked whatever the error. A lost lock is no error. A key that is not locked
-// is [ErrReleased].
+// Unlock releases the lock for key. Like [Held.Close], it waits for at most the
+// session's timeout, after which the release continues in the background. The
+// key is unlocked even if Unlock returns an error.
+//
+// It is not an error to unlock a key whose lock has been lost. Unlock returns
+// [ErrReleased] if the key is not locked.
 func (k *KeyedLock) Unlock(key string) error {
 	k.mu.Lock()
 	gate := k.keys[key]
@@ -122,19 +153,27 @@ func (k *KeyedLock) Unlock(key string) error {
 	return held.Close()
 }
 
-// Held returns the lock of a key that is locked here, valid or lost, for its
-// Fenced, Token and Context. It is false for other keys. Call [KeyedLock.Unlock], and not the
-// Held's Release. It takes no I/O.
+// Held returns the [Held] of a key that is locked through this KeyedLock, so
+// that you can call its Fenced, Token and Context methods. The Held is returned
+// even if the lock has been lost. If the key is not locked through this
+// KeyedLock, the second result is false. Held does no I/O.
+//
+// To release the lock, call [KeyedLock.Unlock], not [Held.Release].
 func (k *KeyedLock) Held(key string) (*Held, bool) {
 	hold, held := k.holdOf(key)
 	return held, hold != nil
 }
 
-// Relock waits for the lock of a locked key again, if that was lost. It then
-// reports true: others may have had the lock meanwhile, so read again what it
-// protects. Held returns the new lock. While the lock is valid, Relock takes no
-// I/O. Errors: those of Lock, after which the key is still locked and its lock
-// still lost, and [ErrReleased] if the key is not locked or was unlocked meanwhile.
+// Relock acquires the lock for key again if it was lost while the key was
+// locked. If the lock is still valid, Relock returns false without any I/O.
+//
+// If the lock was lost, Relock waits for it and returns true. Others may have
+// held the lock in the meantime, so read the data that it protects again.
+// [KeyedLock.Held] returns the new lock from then on.
+//
+// Relock can return the errors of [KeyedLock.Lock], in which case the key stays
+// locked and its lock stays lost. It returns [ErrReleased] if the key is not
+// locked, or is unlocked during the call.
 func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err error) {
 	if err := k.check(ctx, "relock", key); err != nil {
 		return false, err
@@ -153,7 +192,8 @@ func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err e
 	return true, k.regain(ctx, key, hold)
 }
 
-// regain acquires the lock again for hold, unless another Relock has done that.
+// regain acquires the lost lock of a key again and stores it in hold, unless a
+// concurrent Relock has already done so.
 func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error {
 	if now, held := k.holdOf(key); now != hold {
 		return notLocked(key)
@@ -175,8 +215,8 @@ func (k *KeyedLock) regain(ctx context.Context, key string, hold *keyHold) error
 	return nil
 }
 
-// lock acquires the lock for the caller that holds gate.taken. If that fails, it
-// lets the next caller try.
+// lock acquires the distributed lock for a caller that holds gate.taken. If
+// that fails, it unlocks gate.taken so that the next caller can try.
 func (k *KeyedLock) lock(
 	ctx context.Context, key string, gate *keyGate, acquire func(context.Context) (*Held, error),
 ) error {
@@ -191,7 +231,8 @@ func (k *KeyedLock) lock(
 	return nil
 }
 
-// acquireAgain calls acquire, and again after a loss.
+// acquireAgain calls acquire, and retries after the errors that Again recovers
+// from, such as an expired session.
 func acquireAgain(ctx context.Context, acquire func(context.Context) (*Held, error)) (held *Held, err error) {
 	err = Again(ctx, func(ctx context.Context) (err error) {
 		held, err = acquire(ctx)
@@ -200,7 +241,8 @@ func acquireAgain(ctx context.Context, acquire func(context.Context) (*Held, err
 	return held, err
 }
 
-// check rejects a call before it waits for anybody.
+// check validates the context, the path and the key, so that an invalid call
+// fails before it waits for other callers.
 func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 	if err := checkContext(ctx, op, k.Path); err != nil {
 		return err
@@ -211,8 +253,9 @@ func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 	return zk.ValidPath(k.lockOf(key).Path)
 }
 
-// lockOf returns the lock of a key. Its name has a suffix, so that "", "." and
-// ".." are keys, and no key's lock is the grace record of another.
+// lockOf returns the Lock for a key. The ".lock" suffix makes a valid znode
+// name of the keys "", "." and "..", and keeps one key's lock from having the
+// same path as another key's grace record.
 func (k *KeyedLock) lockOf(key string) *Lock {
 	return NewLock(k.Session, zkpath.Join(k.Path, layout.Escape(key)+".lock"))
 }
@@ -226,7 +269,8 @@ func (k *KeyedLock) holdOf(key string) (*keyHold, *Held) {
 	return nil, nil
 }
 
-// join counts a caller for a key, until leave or pass.
+// join returns the gate for key, creating it if necessary, and counts the
+// caller as one of its users. The caller must later call leave or pass.
 func (k *KeyedLock) join(key string) *keyGate {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -242,7 +286,7 @@ func (k *KeyedLock) join(key string) *keyGate {
 	return gate
 }
 
-// pass is leave for the caller that holds gate.taken.
+// pass unlocks gate.taken for the next caller, and then calls leave.
 func (k *KeyedLock) pass(key string, gate *keyGate) {
 	gate.taken.Unlock()
 	k.leave(key, gate)

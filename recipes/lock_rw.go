@@ -15,77 +15,112 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// RWLock is a lock that one writer holds, or any number of readers. All share
-// one wait queue. A reader waits for the writers that came before it, and a
-// writer for all earlier contenders, so neither can starve the other.
+// RWLock is a distributed read-write lock, which is held either by one writer
+// or by any number of readers. Readers and writers share one wait queue: a
+// reader waits for the writers that arrived before it, and a writer waits for
+// everyone who arrived before it. Neither side can therefore starve the other.
 //
-// Layout: PATH/_c_UUID-__READ__SEQ and PATH/_c_UUID-__WRIT__SEQ, ephemeral, as
-// in Curator's InterProcessReadWriteLock, or with Layout: Kazoo the names of
-// kazoo's ReadLock and WriteLock. We always understand both, but Curator and
-// kazoo must not share a path with each other. They have two faults. The
-// downgrade of Curator 5.4.0 lets in writers that wait (CURATOR-621). And
-// kazoo's readers also wait for writers that came after them, while those wait
-// for the readers (kazoo #649). PATH is a container, created with the first
-// contender and reaped after the last.
+//	lock := recipes.NewRWLock(m, "/app/catalogue")
+//	err := recipes.Do(ctx, lock.RLock, func(ctx context.Context, h *recipes.Held) error {
+//		return serve(ctx) // ctx is canceled if the read lock is lost
+//	})
 //
-// Cost: one write to acquire, to release and to downgrade. Reads cost what they
-// do for a Lock. A waiter has two watches. A writer's release wakes the readers
-// up to the next writer, who may all go in. Every other release wakes one
-// contender at most. A reader's cost does not grow with the number of readers,
-// unless those are Curator's, kazoo's or of an earlier release.
+// Like [Lock], an RWLock is not reentrant. For example, if you call
+// [RWLock.Lock] while you hold a read lock, the call waits for your own read
+// lock.
 //
-// A read lock cannot become a write lock, because two readers who both wanted
-// that would wait for each other forever. Release the read lock, acquire the
-// write lock, and read again, since another writer may have come in between.
-// Like Lock, it is not reentrant: if you call Lock while you hold a read lock,
-// you wait for yourself.
+// A read lock cannot be upgraded to a write lock, because two readers that both
+// tried to upgrade would wait for each other forever. Instead, release the read
+// lock, acquire the write lock, and read your data again, since another writer
+// may have changed it in between.
 //
-// A Lock and an RWLock on the same path do not exclude each other. If one passes
-// a contender of the other, it warns, once for the path. Only if both have Layout
-// Kazoo does a Lock count as a writer, and even then it does not wait for readers.
+// Do not use a Lock and an RWLock on the same path, because they do not exclude
+// each other. If either finds that it has overtaken a contender of the other
+// kind, it logs a warning, once per path. The only exception is when both have
+// Layout set to [Kazoo]: the Lock then counts as a writer, but it still does
+// not wait for readers.
+//
+// # Cost
+//
+// Acquiring, releasing and downgrading take one write each. Reads of the tree
+// cost the same as for a Lock, and a waiter sets two watches.
+//
+// When a writer releases the lock, all readers ahead of the next writer are
+// woken, and can acquire it together. Any other release wakes at most one
+// contender. The cost of acquiring a read lock does not grow with the number of
+// other readers, unless those readers use Curator, kazoo or an earlier release
+// of zk.
+//
+// # Sharing a lock with Curator or kazoo
+//
+// Each contender has an ephemeral znode, PATH/_c_UUID-__READ__SEQ or
+// PATH/_c_UUID-__WRIT__SEQ, as in Curator's InterProcessReadWriteLock. With
+// Layout set to Kazoo, the names are those of kazoo's ReadLock and WriteLock
+// instead. PATH is a container, which is created with the first contender and
+// deleted after the last one has gone.
+//
+// RWLock recognizes the contenders of both Curator and kazoo, whatever its
+// Layout, but Curator and kazoo must not share a path with each other. Each of
+// those libraries also has a known bug:
+//
+//   - In Curator 5.4.0, a downgrade lets waiting writers acquire the lock
+//     (CURATOR-621).
+//   - kazoo's readers also wait for writers that arrived after them, while
+//     those writers wait for the readers (kazoo #649).
 type RWLock struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Data    []byte // shown by Contenders; default: the member's id and the session's
-	Layout  Layout // Curator or Kazoo; any other counts as Curator
+
+	// Data describes this contender to callers of Contenders. It defaults to
+	// the member's ID, or the host name on a client, followed by the session's
+	// ID.
+	Data []byte
+
+	// Layout selects whose naming scheme the lock's znodes follow: Curator (the
+	// default) or Kazoo. Any other value is treated as Curator.
+	Layout Layout
 
 	once  sync.Once
 	mixed layoutMix
 }
 
-// NewRWLock returns a read-write lock on path.
+// NewRWLock returns an RWLock on the given path. It does not acquire the lock.
 func NewRWLock(s zk.SessionSource, path string) *RWLock { return &RWLock{Session: s, Path: path} }
 
-// RLock waits for a read lock, until every writer that came earlier has left.
-// Errors are those of [Lock.Acquire]. On any error, nothing is left in the wait
-// queue.
+// RLock acquires a read lock. It blocks until every writer that arrived earlier
+// has released the lock or stopped waiting, or until ctx is done. It can return
+// the errors of [Lock.Acquire]. If it fails, the caller's znode is removed from
+// the wait queue in the background.
 func (l *RWLock) RLock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "read lock", layout.Read)
 }
 
-// Lock waits for the write lock, until every earlier contender has left. Errors
-// are those of [Lock.Acquire]. On any error, nothing is left in the wait queue.
+// Lock acquires the write lock. It blocks until every reader and writer that
+// arrived earlier has released the lock or stopped waiting, or until ctx is
+// done. It can return the errors of [Lock.Acquire]. If it fails, the caller's
+// znode is removed from the wait queue in the background.
 func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
 	return l.acquire(ctx, "write lock", layout.Write)
 }
 
-// TryRLock is [RWLock.RLock] without waiting. The error is [ErrNotAcquired] if there is a
-// writer, even one that is waiting itself. No znode of this call is left then,
-// now or later.
+// TryRLock is like [RWLock.RLock], but does not wait. It returns
+// [ErrNotAcquired] if a writer holds the lock or is waiting for it. In that
+// case the call leaves no znode behind, and none appears later.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try read lock", layout.Read)
 }
 
-// TryLock is Lock without waiting. The error is [ErrNotAcquired] if there is any
-// contender. No znode of this call is left then, now or later.
+// TryLock is like [RWLock.Lock], but does not wait. It returns [ErrNotAcquired]
+// if any reader or writer holds the lock or is waiting for it. In that case the
+// call leaves no znode behind, and none appears later.
 func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try write lock", layout.Write)
 }
 
-// waitQueue makes a reader wait for earlier writers, and a writer for all
-// earlier contenders.
+// waitQueue returns the waiting rule for a contender of kind k: a reader waits
+// for earlier writers, and a writer waits for all earlier contenders.
 func (l *RWLock) waitQueue(k layout.Kind) waitQueue {
 	l.once.Do(func() { l.mixed.what, l.mixed.path, l.mixed.layout = "RWLock", l.Path, cmp.Or(l.Layout, Curator) })
 	kinds := []layout.Kind{layout.Write}
@@ -137,17 +172,24 @@ func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, erro
 	return c.held(r, err)
 }
 
-// Downgrade turns a write lock into a read lock in one step, so no waiting
-// writer gets in between. Readers up to the next writer join in. The read lock
-// keeps the write lock's token, because a new one would be higher than those of
-// writers who came before. It has a guard of its own.
+// Downgrade atomically turns the write lock write into a read lock, so that no
+// waiting writer can acquire the lock in between. Readers that are ahead of the
+// next writer in the wait queue then acquire the lock too.
 //
-// write ends as if you had released it, here before another contender is let
-// in. If the error is [zk.ErrBadArguments], nothing has changed: write is not a
-// write lock of this path, or Retain has made other handles on it. With every
-// other error you no longer hold anything: [ErrLost] and [ErrReleased] if write had
-// already ended, [ErrBroken] if another client has deleted the znode, ctx's, and
-// those of every write.
+// The Held write ends as if you had released it, and it ends in this process
+// before any other contender acquires the lock. Use the returned Held from then
+// on. It has its own [Held.Guard], but keeps the fencing token of the write
+// lock, because a new token would be higher than the tokens of the writers that
+// are already waiting.
+//
+// Downgrade returns [zk.ErrBadArguments] if write is not a write lock on this
+// path, or if [Held.Retain] has created other handles on it. In that case
+// nothing has changed. After any other error, you hold neither the write lock
+// nor a read lock. These errors are:
+//
+//   - [ErrLost] or [ErrReleased] if write had already ended.
+//   - [ErrBroken] if another client has deleted the znode.
+//   - The context's error, and the usual write errors.
 func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	switch {
 	case ctx == nil:
@@ -163,15 +205,16 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, err
 	}
 	w := write.grant
-	// The reader gets the writer's number, and so its place in the wait queue.
+	// Give the reader's znode the writer's sequence number, so that it takes
+	// the writer's place in the wait queue.
 	number := strings.TrimPrefix(w.path, strings.TrimRight(w.path, "0123456789"))
 	steps := append(w.deleteOps(),
 		zk.OpCreate(zkpath.Join(l.Path, readerPrefix(l.Layout)+number), contenderData(w.s, l.Data), zk.Ephemeral))
 	var read *contender
-	var failure error // both are set once w.gone is closed
+	var failure error // read and failure may be used once w.gone is closed
 	alone := write.releaseWith(func() error {
-		// A context that can be canceled makes the write wait, and not fail, if
-		// too many are pending.
+		// Use a cancelable context, because the write then waits instead of
+		// failing if too many writes are pending.
 		life, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		read, failure = createContender(life, w.s, steps...)
@@ -181,7 +224,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil
 	})
 	if !alone {
-		if err := write.Err(); err != nil { // another goroutine has released it meanwhile
+		if err := write.Err(); err != nil { // another goroutine has released the write lock in the meantime
 			return nil, err
 		}
 		return nil, badArgument("downgrade", write.Path(), "there are other handles on the write lock")
@@ -201,7 +244,7 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 		return nil, ErrBroken
 	case failure != nil:
 		return nil, failure
-	case read == nil: // it was lost before it could be downgraded
+	case read == nil: // the write lock was lost before it could be downgraded
 		return nil, w.lost()
 	}
 	if endedByRelease(ctx) {
@@ -216,11 +259,14 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	return read.held(r, err)
 }
 
-// Contenders lists the wait queue, in order. Holding is true for the writer or
-// the readers that need not wait. If the list is empty, the lock is free. It
-// shows what this member knows, and may or may not reflect concurrent changes.
-// It costs no message, but time and memory grow with the queue. Errors: those
-// of every read.
+// Contenders lists the lock's holders and waiters in the order of the wait
+// queue. [Contender.Holding] is true for the writer, or the readers, that do
+// not have to wait. An empty list means that the lock is free.
+//
+// The list shows only what this member knows, and may or may not reflect
+// concurrent changes. On a member, Contenders needs no network message, but its
+// time and memory grow with the length of the wait queue. It can return the
+// usual read errors.
 func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, l.Session, "contenders", l.Path)
 	if err != nil {

@@ -13,19 +13,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A reader must find the writers among any number of other readers. So the names
-// of our readers begin alike: in byte order they lie together, and a listing
-// jumps over them. No writer's name begins so, because of the UUID's version.
+// A reader of an RWLock has to find the writers ahead of it, however many other
+// readers there are. To keep that cheap, the names of all readers that this
+// package creates start with one of these prefixes. The readers then sort next
+// to each other in byte order, and a listing can skip them all in one step. No
+// writer's name has such a prefix, because the prefix includes a UUID version
+// that writers do not use.
 const (
 	curatorReaders = layout.Protected + "00000000-0000-" + string(ownUUIDVersion)
 	kazooReaders   = "000000000000" + string(ownUUIDVersion)
 )
 
-// nearbySiblings is how many siblings a reader tries in the order of the queue,
-// before it lists the writers.
+// nearbySiblings is how many of its nearest predecessors a reader examines one
+// by one in search of a writer, before it falls back to listing all writers.
 const nearbySiblings = 4
 
-// readerPrefix returns the name of a new reader, with the common beginning.
+// readerPrefix returns the name of a new reader's znode, without the sequence
+// number. The name starts with curatorReaders or kazooReaders.
 func readerPrefix(l Layout) string {
 	common := curatorReaders
 	if l == Kazoo {
@@ -34,7 +38,9 @@ func readerPrefix(l Layout) string {
 	return common + contenderPrefix(layout.Read, l)[len(common):]
 }
 
-// precedingWriter is zk.Session.Preceding for a reader.
+// precedingWriter returns the nearest writer ahead of the reader at path. It
+// gives the same result as zk.Session.Preceding, but avoids visiting every
+// reader in between.
 func (l waitQueue) precedingWriter(ctx context.Context, s *zk.Session, path string) (zk.Znode, bool, error) {
 	tried, writer := 0, false
 	z, found, err := s.Preceding(ctx, path, func(name string) bool {
@@ -58,7 +64,7 @@ func (l waitQueue) precedingWriter(ctx context.Context, s *zk.Session, path stri
 	}
 }
 
-// firstWriter returns the writer with the lowest number.
+// firstWriter returns the writer in dir that has the lowest sequence number.
 func (l waitQueue) firstWriter(ctx context.Context, s *zk.Session, dir string) (zk.Znode, bool, error) {
 	for {
 		names, err := l.writers(ctx, s, dir)
@@ -72,8 +78,9 @@ func (l waitQueue) firstWriter(ctx context.Context, s *zk.Session, dir string) (
 	}
 }
 
-// writers lists the writers of dir, and jumps over our readers. It may miss a
-// writer that comes or goes during the listing, but no other.
+// writers lists the names of the writers in dir, skipping over the readers that
+// this package created. It can miss a writer only if that writer's znode is
+// created or deleted during the listing.
 func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (names []string, err error) {
 	for after, more := "", true; more; {
 		more = false
@@ -96,10 +103,13 @@ func (l waitQueue) writers(ctx context.Context, s *zk.Session, dir string) (name
 	return names, nil
 }
 
-// beyondReaders returns a bound after all readers that begin as name does.
+// beyondReaders reports whether name starts with one of this package's reader
+// prefixes. If so, it returns a string that sorts after all readers with that
+// prefix, from which a listing can continue.
 func beyondReaders(name string) (bound string, ok bool) {
 	for _, common := range [...]string{curatorReaders, kazooReaders} {
-		// Hex digits follow the common beginning, and "g" sorts after them all.
+		// The prefix is followed by hex digits, and "g" sorts after all of
+		// them.
 		bound = common + "g"
 		if strings.HasPrefix(name, common) && name < bound {
 			return bound, true
@@ -108,15 +118,17 @@ func beyondReaders(name string) (bound string, ok bool) {
 	return "", false
 }
 
-// compareContenders orders names as the wait queue does.
+// compareContenders orders znode names as the wait queue does: by sequence
+// number, and then by name.
 func compareContenders(a, b string) int {
 	x, _ := zk.Sequence(a)
 	y, _ := zk.Sequence(b)
 	return cmp.Or(cmp.Compare(x, y), cmp.Compare(a, b))
 }
 
-// statOf returns a znode without its data. As with Preceding, it has only its
-// path if the session may not read it.
+// statOf returns the path and Stat of a znode, without its data. Like
+// zk.Session.Preceding, it returns only the path if the session may not read
+// the znode.
 func statOf(ctx context.Context, s *zk.Session, path string) (zk.Znode, bool, error) {
 	st, found, err := s.Exists(ctx, path)
 	if noAuth(err) {

@@ -17,50 +17,86 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Semaphore limits concurrency across instances to Limit holders. The limit is
-// exact: the ensemble checks it whenever a lease is created. So there are never
-// more leases than the limit was when the last one came. Waiters share one
-// queue, and none takes the room of an earlier one, not even for fewer units.
-// Those for whom there is room go in together.
+// Semaphore limits how many callers can do something at the same time, across
+// all instances. It has Limit units, and a caller acquires one or more of them.
+// Each unit that is held is called a lease.
 //
-// Layout: PATH/leases/_c_UUID-lease-SEQ, ephemeral, for each unit that is held,
-// and PATH/locks/_c_UUID-lock-SEQ, ephemeral, for each contender that waits, as
-// in Curator's InterProcessSemaphoreV2, which can use the same path. PATH has
-// the limit as decimal text. The first user writes it, as kazoo's Semaphore
-// does, and fills it in if it is empty, as Curator leaves it. kazoo keeps its
-// leases elsewhere, so the two must not share a path. Every child of
-// PATH/leases counts as a lease, as in Curator. All three are containers, and
-// reaped after use. With SharedLimit PATH is persistent, because the limit has
-// to remain for an hour without users. Creating it costs the first user one more
-// write. [Semaphore.SetLimit] may add the child PATH/keep.
+//	downloads := recipes.NewSemaphore(m, "/app/downloads", 3)
+//	err := recipes.Do(ctx, downloads.Acquire, func(ctx context.Context, h *recipes.Held) error {
+//		return download(ctx) // ctx is canceled if the unit is lost
+//	})
 //
-// Cost: one write to acquire if there is room and no waiter, two if you have to
-// wait, and one to release. Reads cost what they do for a Lock. A waiter has
-// two watches, and the first waiter has three. A release wakes only the first
-// waiter. The write with which that one goes in also wakes the next waiters that
-// fit. A [Semaphore.TryAcquire] without success costs one round trip and no write.
+// A Semaphore's limit is exact, because the ensemble checks it whenever a lease
+// is created. The number of leases therefore never exceeds the limit that
+// applied when the newest lease was created.
+//
+// Waiters are served in arrival order. A later waiter never takes units that an
+// earlier waiter needs, even if the later waiter asks for fewer. If enough
+// units are free for several waiters, those waiters acquire them together.
+//
+// # Cost
+//
+// Acquiring takes one write if enough units are free and nobody is waiting, and
+// two writes if the caller has to wait. Releasing takes one write. Reads of the
+// tree cost the same as for a [Lock]. A [Semaphore.TryAcquire] that gets no
+// unit costs one round trip and no write.
+//
+// The first waiter sets three watches, and every other waiter sets two. A
+// release wakes only the first waiter. The write with which that waiter takes
+// its units also wakes the following waiters for which enough units are free.
+//
+// # Znodes
+//
+// A Semaphore uses these znodes:
+//
+//   - PATH stores the limit as decimal text. The first user writes the limit,
+//     as kazoo's Semaphore does. A user also fills in the limit if PATH is
+//     empty, which is how Curator leaves it.
+//   - PATH/leases/_c_UUID-lease-SEQ is an ephemeral znode for each unit that is
+//     held. As in Curator, every child of PATH/leases counts as a lease.
+//   - PATH/locks/_c_UUID-lock-SEQ is an ephemeral znode for each waiter.
+//
+// PATH, PATH/leases and PATH/locks are containers, which are deleted
+// automatically after use. With SharedLimit, PATH is persistent instead,
+// because the stored limit has to survive even an hour in which nobody uses the
+// semaphore. Creating the persistent PATH costs the first user one more write,
+// and [Semaphore.SetLimit] may add the child PATH/keep.
+//
+// # Sharing a semaphore with Curator or kazoo
+//
+// Curator's InterProcessSemaphoreV2 has the same layout, and can use the same
+// path. kazoo's Semaphore keeps its leases elsewhere, so it must not share a
+// path with this Semaphore.
 type Semaphore struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
 
-	// Limit is how many units may be held, at least 1. All users should give the
-	// same. While a new release with another limit replaces the old one, each user
-	// follows its own, so there are never more than the higher one allows. With
-	// SharedLimit it is stored if there is no limit yet, and 0 means that you have
-	// to call SetLimit first.
+	// Limit is how many units may be held at the same time, and must be at
+	// least 1. All users of the semaphore should set the same Limit. If their
+	// limits differ, for example during a rolling deploy, each user applies its
+	// own, so the number of held units never exceeds the higher limit.
+	//
+	// With SharedLimit, Limit is only the initial value, which is stored if the
+	// tree has no limit yet. It may then be 0, which means that you have to
+	// call SetLimit before you acquire a unit.
 	Limit int
 
-	// SharedLimit takes the limit from the tree, also while waiting. It must be
-	// the same for all users.
+	// SharedLimit makes the semaphore use the limit that is stored in the tree,
+	// which SetLimit can change at run time. A change also applies to callers
+	// that are already waiting. All users of the semaphore must set SharedLimit
+	// to the same value.
 	SharedLimit bool
 
-	Data []byte // of leases, shown by Holders; default: the member's id and the session's
+	// Data is stored in each lease, and describes the holder to callers of
+	// Holders. It defaults to the member's ID, or the host name on a client,
+	// followed by the session's ID.
+	Data []byte
 }
 
-// NewSemaphore returns a semaphore on path. Give all its users the same limit,
-// because each follows its own.
+// NewSemaphore returns a Semaphore with limit units on the given path. Give all
+// users of the path the same limit, because each user applies its own.
 func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
 	return &Semaphore{Session: s, Path: path, Limit: limit}
 }
@@ -69,20 +105,33 @@ func (m *Semaphore) locks() string { return zkpath.Join(m.Path, layout.Semaphore
 
 func (m *Semaphore) leases() string { return zkpath.Join(m.Path, layout.SemaphoreLeases) }
 
-// waitQueue makes a waiter wait for all earlier ones.
+// waitQueue returns the semaphore's waiting rule: a waiter waits for all
+// earlier waiters.
 func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: layout.Lock.Contends} }
 
-// Acquire waits for one unit. Errors are those of [Lock.Acquire]; a [*DecodeError]
-// that wraps [ErrMismatch] if the stored data is no limit; and ErrMismatch if
-// PATH/leases is full of znodes that no session owns, because they would stay
-// forever. On any error, neither a place in the wait queue nor a lease is left.
+// Acquire blocks until the caller holds one unit or ctx is done. If it fails,
+// any lease or place in the wait queue that it created is removed in the
+// background.
+//
+// Besides the errors of [Lock.Acquire], Acquire can return:
+//
+//   - A [*DecodeError] that wraps [ErrMismatch] if the data stored at PATH is
+//     not a valid limit.
+//   - ErrMismatch if the semaphore's units are taken up by znodes in
+//     PATH/leases that no session owns, because such znodes would never be
+//     released.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
 
-// AcquireN waits for n units, and takes them in one step: it never holds only a
-// part of them. They are released together. n must be at least 1, and at most
-// Limit unless that is shared. With a shared limit, it waits until the limit is
-// high enough, and all later callers wait too. Each unit is an operation of one
-// transaction, so n near [zk.Config.MaxTxnOps] fails with [zk.ErrTooLarge].
+// AcquireN is like [Semaphore.Acquire], but acquires n units. It takes all of
+// them atomically, so the caller never holds only some, and they are released
+// together.
+//
+// n must be at least 1 and, unless SharedLimit is set, at most Limit. If n
+// exceeds a shared limit, AcquireN waits until the limit is raised far enough,
+// and all later callers wait behind it.
+//
+// All units are acquired in one transaction with an operation for each unit, so
+// AcquireN fails with [zk.ErrTooLarge] if n is close to [zk.Config.MaxTxnOps].
 func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	s, err := m.check(ctx, "acquire", n)
 	if err != nil {
@@ -104,7 +153,7 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 		}
 		c, err = createContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
 		if isConflict(err) {
-			continue // the limit was changed meanwhile
+			continue // the stored limit has changed since it was read
 		}
 		if err != nil {
 			return nil, err
@@ -113,9 +162,10 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	}
 }
 
-// TryAcquire is [Semaphore.Acquire] without waiting. The error is [ErrNotAcquired] if others
-// hold all units, or if there is a waiter, and [ErrMismatch] as for Acquire.
-// Nothing of this call is left then, now or later.
+// TryAcquire is like [Semaphore.Acquire], but does not wait. It returns
+// [ErrNotAcquired] if others hold all units or if anyone is waiting, and
+// [ErrMismatch] in the same cases as Acquire. In these cases the call leaves no
+// znode behind, and none appears later.
 func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := m.check(ctx, "try acquire", 1)
 	if err != nil {
@@ -135,13 +185,13 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 			r, err := c.awaitGrant(ctx)
 			return c.held(r, err)
 		case isConflict(err):
-			current = true // the rejected write was applied here, so this member is current
+			current = true // this member has applied the rejected write, so it is up to date
 		case err != nil:
 			return nil, err
 		case current:
 			return nil, cmp.Or(m.checkStrays(ctx, s, t, 1), ErrNotAcquired)
 		default:
-			if err := s.Sync(ctx); err != nil { // this member may be stale
+			if err := s.Sync(ctx); err != nil { // this member may lag, so catch up before giving up
 				return nil, preferContextError(ctx, err)
 			}
 			current = true
@@ -149,8 +199,9 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	}
 }
 
-// tryQueued is TryAcquire for when PATH/locks has children, which may not be
-// waiters.
+// tryQueued implements TryAcquire for the case that PATH/locks has children.
+// Those children are not necessarily waiters, so it tries to join the wait
+// queue to find out.
 func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error) {
 	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s, 1))
 	if err != nil {
@@ -187,19 +238,21 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 	return s, nil
 }
 
-// waiterOp returns the operation that joins the wait queue, for n units.
+// waiterOp returns the operation that adds a waiter for n units to the wait
+// queue.
 func (m *Semaphore) waiterOp(s *zk.Session, n int) zk.Op {
 	return zk.OpCreate(zkpath.Join(m.locks(), waiterPrefix(n)), contenderData(s, m.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
-// semaphoreState is a semaphore as this member sees it.
+// semaphoreState is the state of a semaphore as read from this member's copy of
+// the tree.
 type semaphoreState struct {
 	limit   int
-	stored  zk.Zxid // when PATH was last written
-	steps   []zk.Op // guard the limit, or store it if there is none
+	stored  zk.Zxid // the zxid of the last write to PATH
+	steps   []zk.Op // operations that check that a shared limit is unchanged, or store a missing limit
 	leases  int
-	waiting int // children of PATH/locks
+	waiting int // the number of children of PATH/locks
 }
 
 // readState reads the limit and counts the leases and the waiters.
@@ -212,7 +265,8 @@ func (m *Semaphore) readState(ctx context.Context, s *zk.Session) (t semaphoreSt
 	return t, err
 }
 
-// readRoom is readState without the waiters.
+// readRoom reads the limit and counts the leases. Unlike readState, it does not
+// count the waiters.
 func (m *Semaphore) readRoom(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	if t, err = m.readLimit(ctx, s); err != nil {
 		return t, err
@@ -222,7 +276,9 @@ func (m *Semaphore) readRoom(ctx context.Context, s *zk.Session) (t semaphoreSta
 	return t, err
 }
 
-// readLimit is readRoom without the leases. It creates the znode of a shared limit.
+// readLimit returns a semaphoreState with the limit filled in, but without
+// counts of leases or waiters. If the limit is shared and PATH does not exist
+// yet, readLimit creates PATH.
 func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
 	absent := noNode(err)
@@ -261,8 +317,10 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 	return t, nil
 }
 
-// createShared creates PATH with a shared limit. It also sets it once if the ACL
-// allows that, so that SetLimit does not take it for a container.
+// createShared creates PATH as a persistent znode that stores a shared limit.
+// If the ACL allows it, the same transaction also sets the data once. That
+// raises the znode's version, so that SetLimit does not mistake the znode for a
+// container (see keep).
 func (m *Semaphore) createShared(ctx context.Context, s *zk.Session, limit []byte) error {
 	create := zk.OpCreate(m.Path, limit, zk.Persistent|zk.Parents)
 	_, err := s.Txn(ctx, create, zk.OpSet(m.Path, limit, 0))
@@ -284,8 +342,8 @@ func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 	return limit, nil
 }
 
-// enterFree creates n leases if there is room and no waiter. Otherwise it
-// returns nil, nil.
+// enterFree acquires n units without joining the wait queue, provided that
+// enough units are free and nobody is waiting. Otherwise it returns nil, nil.
 func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreState, n int) (*contender, error) {
 	if t.waiting > 0 || t.leases > t.limit-n {
 		return nil, nil
@@ -295,8 +353,10 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 	}))
 }
 
-// enterQueued replaces c, a waiter that is first or invited, by n leases if
-// there is room. Otherwise it returns nil, nil.
+// enterQueued acquires n units for the waiter c, which must be first in the
+// wait queue or have received an invitation. One transaction deletes c's znode
+// and creates the n leases. If too few units are free, enterQueued returns nil,
+// nil.
 func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
@@ -304,8 +364,9 @@ func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreSt
 	return m.enter(ctx, c.s, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.deleteOps()))
 }
 
-// capacity returns a guard that fails unless there is room for n. t.steps must
-// precede it, to check the limit.
+// capacity returns a guard that fails unless n units are free under the limit
+// t.limit. The transaction must run t.steps before this guard, because they
+// check that the limit still applies.
 func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }
@@ -319,8 +380,9 @@ func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.
 	return createContenderN(ctx, s, n, steps...)
 }
 
-// checkStrays returns an error if there would be no room for n even after all
-// holders have released.
+// checkStrays returns an error if n units can never become free, even after all
+// holders have released theirs. That happens when PATH/leases has too many
+// stray children, meaning znodes that no session owns.
 func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreState, n int) error {
 	if t.limit < n {
 		return nil
@@ -331,17 +393,27 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 	})
 }
 
-// SetLimit stores another limit, 0 or more. A higher limit lets in those who
-// wait. A lower one revokes no lease, but keeps others out until there is room
-// again. It needs SharedLimit, otherwise the error is [zk.ErrBadArguments]. It
-// costs one write. Other errors are those of every write.
+// SetLimit changes the limit that is stored in the tree to n, which must be 0
+// or more. Raising the limit lets waiters acquire the additional units.
+// Lowering it takes no units away from their holders, but nobody can acquire
+// more until enough have been released.
 //
-// A user without SharedLimit creates PATH as a container, which is reaped with its
-// limit. If PATH may be one, and nobody has set it yet, SetLimit adds the child
-// PATH/keep in one more write. The limit then stays until you delete PATH with
-// [zk.Session.DeleteTree]. If that write is refused, SetLimit logs a warning. A container
-// that was set before gets no child, and is still reaped. That is so if Curator has
-// made it, and a user has filled in the limit.
+// SetLimit costs one write. It returns [zk.ErrBadArguments] unless SharedLimit
+// is set, and can return the usual write errors.
+//
+// # Paths that were created without SharedLimit
+//
+// A Semaphore without SharedLimit creates PATH as a container, which is
+// deleted, along with the stored limit, once it is unused. If PATH may be such
+// a container and its data has never been updated, SetLimit prevents this by
+// creating the child PATH/keep in one more write. The limit then remains until
+// you delete PATH with [zk.Session.DeleteTree]. If the additional write is
+// rejected, SetLimit logs a warning.
+//
+// SetLimit does not add PATH/keep to a container whose data was updated before,
+// so such a container is still deleted when it is unused, and the limit is
+// lost. This happens if Curator created PATH and a Semaphore later filled in
+// the limit.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
@@ -369,9 +441,14 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	})
 }
 
-// keep gives PATH a persistent child if it may be a container, which no Stat shows.
-// A user without SharedLimit creates that with a child, and never sets it. st is from
-// after SetLimit's write. The error is ErrNoNode if PATH has been reaped since.
+// keep protects a shared limit from being deleted with PATH, by giving PATH a
+// persistent child if PATH may be a container. A Stat does not show whether a
+// znode is a container, so keep infers it: a Semaphore without SharedLimit
+// creates the container together with a child, and never sets its data
+// afterwards.
+//
+// st is the Stat of PATH after SetLimit's write. keep returns ErrNoNode if PATH
+// has been deleted since then.
 func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 	if st.Version != 1 || st.Cversion == 0 {
 		return nil
@@ -390,11 +467,15 @@ func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 	return nil
 }
 
-// Holders lists the leases that are held, one for each unit, the oldest first.
-// It includes those of Curator's programs, but not foreign children of
-// PATH/leases, which count as leases too. It shows what this member knows, and
-// may or may not reflect concurrent changes. It costs no message, but time and
-// memory grow with the number of units. Errors: those of every read.
+// Holders lists the semaphore's leases, one for each unit that is held, oldest
+// first. The list includes the leases of programs that use Curator. It leaves
+// out children of PATH/leases that are not named like a lease, although they
+// count against the limit too.
+//
+// The list shows only what this member knows, and may or may not reflect
+// concurrent changes. On a member, Holders needs no network message, but its
+// time and memory grow with the number of units held. It can return the usual
+// read errors.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, m.Session, "holders", m.Path)
 	if err != nil {

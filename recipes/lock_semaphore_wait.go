@@ -15,39 +15,51 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// invitation is the data that the first waiter writes into the znodes of the
-// next ones that fit, to let them in too. If waiters went in one at a time, a
-// semaphore would grant one unit for each write's latency, however many were
-// free.
+// invitation is the data that tells a semaphore's waiter to take its units
+// without waiting to become first in the queue. When the first waiter takes its
+// own units, it writes this data into the znodes of the following waiters for
+// which enough units are free.
+//
+// Without invitations, waiters would acquire their units one after another, so
+// a semaphore could admit only one waiter in the time that a write takes,
+// however many units were free.
 const invitation = "__ENTER__"
 
-// maxInvitations bounds the waiters that one transaction invites.
+// maxInvitations is the maximum number of waiters that one transaction invites.
 const maxInvitations = 256
 
-// waiterPrefix returns the name, up to the sequence number, of a waiter that
-// understands invitations. Its UUID ends with the number of units.
+// waiterPrefix returns the name of a new waiter's znode, without the sequence
+// number. The UUID in the name ends with the number of units that the waiter
+// wants, which also marks the waiter as one that understands invitations.
 func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(numberedUUID(units)) }
 
-// unitsOf reads a name from waiterPrefix. It reports false for the waiters of
-// Curator and of earlier releases.
+// unitsOf returns the number of units that waiterPrefix encoded in a waiter's
+// name. It reports false for waiters of Curator and of earlier releases of zk,
+// whose names have no such number.
 func unitsOf(name string) (units int, ok bool) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(name, layout.Protected), layout.Lock.CuratorMark())
 	return uuidNumber(id)
 }
 
-// semaphoreWaiter is a call that waits for units.
+// semaphoreWaiter is the state of one AcquireN call that is waiting for n
+// units.
 type semaphoreWaiter struct {
 	m *Semaphore
-	c *contender // in the wait queue
+	c *contender // the call's znode in the wait queue
 	n int
 
-	lease    *contender // nil until it has its units
-	first    bool       // no waiter is before it
-	answered zk.Zxid    // the last invitation that it has tried
-	due      time.Time  // when to check for stray leases; zero after that, until a change
+	lease    *contender // the acquired leases; nil while still waiting
+	first    bool       // this waiter has reached the front of the queue
+	answered zk.Zxid    // the zxid of the last invitation that this waiter acted on
+
+	// due is when to check for leases that no session owns. It is zero after
+	// that check, until the waiter is woken by a change.
+	due time.Time
 }
 
-// wait takes the units once the waiter is invited, or is first and has room.
+// wait blocks until the waiter has acquired its units. The waiter can take them
+// when it is invited, or when it is first in the queue and enough units are
+// free.
 func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 	for w.lease == nil {
 		if err := w.step(ctx); err != nil {
@@ -59,8 +71,9 @@ func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 	return w.lease.held(r, err)
 }
 
-// step takes the units if it can, and otherwise waits until something has
-// changed.
+// step makes one attempt to acquire the waiter's units. If they are not
+// available yet, it blocks until something changes that makes another attempt
+// worthwhile.
 func (w *semaphoreWaiter) step(ctx context.Context) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -85,9 +98,10 @@ func (w *semaphoreWaiter) step(ctx context.Context) error {
 	return awaitWakeup(ctx, next, own)
 }
 
-// accept takes the units after an invitation. The room is kept for those who are
-// invited, because nobody behind them is first until they have all left the
-// queue. A shared limit that is newer than the invitation voids it.
+// accept tries to take the waiter's units after it has received an invitation.
+// Later waiters cannot take those units first, because none of them reaches the
+// front of the queue until all invited waiters have left it. The invitation is
+// ignored if a shared limit was changed after the invitation was written.
 func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 	t := semaphoreState{limit: min(w.m.Limit, math.MaxInt32)}
 	if w.m.SharedLimit {
@@ -96,17 +110,19 @@ func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 		}
 	}
 	if w.lease, err = w.m.enterQueued(ctx, w.c, t, w.n); isConflict(err) {
-		return nil // the room or the limit has changed, so the waiter goes on waiting
+		return nil // the leases or the limit have changed, so keep waiting
 	}
 	return err
 }
 
-// lead is the step of the first waiter. It watches everything that can make its
-// transaction fail: the leases and the limit, besides its own znode.
+// lead makes an attempt to acquire the units for the waiter that is first in
+// the queue. It watches the leases and the limit, and returns those watches to
+// wait on. Together with the waiter's own znode, which step watches, they cover
+// everything that can make the attempt fail.
 func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err error) {
 	m, s := w.m, w.c.s
-	// The first try sets no watches. Each costs a client a round trip, during
-	// which all the other waiters wait too.
+	// Make the first attempt without setting watches. On a client each watch
+	// costs a round trip, which would delay all the other waiters too.
 	if !w.first {
 		w.first = true
 		if _, err := w.enterIfRoom(ctx); err != nil || w.lease != nil {
@@ -133,8 +149,9 @@ func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err 
 	return next, err
 }
 
-// enterIfRoom is the attempt of the first waiter. A conflict is no error: what
-// has changed is read again, or reported by a watch.
+// enterIfRoom takes the units for the first waiter if enough are free. It does
+// not return a conflict with another write as an error, because the caller then
+// either reads the state again or is told of the change by a watch.
 func (w *semaphoreWaiter) enterIfRoom(ctx context.Context) (semaphoreState, error) {
 	t, err := w.m.readRoom(ctx, w.c.s)
 	if err == nil {
@@ -146,8 +163,9 @@ func (w *semaphoreWaiter) enterIfRoom(ctx context.Context) (semaphoreState, erro
 	return t, err
 }
 
-// enterWithOthers takes the units if there is room, and invites the next waiters
-// that also fit.
+// enterWithOthers takes the waiter's units if enough are free. In the same
+// transaction, it invites the following waiters for which the remaining units
+// suffice.
 func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState) error {
 	m := w.m
 	guests, units, err := w.guests(ctx, t.limit-t.leases-w.n)
@@ -159,7 +177,9 @@ func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState)
 		w.lease, err = m.enter(ctx, w.c.s, w.n, slices.Concat(own, guests))
 		switch txn, failed := errors.AsType[*zk.TxnError](err); {
 		case failed && txn.Index >= len(own) && txn.Index < len(own)+len(guests):
-			guests = guests[:txn.Index-len(own)] // that waiter has left, or we may not write its znode
+			// That waiter has left the queue, or this session may not write its
+			// znode. Invite only the waiters ahead of it.
+			guests = guests[:txn.Index-len(own)]
 		case errors.Is(err, zk.ErrTooLarge):
 			guests = guests[:len(guests)/2]
 		default:
@@ -170,8 +190,10 @@ func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState)
 	return err
 }
 
-// guests returns the invitations of the next waiters that fit into room, and
-// their units. It stops at a waiter that does not understand invitations.
+// guests returns the operations that invite the waiters behind w, and the total
+// number of units that those waiters want. room is the number of units
+// available to them. guests stops at the first waiter that wants more units
+// than are left, or that does not understand invitations.
 func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op, units int, err error) {
 	if room <= 0 {
 		return nil, 0, nil

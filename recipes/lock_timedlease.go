@@ -17,57 +17,99 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// TimedLease is a lease for a fixed time, whatever happens to its holder. No
-// other holder gets it before it expires, even if the instance restarts. There
-// is no wait queue. For scheduled jobs, use Cron.
+// TimedLease is a lease that lasts for a fixed time, whatever happens to its
+// holder. Unless the lease is released, no other holder can get it before it
+// expires, even if the holder's instance restarts. There is no wait queue:
+// [TimedLease.Try] either gets the lease or fails. To run jobs on a schedule,
+// use [Cron] instead.
 //
-// To do something at most once per interval, such as sending an alert, give each
-// attempt a new Holder, as from crypto/rand.Text. Under the holder's own name, Try
-// renews the lease, and so succeeds every time.
+// A typical use is to do something at most once per interval, such as sending
+// an alert:
 //
-// Layout, kazoo's NonBlockingLease: PATH/lease_holder, with a time to live,
-// {"version":1,"holder":HOLDER,"end":TIME} with the time in UTC to the second.
-// With Slots it is kazoo's MultiNonBlockingLease: PATH/0/lease_holder and so
-// on. kazoo's programs take part. They lock PATH while they look, and as long
-// as one does so Try fails. Their clocks have to agree with the ensemble's
-// time, which counts here. PATH is a container, and is reaped once the lease
-// was released, or has been over for a minute. With [zk.Config.RefuseTTL], a lease
-// that is not released stays in the tree.
+//	_, err := recipes.NewTimedLease(m, "/app/alert", rand.Text(), time.Hour).Try(ctx)
+//	if errors.Is(err, recipes.ErrNotAcquired) {
+//		return nil // an alert was sent within the last hour
+//	} else if err != nil {
+//		return err
+//	}
+//	return sendAlert(ctx) // keep the lease, so that later attempts fail
 //
-// Cost: one write to get it, to renew it and to release it, and one more if the
-// lease of another holder is over. A Try without success costs one round trip
-// and no write. It wakes no other process. The holder has a local watch and a
-// goroutine.
+// To limit an action to once per interval, give each attempt a new Holder name,
+// for example from crypto/rand.Text. If the name is that of the current holder,
+// Try renews the lease, and so succeeds every time.
 //
-// The Held ends by the clock. Lost is closed when the time is over, by the
-// ensemble's time as this member knows it, or by the local clock since the
-// lease was asked for, whichever is first. It does not depend on the session's
-// lease, so a member that is partitioned keeps it to the end. As long as
-// Session gives a session that is alive, the holder notices if another holder
-// has taken the lease by force, under the same name, or for less time, or if a
-// restore has undone it or its renewal.
+// Do not use [Revoke] on a TimedLease, because the holder would lose the lease
+// instead of being asked to release it.
 //
-// If a holder is paused beyond the end, it keeps working until it checks. So
-// write to the tree through [Held.Fenced], and send [Held.Token] with everything
-// else. [Held.Release] needs a live session too. Without one it fails, and others
-// wait until the lease is over. Do not use Revoke on it.
+// # Losing the lease
+//
+// The [Held] of a TimedLease ends when the lease's time is up, rather than with
+// the session, so a holder whose member is partitioned keeps the lease for its
+// full duration. [Held.Lost] is closed as soon as either of two clocks says
+// that the time is up: the ensemble's time as this member knows it, or the
+// local clock, counted from when the lease was requested.
+//
+// As long as the Session field supplies a live session, the holder also notices
+// if it loses the lease early. That happens if someone else takes the lease by
+// force, takes it over under the same Holder name or shortens it, or if
+// restoring a backup undoes the lease or its renewal.
+//
+// A holder whose process is paused past the end of the lease keeps working
+// until it next checks. To guard against such a holder, write to the tree
+// through [Held.Fenced], and send the fencing token [Held.Token] with every
+// request to another system.
+//
+// Releasing a TimedLease early with [Held.Release] needs a live session.
+// Without one, Release fails, and others have to wait until the lease expires.
+//
+// # Cost
+//
+// Acquiring, renewing and releasing the lease take one write each. Taking over
+// another holder's expired lease takes one more. A Try that does not get the
+// lease costs one round trip and no write. No other process is woken. The
+// holder uses one local watch and one goroutine.
+//
+// # Znodes
+//
+// The lease is the znode PATH/lease_holder, which has a TTL. Its data is
+// {"version":1,"holder":HOLDER,"end":TIME}, where TIME is in UTC, to the
+// second. With more than one slot, the znodes are PATH/0/lease_holder,
+// PATH/1/lease_holder and so on.
+//
+// PATH is a container, which is deleted automatically once the lease has been
+// released or has been expired for a minute. If [zk.Config.RefuseTTL] is set,
+// the znode of a lease that is never released stays in the tree.
+//
+// # Sharing a lease with kazoo
+//
+// Programs that use kazoo's NonBlockingLease, or its MultiNonBlockingLease for
+// several slots, can compete for the same lease. Their clocks must agree with
+// the ensemble's time, which is the time that TimedLease uses. A kazoo program
+// locks PATH while it examines the lease, and Try fails for as long as that
+// lock is held.
 type TimedLease struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	// Holder names the holder, in UTF-8, and is not empty. All users of one
-	// name count as the same holder.
+	// Holder is the name of the holder. It must be valid UTF-8 and not empty.
+	// All callers that use the same name count as the same holder.
 	Holder string
-	For    time.Duration // how long, more than 0; rounded up to a second of the clock
-	Slots  int           // the number of holders at a time; 0 means 1. Each instance follows its own
 
-	busy    wait.Mutex  // held while a call is in progress
-	current *timedGrant // the last grant; guarded by busy
+	// For is how long the lease lasts, and must be positive. The end of the
+	// lease is rounded up to a whole second.
+	For time.Duration
+
+	// Slots is how many holders can have the lease at the same time. Zero means
+	// 1. If instances set different values, each applies its own.
+	Slots int
+
+	busy    wait.Mutex  // serializes calls to Try
+	current *timedGrant // the most recently acquired lease; guarded by busy
 }
 
-// NewTimedLease returns a lease on path that lasts for d after each successful
-// [TimedLease.Try].
+// NewTimedLease returns a TimedLease on the given path for the named holder.
+// The lease lasts for d after each successful [TimedLease.Try].
 func NewTimedLease(s zk.SessionSource, path, holder string, d time.Duration) *TimedLease {
 	return &TimedLease{Session: s, Path: path, Holder: holder, For: d}
 }
@@ -76,41 +118,50 @@ const (
 	leaseVersion = 1
 	leaseTime    = "2006-01-02T15:04:05"
 
-	// leaseExtension is a child of lease_holder. It keeps that from expiring if For
-	// has grown beyond its time to live.
+	// leaseExtension is the name of a child of lease_holder that a renewal
+	// creates if For has grown beyond the TTL that lease_holder was created
+	// with. A znode with a child does not expire, so the child keeps
+	// lease_holder in the tree until the lease ends.
 	leaseExtension = "extension"
 )
 
-// leaseRecord is what lease_holder holds.
+// leaseRecord is the JSON data of the lease_holder znode.
 type leaseRecord struct {
 	Version int    `json:"version"`
 	Holder  string `json:"holder"`
 	End     string `json:"end"`
 }
 
-// slot is a place for one holder, as this member sees it.
+// slot is the state of one of a TimedLease's slots, as read from this member's
+// copy of the tree. Each slot can have one holder.
 type slot struct {
-	path  string  // of lease_holder
-	steps []zk.Op // fail if the slot has changed since it was read
-	stat  zk.Stat // of lease_holder; Czxid is 0 where there is none
-	busy  bool    // a kazoo program holds the slot's lock
-	clear []zk.Op // delete its leaseExtension, if it has one
+	path  string  // the path of the slot's lease_holder znode
+	steps []zk.Op // guards that fail if the slot has changed since it was read
+	stat  zk.Stat // the Stat of lease_holder; Czxid is 0 if that znode does not exist
+	busy  bool    // the slot's directory is locked, as kazoo does while it examines the lease
+	clear []zk.Op // operations that delete the slot's leaseExtension, if it has one
 	leaseRecord
 	end time.Time
 }
 
-// Try gets the lease if it is free, if its time is over, or if the holder is
-// the same. It then lasts for For from now on, or up to a second longer if the
-// local clock is fast. If this TimedLease has it
-// already, Try renews it, and returns the same Held with a later end. If the
-// lease was obtained under the same name elsewhere, or by an earlier process,
-// Try takes it over with a new token, and the other one loses it.
+// Try acquires the lease if it is free, has expired, or is held under the same
+// Holder name. The lease then lasts for the duration For from now, or up to a
+// second longer if the local clock is fast.
 //
-// If others have the lease, the error is [ErrNotAcquired], and nothing has
-// changed. It is a [*DecodeError] that wraps [ErrMismatch] if the stored data does
-// not have this layout, or has an unknown version. Other errors are ctx's, and
-// those of a write. If [zk.MaybeApplied] is true, you may have got the lease:
-// call Try again to find out.
+// If this TimedLease already holds the lease, Try renews it, and returns the
+// same Held with a later end. If the lease was acquired under the same name
+// elsewhere, or by an earlier process, Try takes it over with a new fencing
+// token, and the previous holder loses it.
+//
+// Besides the context's error and the usual write errors, Try can return:
+//
+//   - [ErrNotAcquired] if others hold the lease. Nothing has changed in that
+//     case.
+//   - A [*DecodeError] that wraps [ErrMismatch] if the stored data is not a
+//     lease record, or has an unknown version.
+//
+// If [zk.MaybeApplied] is true for the error, you may have acquired the lease.
+// Call Try again to find out.
 func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	s, err := session(ctx, t.Session, "try lease", t.Path)
 	switch {
@@ -124,7 +175,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		return nil, err
 	}
 	defer t.busy.Unlock()
-	late := false // a renewal succeeded, but only after the grant had ended
+	late := false // whether a renewal was written, but only after the Held had ended
 	failed := func(err error) error {
 		switch {
 		case zk.MaybeApplied(err):
@@ -134,8 +185,9 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		}
 		return preferContextError(ctx, err)
 	}
-	// timestamp is the time of a write during this call, or zero before one. It
-	// is preferred to s.Now, which may be ahead of the ensemble's time.
+	// timestamp is the ensemble's time according to a write made during this
+	// call, or zero if there has been no such write. Prefer it to s.Now, which
+	// may be ahead of the ensemble's time (see fetchTime).
 	var timestamp time.Time
 	for current := false; ; {
 		now := timestamp
@@ -150,7 +202,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			if current {
 				return nil, ErrNotAcquired
 			}
-			if err := s.Sync(ctx); err != nil { // this member may be stale
+			if err := s.Sync(ctx); err != nil { // this member may lag, so catch up before giving up
 				return nil, failed(err)
 			}
 			current = true
@@ -164,7 +216,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			late = late || h == nil && err == nil
 		}
 		if isConflict(err) {
-			current = true // the rejected write was applied here, so this member is current
+			current = true // this member has applied the rejected write, so it is up to date
 			continue
 		}
 		if err != nil {
@@ -176,8 +228,9 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	}
 }
 
-// choose returns the slot to try for: our own, or else the first free one. It
-// returns nil if there is none.
+// choose returns the slot that Try should write to. It prefers a slot that is
+// already held under t.Holder, and otherwise takes the first free slot. It
+// returns nil if no slot is available.
 func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (best *slot, err error) {
 	own := false
 	for i := range max(t.Slots, 1) {
@@ -203,13 +256,15 @@ func (t *TimedLease) choose(ctx context.Context, s *zk.Session, now time.Time) (
 	return best, nil
 }
 
-// renews reports whether a slot has the lease that this TimedLease got.
+// renews reports whether slot p contains the still valid lease that this
+// TimedLease acquired, so that writing to p is a renewal.
 func (t *TimedLease) renews(p *slot) bool {
 	return t.current != nil && t.current.held.Valid() && t.current.held.Path() == p.path &&
 		t.current.held.Token() == zk.Token(p.stat.Czxid)
 }
 
-// readSlot reads a slot.
+// readSlot reads the slot whose directory is dir, and builds the guards that
+// detect later changes to it.
 func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
 	p := &slot{path: zkpath.Join(dir, layout.TimedLeaseHolder)}
 	names, _, err := s.Children(ctx, dir)
@@ -224,9 +279,12 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 			if err != nil {
 				return nil, err
 			}
-			// A contender without a session would block the slot permanently.
+			// Ignore a lock contender that no session owns, because it would
+			// block the slot permanently.
 			p.busy = p.busy || layout.Lock.Contends(name) && st.EphemeralOwner != 0
-			// The count alone would miss a contender that takes this one's place.
+			// Also check that this child still exists. Otherwise a new
+			// contender could replace it without changing the number of
+			// children.
 			p.steps = append(p.steps, zk.OpCheckCreated(path, zk.Token(st.Czxid)))
 		}
 	}
@@ -257,8 +315,8 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 	return p, nil
 }
 
-// clearExtensionOps returns the operations that delete the leaseExtension of
-// holder, if there is one.
+// clearExtensionOps returns the operations that delete the leaseExtension child
+// of the znode at holder, if that child exists.
 func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.Op, error) {
 	z, err := peek(ctx, s, zkpath.Join(holder, leaseExtension))
 	if z.Stat.Czxid == 0 {
@@ -267,13 +325,17 @@ func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.
 	return deleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion), nil
 }
 
-// fetchTime learns the ensemble's time from the timestamp of a write that
-// leaves nothing behind. Session.Now is not enough: a member extrapolates the
-// last timestamp by its own clock, while a new leader whose clock is behind
-// resumes from that timestamp. Now is then ahead by the length of the election,
-// and would end another holder's lease early.
+// fetchTime returns the ensemble's time, which it takes from the timestamp of a
+// write that leaves nothing behind.
+//
+// Session.Now is not reliable enough to decide that another holder's lease has
+// expired. During an election, a member keeps advancing the last timestamp by
+// its own clock, but a new leader whose clock is behind resumes from that last
+// timestamp. Session.Now is then ahead by the length of the election, and
+// relying on it would end the other holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
-	// These operations create and delete a child, whose Ctime is the answer.
+	// These operations create a child and delete it again. The child's Ctime is
+	// the ensemble's time.
 	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...)
 	if err != nil {
 		return time.Time{}, err
@@ -281,8 +343,9 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 	return results[len(results)-2].Stat.Ctime, nil
 }
 
-// get writes our name into a slot. It returns nil, nil if the lease was renewed
-// too late.
+// get acquires or renews the lease by writing t.Holder and a new end time into
+// slot p. It returns nil, nil if a renewal was written only after the current
+// Held had ended.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
 	end := delayStart(s).Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {
@@ -304,9 +367,11 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		return nil, err
 	}
 	st := results[len(results)-1].Stat
-	// The ensemble's time was st.Mtime at some moment after sent, to the millisecond.
-	// If s.Now is far ahead of that, the znode expires before end.
-	const slack = time.Second + maxTimeLag // what rounding and delayStart can add
+	// Work out how long the lease has left by the local clock. The ensemble's
+	// time was st.Mtime, to the millisecond, at some moment after the write was
+	// sent. The result is capped at about For, because if s.Now is far ahead of
+	// st.Mtime, the znode's TTL expires before the stored end time.
+	const slack = time.Second + maxTimeLag // the most that rounding and delayStart can add to end
 	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
@@ -325,7 +390,9 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	return g.held, nil
 }
 
-// grantOps ends with the create of a new znode, so that the token is a new one.
+// grantOps returns the operations that acquire the slot. The last one always
+// creates a new lease_holder znode, so that the holder gets a new fencing
+// token.
 func (p *slot) grantOps(data []byte) []zk.Op {
 	steps := slices.Concat(p.steps, p.clear)
 	if p.stat.Czxid != 0 {
@@ -334,13 +401,15 @@ func (p *slot) grantOps(data []byte) []zk.Op {
 	return append(steps, zk.OpCreate(p.path, data, zk.Parents))
 }
 
-// renewalOps ends with the set of our znode, which then lasts for left at least.
+// renewalOps returns the operations that renew the lease in slot p, so that its
+// znode lives for at least the duration left. The last operation sets the
+// znode's data.
 func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.Op {
 	steps := slices.Concat(p.steps, p.clear)
 	if covered := t.current.covered; covered != 0 && t.For > covered {
 		extension := zk.OpCreate(zkpath.Join(p.path, leaseExtension), nil, zk.Persistent)
-		// The extension outlasts the lease by only a second, because kazoo
-		// cannot take a lease that has a child.
+		// Let the extension expire only a second after the lease, because kazoo
+		// cannot take over a lease whose znode has a child.
 		steps = append(steps, extension.WithTTL(min(left, longestTTL)+time.Second))
 	}
 	return append(steps, zk.OpSet(p.path, data, zk.AnyVersion))

@@ -14,21 +14,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// timedGrant is a grant that ends by the clock.
+// timedGrant is the state of an acquired TimedLease. Unlike other grants, it
+// ends at a fixed time instead of with the session.
 type timedGrant struct {
 	held    *Held
 	timer   *alarm
-	covered time.Duration // the For that its znode's time to live is made for; 0 if it has none
+	covered time.Duration // the value of For that the znode's TTL was chosen for; 0 if there is no TTL
 
 	mu  sync.Mutex  // guards the fields below
-	end time.Time   // the ensemble's time
-	s   *zk.Session // the session that last wrote end
+	end time.Time   // when the lease ends, in the ensemble's time
+	s   *zk.Session // the session that last wrote the end time
 	at  zk.Zxid     // the zxid of that write
 }
 
-// newTimedGrant returns the grant for a lease znode that was just written. It
-// first waits until its watch has seen the znode: if the session ends before
-// that, a restore may have undone the write.
+// newTimedGrant returns the grant for a lease znode that has just been written.
+// It waits until the grant's watch has read the znode once. If the session ends
+// before that read, it returns an error, because restoring a backup may have
+// undone the write.
 func (t *TimedLease) newTimedGrant(
 	caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration,
 ) (*timedGrant, error) {
@@ -48,9 +50,11 @@ func (t *TimedLease) newTimedGrant(
 		}
 		return context.DeadlineExceeded
 	}
-	r.release = func() error { // no session owns the znode, so any may delete it
+	r.release = func() error { // no session owns the znode, so any session may delete it
 		return writeDetached(t.Session, "release", c.path, func(ctx context.Context, s *zk.Session) error {
-			if over := r.stale() != nil; over { // kazoo may have written the next holder into this znode
+			// Leave an expired lease alone, because kazoo may already have
+			// written the next holder into the same znode.
+			if over := r.stale() != nil; over {
 				return nil
 			}
 			return removeLease(ctx, &contender{s: s, path: c.path, token: c.token})
@@ -83,24 +87,28 @@ func removeLease(ctx context.Context, c *contender) error {
 	}
 	extension := zk.OpDelete(zkpath.Join(c.path, leaseExtension), zk.AnyVersion)
 	_, err := c.s.Txn(ctx, c.guard(), extension, zk.OpDelete(c.path, zk.AnyVersion))
-	if noNode(err) || isConflict(err) { // one of them has gone meanwhile
+	if noNode(err) || isConflict(err) { // one of the two znodes was deleted in the meantime
 		return c.remove(ctx)
 	}
 	return err
 }
 
-// uncertain returns the error of a Try that has written the lease, but cannot
-// tell who holds it now.
+// uncertain returns the error for a Try that has written the lease, but cannot
+// tell who holds it now. zk.MaybeApplied is true for this error.
 func uncertain(path string, err error) error {
 	code := zk.ErrUnavailable
 	errors.As(err, &code)
 	return &zk.Error{Op: "try lease", Path: path, Code: code, MaybeApplied: true, Err: err}
 }
 
-// watch ends the grant if another client deletes or replaces its znode, or
-// writes another holder into it. If the last session ends before a change could
-// be read, or an ACL hides it, the grant ends too. watch sends nil to started after
-// its first read, or the error that prevented it.
+// watch monitors the lease's znode, and ends the grant if another client
+// deletes or replaces the znode, or writes another holder's name into it. It
+// also ends the grant if it cannot tell whether the lease is still held: when
+// an ACL hides the znode, or when the znode has changed and no session is left
+// to read it with.
+//
+// watch sends nil to started after its first successful read, or else the error
+// that prevented that read.
 func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
 	ctx, c, unread := g.held.grant.ctx, g.held.grant.contender, false
 	err := eachSession(ctx, src, "timed lease", c.path, func(s *zk.Session) error {
@@ -129,7 +137,7 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 				return nil
 			}
 			g.shorten(s, st.Mzxid, end)
-			switch ev := <-changed; ev.Type { // the channel is closed when ctx ends, so this cannot hang
+			switch ev := <-changed; ev.Type { // the channel is closed when ctx is done, so this cannot hang
 			case zk.EventDeleted:
 				lose(zk.ErrNoNode)
 				return nil
@@ -147,8 +155,8 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 	}
 }
 
-// extend moves the end of the grant to what s has written. It reports false if
-// the grant has already ended.
+// extend moves the end of the grant after session s has written a renewal at
+// the given zxid. It reports false if the grant has already ended.
 func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Duration) bool {
 	if g.held.Err() != nil {
 		g.held.grant.free()
@@ -164,10 +172,14 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 	return true
 }
 
-// shorten cuts the end of the grant down to the one that s has read, unless
-// that read predates the last renewal. Zxids are compared only within one
-// session, because a restored backup has older ones and ends the session that
-// renewed.
+// shorten moves the end of the grant earlier if session s has read an earlier
+// end time from the znode. It ignores a read of data that is older than the
+// last renewal.
+//
+// The zxids of the read and the renewal are compared only if both used the same
+// session. Restoring a backup brings back older zxids, but also ends the
+// session that made the renewal, so a read on another session is always taken
+// into account.
 func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -14,30 +14,63 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// Atomically runs fn on a snapshot of the tree. It then applies all of fn's
-// writes if nothing that fn has read has changed, and otherwise runs fn again
-// on a newer snapshot. Committed transactions are strictly serializable. fn
-// runs on the caller's goroutine, several times if there are conflicts or a
-// client moves to another member, so it should have no side effects. An error or
-// a panic of fn ends Atomically with nothing applied.
+// Atomically runs fn as an optimistic read-modify-write transaction. fn reads
+// from a snapshot of the tree through tx, and its writes are buffered. If
+// nothing that fn has read has changed by the time it returns, Atomically
+// applies all the writes together. Otherwise the transaction has a conflict,
+// and Atomically runs fn again on a newer snapshot. Committed transactions are
+// strictly serializable.
 //
-// Layout: none; it works on any znodes. /atomically-lock has one wait queue for
-// each contended znode, and is reaped when it is empty.
+//	err := recipes.Atomically(ctx, m, func(tx *recipes.Tx) error {
+//		next, _, err := tx.Get("/app/next")
+//		if err != nil {
+//			return err
+//		}
+//		return tx.Set("/app/current", next)
+//	})
 //
-// Cost: reads are local on a member. The commit is one write of at most
-// Config.MaxTxnOps operations, with one or two guards for each znode read and
-// one for each child listed. If fn wrote nothing, there is no write. A conflict
-// costs one more write. After two conflicts, or if other members are already
-// queued, one more write joins their wait queue. That place serves several
-// transactions of this member.
+// fn runs on the caller's goroutine. It should have no side effects, because it
+// runs again after each conflict, and also if a client reconnects to another
+// member. If fn returns an error or panics, Atomically stops and applies
+// nothing.
 //
-// The first snapshot is this member's state, which may be stale. That can cost
-// a conflict, and an error of fn or a read-only transaction may reflect an
-// older state. With [zk.Linearizable] the first snapshot is current.
+// Atomically can return:
 //
-// Errors: fn's; ctx's; [ErrLost] or [ErrReleased] of a Held given to [Tx.Guard];
-// [zk.ErrViewExpired] where fn took so long that the snapshot could not be kept;
-// and those of every write, [zk.MaybeApplied] included.
+//   - The error that fn returned, or the context's error.
+//   - [ErrLost] or [ErrReleased] if a Held that was passed to [Tx.Guard] has
+//     ended.
+//   - [zk.ErrViewExpired] if fn took so long that the snapshot could not be
+//     kept.
+//   - The usual write errors. If [zk.MaybeApplied] is true for such an error,
+//     the transaction may have been committed.
+//
+// # Stale snapshots
+//
+// The first run of fn sees the state of the session's member, which may lag
+// behind the ensemble. For a transaction that writes, a stale snapshot can
+// cause a conflict. If fn only reads, or returns an error, its result may
+// reflect that older state. Pass [zk.Linearizable] to make the first snapshot
+// current.
+//
+// # Cost
+//
+// Reads are local on a member. The commit is one write, which may have at most
+// Config.MaxTxnOps operations. Besides fn's own writes, the commit contains
+// guards, which are operations that check for changes: one or two for each
+// znode that fn read, and one for each child that it listed. If fn wrote
+// nothing, there is no write.
+//
+// Each conflict costs one more write. To limit conflicts, transactions that
+// compete for a znode take turns through a wait queue. A transaction joins that
+// queue, at the cost of one more write, after two conflicts or if other members
+// are already queued. Several transactions of the same member share one place
+// in the queue.
+//
+// # Znodes
+//
+// Atomically works on any znodes. It keeps one wait queue for each contended
+// znode under /atomically-lock, which is deleted automatically when it is
+// empty.
 func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error, opt ...zk.ReadOption) error {
 	if fn == nil {
 		return badArgument("atomically", "", "nil function")
@@ -56,8 +89,8 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 			defer func() { tx.view = nil }()
 			return fn(tx)
 		}, opt...)
-		// The snapshot ended because the client moved to another member, and
-		// not because fn was slow. So fn runs again.
+		// The snapshot ended because the client reconnected to another member,
+		// not because fn was slow, so run fn again.
 		if errors.Is(tx.failed, zk.ErrUnavailable) {
 			continue
 		}
@@ -81,7 +114,9 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 		}
-		opt = nil // this member has applied the conflicting write, so it is current
+		// The next snapshot need not be linearizable, because this member has
+		// already applied the conflicting write.
+		opt = nil
 	}
 }
 
@@ -92,8 +127,9 @@ func conflictQueuePath(path string) string {
 	return zkpath.Join(atomicallyLockDir, strings.ReplaceAll(path, "/", ":"))
 }
 
-// awaitWriters waits for the other writers that are queued for a znode which the
-// transaction has read. If it waited, the transaction must run again.
+// awaitWriters lets other writers go first if they are queued for a znode that
+// the transaction has read. If it reports that it waited, those writers may
+// have changed the data, so the transaction must run again.
 func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
@@ -113,46 +149,50 @@ func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err 
 	return waited, err
 }
 
-// Tx is one run of a transaction. It is for the goroutine that runs the
-// function it was given to, and of no use afterwards: its methods fail with
-// [zk.ErrClosed] then. Paths are those of the session.
+// Tx reads and writes the tree during one run of the function passed to
+// [Atomically]. Paths are interpreted as they are by the session that
+// Atomically uses.
+//
+// Use a Tx only on the goroutine that runs that function. After the function
+// has returned, the methods of the Tx fail with [zk.ErrClosed].
 type Tx struct {
 	_ noCopy
 
 	session *zk.Session
 	view    *zk.View
-	failed  error // the snapshot has expired, so the reads cannot be trusted
+	failed  error // set if the snapshot has expired, so that the reads cannot be trusted
 
 	read         map[string]*txNode
-	order        []*txNode // in the order in which they were read
+	order        []*txNode // the values of read, in the order in which they were first read
 	held         []*Held
 	writes       []zk.Op
-	conflictPath string // the znode whose guard failed
+	conflictPath string // the znode whose change made the commit fail
 }
 
 // txNode is what a transaction knows of a znode: its state in the snapshot, and
 // the effect of the transaction's own writes.
 type txNode struct {
 	path    string
-	existed bool // in the snapshot
+	existed bool // the znode exists in the snapshot
 	stat    zk.Stat
-	names   []string // of its children, if they were listed
+	names   []string // the names of its children in the snapshot, if they were listed
 
 	listed    bool // the transaction depends on the set of children
-	versioned bool // it depends on the data
+	versioned bool // the transaction depends on the data
 
 	exists  bool
-	created bool // by the transaction
-	written bool // by the transaction
+	created bool // the transaction has created the znode
+	written bool // the transaction has created, set or deleted the znode
 	data    string
 	owner   zk.SessionID
-	added   map[string]bool // children made by the transaction
-	deleted map[string]bool // children deleted by it
-	unnamed int             // sequential children, which have no name yet
+	added   map[string]bool // children that the transaction has created
+	deleted map[string]bool // children that the transaction has deleted
+	unnamed int             // number of new sequential children, whose names are not known yet
 }
 
-// lookupNode returns a znode as the transaction sees it. Its existence or
-// absence becomes part of the read set.
+// lookupNode returns the znode at path as the transaction sees it. It adds the
+// znode's existence or absence to the read set, which is what the commit checks
+// for changes.
 func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	if tx.view == nil {
 		return nil, opError(op, path, zk.ErrClosed)
@@ -186,8 +226,9 @@ func (tx *Tx) lookupExisting(op, path string) (*txNode, error) {
 	return n, err
 }
 
-// noteViewError records that the snapshot has expired, so that the transaction
-// fails even if fn ignores the error.
+// noteViewError returns err. If err says that the snapshot has expired, it also
+// records err, so that the transaction fails even if the user's function
+// ignores the error.
 func (tx *Tx) noteViewError(err error) error {
 	if errors.Is(err, zk.ErrViewExpired) {
 		tx.failed = err
@@ -195,8 +236,8 @@ func (tx *Tx) noteViewError(err error) error {
 	return err
 }
 
-// listChildren reads the children in the snapshot. The existence of each becomes
-// part of the read set.
+// listChildren loads the names of n's children from the snapshot. It adds each
+// child to the read set, so that the commit fails if a child has been deleted.
 func (tx *Tx) listChildren(op string, n *txNode) error {
 	if n.listed || !n.existed {
 		return nil
@@ -211,11 +252,15 @@ func (tx *Tx) listChildren(op string, n *txNode) error {
 	return tx.noteViewError(err)
 }
 
-// Get returns a znode as the transaction sees it, its own writes included. The
-// Stat is that of the snapshot, except for DataLength; of a znode that the
-// transaction has created it is otherwise zero, because it is not known before
-// the commit. Errors: [zk.ErrNoNode], which is a read as well: the znode must
-// still be absent when the transaction commits; [zk.ErrNoAuth].
+// Get returns the data and the Stat of a znode. The data reflects the
+// transaction's own writes, but the Stat is the one from the snapshot, except
+// for DataLength. For a znode that the transaction has created, the Stat has
+// only DataLength and EphemeralOwner, because the other fields are not known
+// before the commit.
+//
+// Get returns [zk.ErrNoNode] if the znode does not exist. That result counts as
+// a read too, so the transaction commits only if the znode is still absent. Get
+// returns [zk.ErrNoAuth] if an ACL forbids the read.
 func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
 	n, err := tx.lookupExisting("get", path)
 	if err != nil {
@@ -230,10 +275,15 @@ func (tx *Tx) Get(path string) ([]byte, zk.Stat, error) {
 	return []byte(n.data), st, nil
 }
 
-// Children returns the names of a znode's children in byte order, without those
-// that the transaction creates with zk.Sequential: they have no name yet. When
-// it commits the same children must be there, each the same incarnation.
-// Errors: [zk.ErrNoNode]; [zk.ErrNoAuth], also where a child may not be read.
+// Children returns the names of a znode's children in byte order. It omits
+// children that the transaction creates with zk.Sequential, because they get
+// their names only in the commit.
+//
+// The transaction commits only if the znode still has the same children. A
+// child that another caller has deleted and created again counts as a change.
+//
+// Children returns [zk.ErrNoNode] if the znode does not exist, and
+// [zk.ErrNoAuth] if the session may not read the znode or one of its children.
 func (tx *Tx) Children(path string) ([]string, error) {
 	n, err := tx.lookupExisting("children", path)
 	if err == nil {
@@ -254,9 +304,16 @@ func (n *txNode) children() []string {
 	return names
 }
 
-// Create creates a znode. Errors: [zk.ErrNodeExists]; [zk.ErrNoNode] without a
-// parent, unless mode has [zk.Parents]; [zk.ErrNoChildrenForEphemerals];
-// [zk.ErrBadArguments]. Atomically returns any other error.
+// Create creates a znode when the transaction commits. It can return:
+//
+//   - [zk.ErrNodeExists] if the znode exists.
+//   - [zk.ErrNoNode] if the parent is missing and mode does not include
+//     [zk.Parents].
+//   - [zk.ErrNoChildrenForEphemerals] if the parent is ephemeral.
+//   - [zk.ErrBadArguments] if the path is invalid.
+//   - [zk.ErrNoAuth] if the session may not read the znode or its parent.
+//
+// Errors that only the commit can detect are returned by [Atomically].
 func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	at := path
 	if mode&zk.Sequential != 0 {
@@ -293,8 +350,9 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	return nil
 }
 
-// parent returns the parent of a znode that is being created. If missing is
-// set, the parent and its ancestors need not exist.
+// parent returns the znode at dir, in which the transaction is about to create
+// a child. If missing is true, dir and its ancestors need not exist, and parent
+// marks those that are absent as created by the transaction.
 func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
 	p, err := tx.lookupNode("create", dir)
 	switch {
@@ -325,8 +383,12 @@ func (n *txNode) addChild(name string) {
 	n.added[name] = true
 }
 
-// Set replaces a znode's data, which does not count as reading it. Errors:
-// [zk.ErrNoNode], [zk.ErrNoAuth].
+// Set replaces a znode's data when the transaction commits. Set does not count
+// as reading the data, so by itself it does not conflict with another caller's
+// change of that data.
+//
+// It returns [zk.ErrNoNode] if the znode does not exist, and [zk.ErrNoAuth] if
+// an ACL forbids access.
 func (tx *Tx) Set(path string, data []byte) error {
 	n, err := tx.lookupExisting("set", path)
 	if err != nil {
@@ -337,8 +399,9 @@ func (tx *Tx) Set(path string, data []byte) error {
 	return nil
 }
 
-// Delete deletes a znode without children. Errors: [zk.ErrNoNode],
-// [zk.ErrNotEmpty], [zk.ErrNoAuth].
+// Delete deletes a znode when the transaction commits. It returns
+// [zk.ErrNoNode] if the znode does not exist, [zk.ErrNotEmpty] if it has
+// children, and [zk.ErrNoAuth] if an ACL forbids access.
 func (tx *Tx) Delete(path string) error {
 	n, err := tx.lookupExisting("delete", path)
 	if err == nil {
@@ -352,7 +415,7 @@ func (tx *Tx) Delete(path string) error {
 	}
 	dir, name := zkpath.Split(path)
 	if name == "" {
-		return opError("delete", path, zk.ErrBadArguments) // the root stays
+		return opError("delete", path, zk.ErrBadArguments) // the root cannot be deleted
 	}
 	p, err := tx.lookupExisting("delete", dir)
 	if err != nil {
@@ -368,14 +431,17 @@ func (tx *Tx) Delete(path string) error {
 	return nil
 }
 
-// Guard makes the transaction depend on a lock or lease: it is applied only
-// while h is held, and Atomically returns [ErrLost] or [ErrReleased] otherwise. h
-// must be of the same session, or of one whose paths start at the same place.
-// With a guard there is a write even if fn wrote nothing.
+// Guard makes the transaction conditional on a lock or lease. The transaction
+// is applied only while h is held. Otherwise [Atomically] returns [ErrLost] or
+// [ErrReleased]. Checking h takes a write, even if the transaction changes
+// nothing.
+//
+// h must have been acquired on the transaction's session, or on a session that
+// has the same path prefix (see [zk.Session.Sub]).
 func (tx *Tx) Guard(h *Held) { tx.held = append(tx.held, h) }
 
-// guards returns the operations that fail if anything in the read set has
-// changed.
+// guards returns operations that make the commit fail if anything that the
+// transaction has read has changed.
 func (tx *Tx) guards() []zk.Op {
 	var ops []zk.Op
 	for _, n := range tx.order {
@@ -389,8 +455,9 @@ func (tx *Tx) guards() []zk.Op {
 		if n.versioned {
 			ops = append(ops, zk.OpCheck(n.path, n.stat.Version))
 		}
-		// Each listed child has its own guard, so an unchanged count means that
-		// none was added.
+		// To detect a new child it is enough to compare the number of children,
+		// because each listed child has a guard of its own that detects its
+		// deletion.
 		if n.listed {
 			ops = append(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
 		}
@@ -398,8 +465,9 @@ func (tx *Tx) guards() []zk.Op {
 	return ops
 }
 
-// commit applies the writes if nothing in the read set has changed. Otherwise it
-// reports that fn must run again.
+// commit applies the transaction's writes if nothing that it has read has
+// changed. Otherwise it returns again as true, and the user's function must run
+// again.
 func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) {
 	for _, h := range tx.held {
 		if err := h.Err(); err != nil {
@@ -410,7 +478,7 @@ func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) 
 		return false, nil
 	}
 	var ops []zk.Op
-	var of []*Held // the Held that each of the first operations guards
+	var of []*Held // of[i] is the Held that ops[i] checks
 	for _, h := range tx.held {
 		for _, step := range h.Guards() {
 			ops, of = append(ops, step), append(of, h)
@@ -433,7 +501,7 @@ func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) 
 		return false, err
 	case txn.Index < len(of):
 		if lost := of[txn.Index].Err(); lost != nil {
-			return false, lost // the deletion that failed the guard has also ended the Held, so Err says why
+			return false, lost // the deletion that failed the guard has also ended the Held, and Err has the reason
 		}
 		return false, err
 	}

@@ -14,61 +14,90 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// DoubleBarrier lets its members start and finish together, in rounds. A round
-// has the Size members that came first, and the others wait for a later one.
+// DoubleBarrier lets a fixed number of participants, in any processes, start a
+// piece of work together and finish it together. [DoubleBarrier.Enter] blocks
+// until Size participants have arrived, and [Membership.Leave] blocks until all
+// of them have left. Most callers should use [DoubleBarrier.Do], which runs a
+// function between the two:
 //
-// Give all members the same Size. If they differ, the Size of the member that
-// came last begins the round, and all who wait take part. All take part too if one
-// of them has AllowLate, or uses Curator, kazoo or a release up to 2026-12-28.
+//	crew := recipes.NewDoubleBarrier(m, "/app/round/"+run, 3)
+//	err := crew.Do(ctx, compute) // starts when three have entered
 //
-// Give each run of your program its own path. A process that has died counts until its
-// session expires, and that time begins again at each start of the ensemble. So after an
-// interrupted run, a round can begin with a dead member in place of a live one, which then
-// waits for ever. If the program exits after a round, end it with [zk.Member.Shutdown],
-// which gives the others a second to leave.
+// One such cycle of entering and leaving is called a round. A round consists of
+// the first Size participants to arrive, and any others wait for a later round.
 //
-// Layout: PATH/UUID, ephemeral, for each member, and PATH/ready, persistent,
-// for the round that is in progress. The data of ready says who is in the
-// round. Children that no session owns are not members. This is the layout of
-// Curator, kazoo and ZooKeeper's recipes, but ready is never counted as a
-// member, and a member that arrives while there is a ready belongs to the next
-// round. Programs of all three can take part. They do not tell rounds apart, so
-// with them no member may enter the next round before all have left the last
-// one. If all members of a round crash, ready stays until the next member comes.
+// Give all participants the same Size. If their sizes differ, the Size of the
+// participant that arrived last decides when the round begins, and everyone who
+// is waiting takes part. Everyone who is waiting also takes part if one of them
+// has AllowLate, or uses Curator, kazoo or a zk release up to 2026-12-28.
 //
-// Cost of a round of n: n+1 writes to enter, and n to leave. All members are
-// woken once when the round begins, and once when it has ended. The member with
-// the lowest name is also woken each time that the highest leaves.
+// If your program exits after a round, stop the member with
+// [zk.Member.Shutdown], which gives the other participants a second to leave.
+//
+// # Restarting after an interrupted run
+//
+// Use a new path for each run of your program, and the same path in all
+// processes of that run. A process that has died still counts as a participant
+// until its session expires, and the session's timeout starts over whenever the
+// ensemble starts. If you reuse the path of an interrupted run, a round can
+// therefore begin with a dead participant in place of a live one, and the live
+// one then waits forever.
+//
+// # Cost
+//
+// A round of n participants takes n+1 writes to enter, and n writes to leave.
+// Every participant is woken once when the round begins, and once when it has
+// ended. The participant whose znode has the lowest name is also woken each
+// time that the participant with the highest name leaves.
+//
+// # Znodes
+//
+// Each participant has an ephemeral znode PATH/UUID. Children of PATH that no
+// session owns are not counted as participants. The persistent znode PATH/ready
+// exists while a round is in progress, and its data says who is in the round.
+// If all participants of a round crash, PATH/ready remains until the next
+// participant arrives.
+//
+// # Sharing a barrier with Curator or kazoo
+//
+// Programs that use Curator, kazoo or ZooKeeper's recipes can take part,
+// because they use the same znodes. DoubleBarrier differs from them in two
+// ways: it never counts PATH/ready as a participant, and it puts a participant
+// that arrives while PATH/ready exists into the next round. The other programs
+// do not tell rounds apart, so if they take part, nobody may enter the next
+// round before everyone has left the previous one.
 type DoubleBarrier struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Size    int    // members of a round, at least 1
-	Data    []byte // of the members' znodes; default: the member's id and the session's
+	Size    int    // number of participants in a round, at least 1
+	Data    []byte // stored in the participant's znode; defaults to the member's ID and the session's ID
 
-	// AllowLate lets in members that come while a round is in progress, as Curator
-	// does. The round then ends when they have left too. It must be the same for
-	// all members.
+	// AllowLate admits participants that arrive while a round is in progress,
+	// as Curator does. The round then ends only when they have left too. All
+	// participants must use the same setting.
 	AllowLate bool
 
 	mu        sync.Mutex // guards the field below
-	abandoned []string   // znodes of failed Enters, which may still exist
+	abandoned []string   // paths of znodes from failed calls of Enter, which may still exist
 }
 
-// maxAbandoned bounds the guards against abandoned znodes in one transaction.
-// With more, Enter first waits until they are gone. It is low, so that they fit
-// into a small MaxTxnOps.
+// maxAbandoned limits how many znodes of failed Enter calls one transaction
+// checks for absence. If there are more, Enter first waits until they have been
+// deleted. The limit is low so that the checks fit even if MaxTxnOps is small.
 const maxAbandoned = 8
 
-// NewDoubleBarrier returns a double barrier of size members at path.
+// NewDoubleBarrier returns a DoubleBarrier for size participants at the given
+// path. It does not enter the barrier.
 func NewDoubleBarrier(s zk.SessionSource, path string, size int) *DoubleBarrier {
 	return &DoubleBarrier{Session: s, Path: path, Size: size}
 }
 
-// Membership is a member's part in a round. Like every Held, it is lost with
-// its session or its znode. Releasing it means leaving without waiting for the
-// others.
+// Membership represents one participant's place in a round of a
+// [DoubleBarrier]. Call [Membership.Leave] to leave the round and wait for the
+// other participants, or Release to leave without waiting. Like every [Held], a
+// Membership is lost if its session is lost or its znode is deleted.
 type Membership struct {
 	*Held
 
@@ -76,20 +105,24 @@ type Membership struct {
 	round   barrierRound
 
 	leaveMu wait.Mutex // serializes Leave, and guards the fields below
-	away    bool       // the member has left, but still waits for the others
-	failed  bool       // a Leave has ended before the others had left
+	away    bool       // the participant has left, but has not finished waiting for the others
+	failed  bool       // a call of Leave failed before the others had left
 }
 
-// Enter returns once Size members were there at one moment. Errors: ctx's; the
-// session's if it ends; [ErrBroken] if another client deletes the member's znode.
-// On any error, no member is left behind.
+// Enter joins the barrier, and blocks until Size participants have been present
+// at the same moment. It returns the context's error if ctx is done, the
+// session's error if the session ends, and [ErrBroken] if another client
+// deletes the participant's znode. After any error, the participant is removed
+// from the barrier.
 //
-// If Enter gives up, its znode is deleted after it has returned. Until that is
-// applied the znode counts. A round that begins in that time takes it for a
-// member that has left at once, like one that crashed just then. No guard can
-// prevent that, because only the member that gave up knows of it. But this
-// DoubleBarrier does not count twice: its next Enter waits until the old znode
-// is gone.
+// That removal happens in the background, after Enter has returned, and the
+// other participants count the caller until it is complete. A round may begin
+// in that interval. It then treats the caller as a participant that left
+// immediately, as if it had crashed just then. This cannot be prevented,
+// because only the caller knows that it has given up.
+//
+// A caller that retries is not counted twice, because the next Enter on the
+// same DoubleBarrier waits until the old znode has been deleted.
 func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	s, err := session(ctx, b.Session, "enter", b.Path)
 	if err != nil {
@@ -117,10 +150,13 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	return m, nil
 }
 
-// createMember creates the member's znode, guarded by the absence of the znodes
-// that this DoubleBarrier has abandoned. A session's writes apply in order, so
-// none of them can appear later. Each was created only after the earlier ones
-// were gone, so at most one exists.
+// createMember creates the participant's znode. So that the participant is not
+// counted twice, the create is conditional on the absence of the znodes that
+// earlier, failed calls of Enter have abandoned.
+//
+// None of those znodes can appear after the check, because a session's writes
+// are applied in order. At most one of them exists, because each was created
+// only after the earlier ones had been deleted.
 func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
 	for {
 		b.mu.Lock()
@@ -168,7 +204,7 @@ func (b *DoubleBarrier) abandon(path string) {
 	b.abandoned = append(b.abandoned, path)
 }
 
-// awaitDeletion returns once a znode is gone.
+// awaitDeletion blocks until the znode at path has been deleted.
 func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path string) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -186,21 +222,24 @@ func (b *DoubleBarrier) awaitDeletion(ctx context.Context, s *zk.Session, path s
 
 func (b *DoubleBarrier) ready() string { return zkpath.Join(b.Path, "ready") }
 
-// awaitRound waits for the round to begin. The last member to arrive begins it,
-// so no member has to watch the others arrive: once its own znode is applied
-// locally, so are all earlier ones.
+// awaitRound blocks until a round that includes c has begun. The last
+// participant to arrive begins the round, so nobody has to watch the others
+// arrive. That participant can count them with a local read, because once its
+// own znode has been applied locally, so have all earlier ones.
 func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membership, error) {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var own, ready, older, last <-chan zk.Event // nil while that watch is not set
-	var round barrierRound                      // of the current ready znode
-	var begun zk.Token                          // the czxid of a ready created since we arrived, which may be gone
+	var round barrierRound                      // the round that the current ready znode describes
+	var begun zk.Token                          // the czxid of a ready znode created after us, even if deleted
 	dir, _, err := c.s.Exists(ctx, b.Path)
 	if err != nil {
 		return nil, c.waitError(ctx, err)
 	}
-	// With more than Size members, a round may begin and end without this one.
-	// The event of a ready that is gone again then does not admit it.
+	// An event that reports the creation of ready normally admits this
+	// participant, even if ready has been deleted again since. With more than
+	// Size participants the event is not enough, because a round may have begun
+	// and ended without this one.
 	crowded := !b.AllowLate && dir.NumChildren > b.Size
 	for {
 		if own == nil {
@@ -227,8 +266,8 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 		switch {
 		case round.ready != 0 && (b.AllowLate || round.has(c.token)):
 			m, err = b.admit(ctx, c, round)
-			again = true // if admit returned nothing, the session was suspended, so the loop looks again
-		case round.ready != 0: // our round is a later one
+			again = true // admit returns no Membership after a suspension, and the loop then checks again
+		case round.ready != 0: // a round is in progress without us, so wait for a later one
 			again, older, err = b.watchPreviousRound(ctx, watching, c, older)
 		default:
 			again, last, err = b.beginRound(ctx, watching, c, last)
@@ -237,9 +276,9 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 			return m, err
 		}
 		if again {
-			// Take a pending event before the retry. The attempt may have
-			// failed because our own znode is gone, and only that event would
-			// end the loop.
+			// Consume a pending event before retrying. The attempt may have
+			// failed because our own znode was deleted, and without that event
+			// the loop would never notice and never end.
 			select {
 			case <-own:
 				own = nil
@@ -264,9 +303,9 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	}
 }
 
-// roundBegunBy returns the round that an event on ready began, or 0. A kazoo
-// member deletes ready when it starts to leave, so the event may be the only
-// trace.
+// roundBegunBy returns the czxid of the ready znode if ev reports its creation,
+// and 0 otherwise. The event may be the only evidence that a round has begun,
+// because a kazoo participant deletes ready as soon as it starts to leave.
 func roundBegunBy(ev zk.Event) zk.Token {
 	if ev.Type == zk.EventCreated {
 		return zk.Token(ev.Zxid)
@@ -274,9 +313,10 @@ func roundBegunBy(ev zk.Event) zk.Token {
 	return 0
 }
 
-// beginRound creates ready if Size members are present. The newest member does
-// it, and the others watch that member in case it dies first. again means that
-// the state has changed and the caller must check again.
+// beginRound starts a round by creating the ready znode, if Size participants
+// are present. Only the newest participant creates it. The others get a watch
+// on the newest participant, so that they notice if it dies first. If again is
+// true, the state has changed and the caller must check it again.
 func (b *DoubleBarrier) beginRound(
 	ctx, watching context.Context, c *contender, last <-chan zk.Event,
 ) (again bool, watch <-chan zk.Event, err error) {
@@ -308,9 +348,10 @@ func (b *DoubleBarrier) beginRound(
 	return true, nil, nil
 }
 
-// watchPreviousRound watches a member of the round in progress, so that its end
-// is noticed even if all its members crash. Once none is left, it deletes
-// ready.
+// watchPreviousRound is used by a participant that has arrived too late for the
+// round in progress. It watches one participant of that round, so that the end
+// of the round is noticed even if all its participants crash. Once none of them
+// is left, it deletes the ready znode.
 func (b *DoubleBarrier) watchPreviousRound(
 	ctx, watching context.Context, c *contender, older <-chan zk.Event,
 ) (again bool, watch <-chan zk.Event, err error) {
@@ -320,7 +361,7 @@ func (b *DoubleBarrier) watchPreviousRound(
 	r, err := b.readState(ctx, c.s, c.path, barrierRound{})
 	switch {
 	case err != nil:
-	case r.round.ready == 0 || r.round.has(c.token): // that round is over
+	case r.round.ready == 0 || r.round.has(c.token): // the earlier round is over
 		return true, nil, nil
 	case r.others == 0:
 		return true, nil, preferContextError(ctx, b.clearRound(ctx, c.s, r))
@@ -333,8 +374,8 @@ func (b *DoubleBarrier) watchPreviousRound(
 	return false, watch, preferContextError(ctx, err)
 }
 
-// clearRound deletes the ready znode of a finished round. With AllowLate it
-// leaves ready alone if a member has just arrived.
+// clearRound deletes the ready znode of a finished round. With AllowLate, it
+// keeps the znode if another participant has just arrived.
 func (b *DoubleBarrier) clearRound(ctx context.Context, s *zk.Session, r barrierState) error {
 	_, err := s.Txn(ctx, b.clearOps(r)...)
 	if errors.Is(err, zk.ErrGuard) {
@@ -351,8 +392,9 @@ func (b *DoubleBarrier) clearOps(r barrierState) []zk.Op {
 	return steps
 }
 
-// admit returns the membership of a member whose round has begun. It returns
-// nil, nil if the session was suspended and is active again.
+// admit returns the Membership for a participant whose round has begun. If the
+// session is suspended, admit waits until it is active again and returns nil,
+// nil, so that the caller checks the round again.
 func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRound) (*Membership, error) {
 	r, err := newGrant(ctx, *c)
 	if errors.Is(err, zk.ErrSuspended) {
@@ -367,13 +409,18 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRo
 	return &Membership{Held: &Held{grant: r}, barrier: b, round: round}, nil
 }
 
-// Leave gives up the membership, and returns once all members of the round have
-// left or are gone. If ctx is done first, or the membership is lost, it returns
-// that error. The member has still left, and does not hold up the others. After
-// ctx's error, call Leave again to keep waiting for the others. If the session has
-// ended, such a later call fails with [ErrLost] and the session's error. Once Leave
-// has returned nil, or if Release came before the first call, the error is [ErrReleased].
-// If there are several calls at the same time, one leaves, and the others wait for it.
+// Leave removes the caller from the round, and blocks until all other
+// participants of the round have left or disappeared. If it is called
+// concurrently, one call does the leaving and the others wait for that call.
+//
+// If ctx is done or the membership is lost before the others have left, Leave
+// returns the corresponding error. The caller has left the round even so, and
+// does not hold up the others. After the context's error, you can call Leave
+// again to keep waiting for them. If the session has ended, such a repeated
+// call fails with [ErrLost] and the session's error.
+//
+// Leave returns [ErrReleased] if an earlier call of Leave has returned nil, or
+// if Release was called before the first Leave.
 func (m *Membership) Leave(ctx context.Context) error {
 	if ctx == nil {
 		return badArgument("leave", m.Path(), "nil context")
@@ -398,10 +445,11 @@ func (m *Membership) Leave(ctx context.Context) error {
 	return err
 }
 
-// leaveAndWait leaves the round and waits for the others. The member with the
-// lowest name leaves last, and repeatedly watches the highest. The others leave
-// at once and watch the lowest. So each departure wakes one member, and the
-// last wakes all.
+// leaveAndWait leaves the round and waits for the other participants. The
+// participant with the lowest name leaves last, and until then watches
+// whichever participant has the highest name. All others leave immediately and
+// watch the lowest. This way each departure wakes one participant, and only the
+// last departure wakes them all.
 func (m *Membership) leaveAndWait(ctx context.Context) error {
 	b, s := m.barrier, m.Session()
 	watching, cancel := context.WithCancel(ctx)
@@ -423,7 +471,7 @@ func (m *Membership) leaveAndWait(ctx context.Context) error {
 			return preferContextError(ctx, err)
 		}
 		if room.others == 0 {
-			if room.round.ready != m.round.ready { // another member has deleted ready
+			if room.round.ready != m.round.ready { // another participant has deleted the ready znode
 				return m.removeMember(ctx)
 			}
 			if !inside {
@@ -467,7 +515,7 @@ func (m *Membership) leaveAndWait(ctx context.Context) error {
 	}
 }
 
-// removeMember deletes the member's znode.
+// removeMember deletes the participant's znode.
 func (m *Membership) removeMember(ctx context.Context) error {
 	if err := m.Release(ctx); err != nil {
 		return preferContextError(ctx, err)
@@ -475,10 +523,13 @@ func (m *Membership) removeMember(ctx context.Context) error {
 	return nil
 }
 
-// Do enters, calls fn, and leaves, even if fn panics. fn's context is canceled
-// when the membership is lost, or when ctx is done. The error joins those of fn
-// and Leave, and [ErrLost] if the membership was lost before fn returned. Once
-// ctx is done, Leave waits for the others for at most the session's timeout.
+// Do enters the barrier, calls fn, and then leaves, even if fn panics. The
+// context passed to fn is canceled when ctx is done or the membership is lost.
+// Once ctx is done, Do waits at most the session's timeout for the other
+// participants to leave.
+//
+// Do joins fn's error with any error from [Membership.Leave], and with
+// [ErrLost] if the membership was lost before fn returned.
 func (b *DoubleBarrier) Do(ctx context.Context, fn func(context.Context) error) error {
 	if fn == nil {
 		return badArgument("enter", b.Path, "nil function")

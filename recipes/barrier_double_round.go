@@ -14,17 +14,19 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// barrierRound says who is in a round of a DoubleBarrier. The zero value is no
-// round.
+// barrierRound identifies a round of a DoubleBarrier, and says which
+// participants belong to it. The zero value means that there is no round.
 type barrierRound struct {
-	ready zk.Token // the czxid of its ready znode
-	last  zk.Token // no member of it has a higher czxid
+	ready zk.Token // the czxid of the round's ready znode
+	last  zk.Token // the round consists of the participants whose czxid is at most this
 }
 
 func (r barrierRound) has(member zk.Token) bool { return member <= r.last }
 
-// roundLimit is the data of a ready that names the last member of its round.
-// With any other data, the round has all members that are older than ready.
+// roundLimit is the format of the ready znode's data. The number is the czxid
+// of the last participant that belongs to the round. If the znode has any other
+// data, the round includes all participants that arrived before the znode was
+// created.
 const roundLimit = "members up to %d"
 
 func roundOf(ready zk.Znode) barrierRound {
@@ -36,8 +38,9 @@ func roundOf(ready zk.Znode) barrierRound {
 	return barrierRound{created, min(zk.Token(last), created)}
 }
 
-// memberName returns the name of a new member. Unless AllowLate is set, the
-// name encodes Size, which tells the others that this member obeys roundLimit.
+// memberName returns the name for a new participant's znode. Unless AllowLate
+// is set, the name encodes Size, which tells the other participants that this
+// one respects the limit stored in the ready znode (see roundLimit).
 func (b *DoubleBarrier) memberName() string {
 	if b.AllowLate {
 		return newUUID()
@@ -45,7 +48,8 @@ func (b *DoubleBarrier) memberName() string {
 	return numberedUUID(b.Size)
 }
 
-// watchRound returns the round in progress, and watches ready.
+// watchRound returns the round in progress, and sets a watch on the ready
+// znode.
 func (b *DoubleBarrier) watchRound(ctx context.Context, s *zk.Session) (barrierRound, <-chan zk.Event, error) {
 	st, _, changed, err := s.ExistsW(ctx, b.ready())
 	ready := zk.Znode{Stat: st}
@@ -55,9 +59,10 @@ func (b *DoubleBarrier) watchRound(ctx context.Context, s *zk.Session) (barrierR
 	return roundOf(ready), changed, err
 }
 
-// createReady begins a round with the first Size of r's members. If one of them
-// would not obey that limit, it would wait in Leave for those who were left
-// out. So in that case the round includes every member.
+// createReady begins a round by creating the ready znode. Normally it limits
+// the round to the first Size participants in r. If any participant would
+// ignore that limit, the round includes everyone instead, because that
+// participant's Leave would wait for those who were left out.
 func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrierState) error {
 	var data []byte
 	var present []zk.Op
@@ -72,9 +77,9 @@ func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrier
 		zk.OpCreate(b.ready(), data, zk.Persistent),
 	}
 	_, err := c.s.Txn(ctx, append(present, steps...)...)
-	// The transaction has no room for a guard on each member. Without those,
-	// one that has just given up may be in the round, and counts as having left
-	// it.
+	// The transaction is too large with a guard for each participant, so retry
+	// without those guards. The round may then include a participant that has
+	// just given up, which is treated as having left the round.
 	if errors.Is(err, zk.ErrTooLarge) {
 		_, err = c.s.Txn(ctx, steps...)
 	}
@@ -86,20 +91,22 @@ func (b *DoubleBarrier) disagrees(member contender) bool {
 	return !ok || size != b.Size
 }
 
-// barrierState is what the barrier's directory shows at one zxid.
+// barrierState is a consistent snapshot of a DoubleBarrier's znodes.
 type barrierState struct {
 	round   barrierRound
-	members []contender // in the order of their arrival
-	strays  int         // children without a session: they never leave, so they are not members
+	members []contender // the participants, in arrival order
+	strays  int         // children that no session owns; not participants, because they never leave
 
-	// others counts the members of the requested round, except the caller. With
-	// AllowLate it counts all members while that round's ready exists.
+	// others is the number of participants in the round that was passed to
+	// readState, not counting the caller. With AllowLate, later arrivals are
+	// counted too for as long as that round's ready znode exists.
 	others          int
-	lowest, highest string // paths
+	lowest, highest string // the first and last path among those counted in others
 }
 
-// readState reads the barrier's directory. It counts as others the members of
-// round, or of the current round if that is zero, except self.
+// readState reads the barrier's znodes. In the result, the others field counts
+// the participants of the given round, except the one whose path is self. If
+// round is zero, the round in progress is used.
 func (b *DoubleBarrier) readState(
 	ctx context.Context, s *zk.Session, self string, round barrierRound,
 ) (r barrierState, err error) {

@@ -11,33 +11,55 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Latch is a count-down latch. It blocks all waiters until something has
-// happened a number of times, in any process.
+// Latch is a distributed count-down latch. [Latch.Wait] blocks until
+// [Latch.CountDown] has been called Count times in total, by any processes. For
+// example, three instances can wait until all of them are ready:
 //
-// Layout: the znode PATH itself, with the remaining count as decimal text. If
-// the text begins with a +, the znode's version is the number of counts so far,
-// and a new release may have another Count. The first user creates it. It stays
-// when the count has reached zero: delete it to use the path again. PATH-lock
-// is a wait queue that [Latch.CountDown] uses after conflicts, and otherwise empty.
+//	ready := recipes.NewLatch(m, "/app/ready/"+run, 3)
+//	if _, err := ready.CountDown(ctx); err != nil {
+//		return err
+//	}
+//	return ready.Wait(ctx)
 //
-// Cost: CountDown is one write, and one more for each conflict with others.
-// Wait is one round trip, one local watch, which [zk.Stats] counts as two, and a
-// write if the latch is new. Each count wakes all waiters.
+// A latch does not record who has counted down. If a process dies before it
+// calls CountDown, the waiters stay blocked, and if a process repeats its work,
+// it is counted twice. Use a [DoubleBarrier] if that matters.
 //
-// A latch cannot tell who has counted. If a process dies before it has counted,
-// the waiters stay blocked. If it does its work again, it counts again. If that
-// matters, use a [DoubleBarrier].
+// Use a new path for each run of your program, and the same path in all
+// processes of that run. Otherwise the counts of an earlier run open the latch
+// too soon.
 //
-// Give each run of your program its own path, or the counts of an earlier run open
-// the latch too soon. If the program exits after the latch, end it with
+// If your program exits after the latch has opened, stop the member with
 // [zk.Member.Shutdown], which gives the other waiters a second to pass.
+//
+// # Cost
+//
+// CountDown takes one write, and one more for each conflict with another
+// caller. Each CountDown wakes all waiters. Wait takes one round trip and one
+// local watch, which [zk.Stats] counts as two. It also takes one write if the
+// latch's znode does not exist yet.
+//
+// # Znodes
+//
+// The first caller creates the znode PATH, which holds the remaining count as
+// decimal text. The znode remains after the count has reached zero, so delete
+// it if you want to use the path again.
+//
+// If the text begins with a +, as it does when a Latch writes it first, the
+// znode's version is the number of count-downs so far. That is what allows a
+// new release of your program to use a different Count.
+//
+// PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
+// other times.
 type Latch struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	// Count is the initial count, 0 or more. Each user follows its own, so a new
-	// release may give another: earlier counts still count.
+	// Count is the number of CountDown calls that open the latch, and must be 0
+	// or more. Each Latch compares the calls made so far with its own Count, so
+	// a new release of your program may change Count without losing the earlier
+	// calls.
 	Count int
 }
 
@@ -55,7 +77,8 @@ func (l *Latch) begin(ctx context.Context, op string) (*zk.Session, error) {
 	return session(ctx, l.Session, op, l.Path)
 }
 
-// remaining reads the count.
+// remaining returns how many more calls of CountDown are needed to open the
+// latch, given its znode z.
 func (l *Latch) remaining(z zk.Znode) (int, error) {
 	if unwritten(z.Stat) || z.Stat.Version == 0 && z.Data == "" {
 		return l.Count, nil
@@ -76,13 +99,17 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 	return n, nil
 }
 
-// text returns the data that stores a count.
+// text returns the znode data for a remaining count of n.
 func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64(n), 10) }
 
-// CountDown counts once, and returns the remaining count. At zero it does
-// nothing. Errors: [ErrMismatch] if a count without the + is higher than Count;
-// [*DecodeError] for the stored data; and those of every write. A call that
-// failed can only have counted if [zk.MaybeApplied] is true.
+// CountDown decrements the count, and returns the remaining count. It does
+// nothing if the count is already zero.
+//
+// It returns [ErrMismatch] if the count stored in the znode has no leading +
+// (see [Latch]) and is higher than Count, and a [*DecodeError] if the znode's
+// data is not a count. It can also return the usual write errors. A call that
+// fails can have decremented the count only if [zk.MaybeApplied] is true for
+// its error.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	s, err := l.begin(ctx, "count down")
 	if err != nil {
@@ -97,7 +124,9 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 			return nil, false, err
 		}
 		remaining = n - 1
-		if z.Data != "" && z.Data[0] != '+' { // without the +, the version is not the number of counts
+		// If the stored count has no leading +, do not add one, because the
+		// version of such a znode is not the number of count-downs.
+		if z.Data != "" && z.Data[0] != '+' {
 			return l.text(remaining)[1:], true, nil
 		}
 		return l.text(remaining), true, nil
@@ -105,15 +134,20 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if counted { // even if some remains: the last count may come before this process calls Wait
+	if counted { // even if the latch is still closed, because it may open before this process calls Wait
 		wait.BarrierOpened(s.Context())
 	}
 	return remaining, nil
 }
 
-// Wait returns nil once the count is zero. Errors: ctx's; that of a [*zk.Session]
-// if it ends; [ErrBroken] if another client deletes the latch; [ErrMismatch] and
-// [*DecodeError] as for [Latch.CountDown]; and those of a write.
+// Wait blocks until the count is zero, and then returns nil. It can return:
+//
+//   - The context's error.
+//   - The session's error, if Session is a [*zk.Session] and that session ends.
+//   - [ErrBroken] if another client deletes the latch's znode.
+//   - [ErrMismatch] or a [*DecodeError], in the same cases as
+//     [Latch.CountDown].
+//   - The usual write errors, because Wait creates the znode if it is missing.
 func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err
@@ -122,8 +156,8 @@ func (l *Latch) Wait(ctx context.Context) error {
 }
 
 func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
-	// This member may still have an earlier latch at the same path, so read
-	// from the leader.
+	// Use a linearizable read, because a member that lags may still show an
+	// earlier latch at the same path.
 	z, err := peek(ctx, s, l.Path, zk.Linearizable)
 	if err != nil {
 		return err
@@ -135,7 +169,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 		}
 	}
 	atFirst, _ := l.remaining(z)
-	var latch zk.Zxid // the czxid first seen, to notice a latch that was created again
+	var latch zk.Zxid // the czxid first seen, to detect that the znode was deleted and created again
 	for z, err := range logLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
 		if err != nil {
 			return endOfWait(ctx, s, err)

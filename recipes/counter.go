@@ -16,56 +16,83 @@ import (
 	"github.com/zk/zk"
 )
 
-// Counter is an atomic counter that all members share: a sequence of ids, a
-// total, a version.
+// Counter is an atomic integer that all instances share. Use it for a sequence
+// of IDs, a total or a version number:
 //
-// Layout: the znode PATH itself, with data as Encoding says: that of Curator's
-// DistributedAtomicLong by default, of its SharedCount and
-// DistributedAtomicInteger, or of kazoo's Counter. PATH-lock is a wait queue
-// that is used after several conflicts, and otherwise empty.
+//	ids := recipes.NewCounter(m, "/app/ids")
+//	_, id, err := ids.Add(ctx, 1)
 //
-// Cost: Get is a local read. All calls of Add that wait on one Counter at the
-// same time are one write. So share a Counter among the goroutines of a
-// process, and only processes compete. Set and [Counter.CompareAndSwap] are one write
-// each. A CompareAndSwap that does not swap is one round trip. A conflict costs
-// one more write. Processes write one after another, and if that takes them more
-// than a second, their turns are not fair. Watch is one local watch, of data and
-// children, which [zk.Stats] counts as two.
+// To generate IDs at a high rate, reserve many with one write by calling
+// [Counter.Block].
 //
-// Every change takes effect once, whatever happens to leaders meanwhile. If the
-// context of a call is canceled, the change may have taken effect:
-// [zk.MaybeApplied] reports that. To generate ids at a high rate, take a Block.
+// Each change takes effect exactly once, even if the ensemble's leader changes
+// during the call. If a call's context is canceled, the change may have taken
+// effect even so, and [zk.MaybeApplied] is then true for the error.
+//
+// # Cost
+//
+// Concurrent calls of Add on the same Counter are combined into one write.
+// Share one Counter among the goroutines of a process, so that only processes
+// compete with each other. Competing processes write one after another, and
+// each conflict costs one more write. If it takes more than a second for all of
+// them to write, they are no longer served fairly.
+//
+// Get is a local read. Set and [Counter.CompareAndSwap] take one write each,
+// and a CompareAndSwap that does not swap takes one round trip. Watch uses one
+// local watch, which [zk.Stats] counts as two because it covers both data and
+// children.
+//
+// # Znodes
+//
+// The value is stored in the znode PATH. PATH-lock is a wait queue that writers
+// use after several conflicts. It is empty at other times.
+//
+// # Sharing a counter with Curator or kazoo
+//
+// By default, the value is stored in the format of Curator's
+// DistributedAtomicLong. Set [Encoding] to share it with Curator's SharedCount
+// or DistributedAtomicInteger, or with kazoo's Counter.
 type Counter struct {
 	_ noCopy
 
 	Session  zk.SessionSource
 	Path     string
 	Encoding Encoding
-	Initial  int64 // the value while there is no znode, or empty data; it is written with the first change only
+
+	// Initial is the counter's value while its znode is missing or empty.
+	// Nothing is stored until the counter is first changed.
+	Initial int64
 
 	adds combiner
 }
 
-// NewCounter returns the counter at path.
+// NewCounter returns a Counter at the given path.
 func NewCounter(s zk.SessionSource, path string) *Counter { return &Counter{Session: s, Path: path} }
 
-// Encoding says how a Counter is stored.
+// Encoding is the format in which a Counter stores its value in the znode.
 type Encoding uint8
 
 const (
-	// Int64BE is eight bytes, big-endian: Curator's DistributedAtomicLong. It is the default.
-	// Eight bytes that spell a decimal number, such as "10000000", were typed by somebody, and
-	// are a [*DecodeError]. So it has no room for those few values, which all lie beyond ±6e17.
-	// [Counter.Add] goes past them.
+	// Int64BE stores the value as eight bytes in big-endian order, like
+	// Curator's DistributedAtomicLong. It is the default.
+	//
+	// If the eight bytes spell a decimal number, such as "10000000", the
+	// Counter assumes that somebody typed them by hand, and returns a
+	// [*DecodeError]. As a result, Int64BE cannot store the few values whose
+	// bytes look like such text. They all lie beyond ±6e17, and [Counter.Add]
+	// skips them.
 	Int64BE Encoding = iota
-	// Int32BE is four bytes, big-endian: Curator's SharedCount and DistributedAtomicInteger.
-	// Ordinary counts spell four digits too, so a typed "1000" is read as 825241648.
+	// Int32BE stores the value as four bytes in big-endian order, like
+	// Curator's SharedCount and DistributedAtomicInteger. It cannot detect a
+	// number that was typed by hand, because the bytes of ordinary counts can
+	// spell four digits too. For example, the text "1000" is read as 825241648.
 	Int32BE
-	// ASCII is decimal text: kazoo's Counter. Use it for a counter that people set by hand.
+	// ASCII stores the value as decimal text, like kazoo's Counter. Use it for
+	// a counter that people set by hand.
 	ASCII
 )
 
-// String names the encoding.
+// String returns the name of the encoding.
 func (e Encoding) String() string {
 	if e <= ASCII {
 		return [...]string{"int64", "int32", "ascii"}[e]
@@ -73,7 +100,7 @@ func (e Encoding) String() string {
 	return "unknown"
 }
 
-// fits reports whether the encoding has room for v.
+// fits reports whether the encoding can store v.
 func (e Encoding) fits(v int64) bool {
 	switch e {
 	case Int64BE:
@@ -84,12 +111,15 @@ func (e Encoding) fits(v int64) bool {
 	return true
 }
 
-// afterAJump names a number above all whose bytes are digits.
+// afterAJump is the advice in errors about Int64BE values that look like
+// decimal text. The number that it suggests is higher than every value whose
+// bytes are all digits.
 const afterAJump = "if the counter has given out numbers this large, Set it to 4200000000000000000"
 
-// isDecimal reports whether data is a number as a shell or an editor stores it.
+// isDecimal reports whether data is a decimal number in text form, as a shell
+// or an editor would store it, possibly with white space or a byte order mark.
 func isDecimal(data string) bool {
-	if data[0] == 0 { // nearly every count
+	if data[0] == 0 { // fast path: nearly every binary count begins with a zero byte
 		return false
 	}
 	_, err := strconv.ParseInt(strings.TrimSpace(strings.TrimPrefix(data, "\ufeff")), 10, 64)
@@ -123,8 +153,12 @@ func (e Encoding) decode(data string) (int64, error) {
 	return 0, fmt.Errorf("%d bytes are not encoded as %v", len(data), e)
 }
 
-// plus returns the sum, or false if the encoding has no room for it. It passes the few values
-// that read as text. A counter that releases up to 171ec3c4 took from a typed number must go on.
+// plus returns v+delta, and reports whether the encoding can store the sum.
+//
+// With Int64BE, plus skips the few values whose bytes look like decimal text,
+// instead of failing. Releases up to 171ec3c4 read a hand-typed number as
+// binary, which made the counter jump into that range, and such a counter must
+// keep working.
 func (e Encoding) plus(v, delta int64) (int64, bool) {
 	if delta > 0 && v > math.MaxInt64-delta || delta < 0 && v < math.MinInt64-delta {
 		return v, false
@@ -171,9 +205,10 @@ func (c *Counter) overflow(v, delta int64) error {
 	return fmt.Errorf("%w: %d%+d at %s does not fit into %v", ErrOverflow, v, delta, c.Path, c.Encoding)
 }
 
-// Get returns the value that this member knows, which may be stale. Without a
-// znode it returns Initial. Errors: [*DecodeError] for the stored data, and those
-// of every read.
+// Get returns the counter's value as the session's member knows it, so the
+// result may be stale. It returns Initial if the znode does not exist. It can
+// return a [*DecodeError] if the stored data cannot be decoded, and the usual
+// read errors.
 func (c *Counter) Get(ctx context.Context) (int64, error) {
 	s, err := c.begin(ctx, "get counter")
 	if err != nil {
@@ -186,8 +221,9 @@ func (c *Counter) Get(ctx context.Context) (int64, error) {
 	return c.decode(z)
 }
 
-// Set writes the value, whatever is there, and creates the znode if it is
-// missing. Errors: [ErrOverflow], and those of every write.
+// Set overwrites the counter's value with v, and creates the znode if it is
+// missing. It can return [ErrOverflow] if the Encoding cannot store the value,
+// and the usual write errors.
 func (c *Counter) Set(ctx context.Context, v int64) error {
 	if _, err := c.begin(ctx, "set counter", v); err != nil {
 		return err
@@ -195,10 +231,14 @@ func (c *Counter) Set(ctx context.Context, v int64) error {
 	return putOn(ctx, c.Session, "set counter", c.Path, c.Encoding.encode(v))
 }
 
-// CompareAndSwap writes new if the value is old. If it returns false, the value
-// was different at some time after the call began. Errors: [ErrOverflow],
-// [*DecodeError], and those of every write. A call that failed can only have
-// swapped if [zk.MaybeApplied] is true.
+// CompareAndSwap sets the counter to new if its value is old, and reports
+// whether it did. If it returns false without an error, the value differed from
+// old at some moment after the call began.
+//
+// It can return [ErrOverflow] if the Encoding cannot store the value, a
+// [*DecodeError] if the stored data cannot be decoded, and the usual write
+// errors. A call that fails can have swapped the value only if
+// [zk.MaybeApplied] is true for its error.
 func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped bool, err error) {
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {
 		return false, err
@@ -211,11 +251,15 @@ func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped b
 	return swapped && err == nil, err
 }
 
-// Add adds delta, which may be negative, and returns the values before and
-// after. Calls on one Counter at the same time are one write, in the order of
-// the calls. Errors: [ErrOverflow], only for this call; [*DecodeError] for the
-// stored data; and those of every write. An Add that failed can only have
-// counted if [zk.MaybeApplied] is true.
+// Add adds delta, which may be negative, to the counter, and returns the values
+// before and after the addition. Concurrent calls on the same Counter are
+// combined into one write, and take effect in the order of the calls.
+//
+// Add returns [ErrOverflow] if the Encoding cannot store the sum. This does not
+// affect the other calls that share the write. Add can also return a
+// [*DecodeError] if the stored data cannot be decoded, and the usual write
+// errors. A call that fails can have changed the counter only if
+// [zk.MaybeApplied] is true for its error.
 func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, err error) {
 	if _, err := c.begin(ctx, "add"); err != nil {
 		return 0, 0, err
@@ -238,16 +282,18 @@ func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, er
 	return before, after, nil
 }
 
-// Watch yields the value, and yields it again after it has changed, as
-// [Value.Watch] does. You only get the newest value, and Initial while there is
-// no znode. If the stored data cannot be decoded, it yields a [*DecodeError] and
-// continues. It ends as Value.Watch does.
+// Watch yields the counter's value, and yields it again whenever it has
+// changed. It yields only the newest value, so you may miss intermediate ones.
+// While the znode does not exist, the value is Initial.
+//
+// If the stored data cannot be decoded, Watch yields a [*DecodeError] and
+// continues. The iteration ends in the same cases as that of [Value.Watch].
 func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 	return watchDecoded(ctx, c.Session, "watch counter", c.Path, c.decode)
 }
 
-// Block is a range of a counter's values that no other caller gets. It is safe
-// for concurrent use.
+// Block is a range of a counter's values that [Counter.Block] has reserved for
+// one caller. It is safe for concurrent use.
 type Block struct {
 	_ noCopy
 
@@ -255,10 +301,13 @@ type Block struct {
 	used        atomic.Int64
 }
 
-// Block takes a range of size values, at least one, with one Add. These are the
-// values that size calls of Add(ctx, 1) would have returned as after. Values
-// that you do not use are lost. Errors: those of [Counter.Add], and [zk.ErrBadArguments]
-// for a size below 1.
+// Block reserves the next size values of the counter with a single Add, so that
+// the caller can hand them out without further writes. They are the values that
+// size calls of Add(ctx, 1) would have returned as their after result. Values
+// that you do not use are lost, and leave a gap in the sequence.
+//
+// Block returns [zk.ErrBadArguments] if size is less than 1. It can also return
+// the errors of [Counter.Add].
 func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	if size < 1 {
 		return nil, badArgument("block", c.Path, "a block needs at least one value")
@@ -270,8 +319,8 @@ func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	return &Block{first: before + 1, size: size}, nil
 }
 
-// Next returns the next value of the block. It is false when the block is used
-// up. It only adds in memory, and never waits.
+// Next returns the next value of the block, or false if the block is used up.
+// It works in memory and never blocks.
 func (b *Block) Next() (v int64, ok bool) {
 	if n := b.used.Load(); n >= b.size {
 		return 0, false

@@ -18,94 +18,125 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// Step is one change of the tree that a program needs, such as a new directory,
-// or another format for some data.
+// Step is one migration for [Migrate] to apply, such as creating a directory of
+// znodes or converting data to a new format.
 type Step struct {
-	// Name says what it is. It is kept in the record.
+	// Name describes the step. It is stored in the record that marks the step
+	// as applied.
 	Name string
 
-	// Ops returns the transaction that makes the step. It is called while the lock
-	// is held, with a context that ends with the lock, and with the session of the
-	// transaction. Unless Reads is set, every later Migrate calls it again,
-	// without the lock, to compare a checksum. So it must always return the same,
-	// and do nothing else.
+	// Ops returns the operations that carry out the step, which Migrate applies
+	// as one transaction on the session s. To apply the step, Migrate calls Ops
+	// while it holds the migration lock, and cancels ctx if that lock is lost.
 	//
-	// A step that works elsewhere, such as on the tables of a database, does so in
-	// Ops, and returns no transaction. It is then not called again once it has
-	// succeeded. If its process dies before that is recorded, another one does the
-	// work again.
+	// Unless Reads is set, every later call of Migrate calls Ops again, without
+	// the lock, to check that the step's checksum has not changed. Ops must
+	// therefore always return the same operations, and have no side effects.
+	//
+	// The exception is a step that changes something outside the tree, such as
+	// the tables of a database. Such a step does its work in Ops and returns no
+	// operations, and Ops is not called again once it has succeeded. If the
+	// process dies before the success is recorded, another process repeats the
+	// work.
 	Ops func(ctx context.Context, s *zk.Session) ([]zk.Op, error)
 
-	// Reads says that Ops reads the tree, and that its result depends on that.
-	// Later only Name is compared, and Ops is not called again. Such a step should
-	// guard what it has read, with zk.OpCheck and the like.
+	// Reads declares that the result of Ops depends on what Ops reads from the
+	// tree. Once such a step has been applied, Migrate compares only its Name
+	// with the record, and does not call Ops again.
+	//
+	// Such a step should include operations like zk.OpCheck, so that its
+	// transaction fails if the data that it has read has changed.
 	Reads bool
 }
 
-// ErrUnknownStep means that all steps of the program are applied, and further
-// ones that it does not have. A release gets it when a later one has run, as
-// after a rollback. It matches [ErrMismatch] too.
+// ErrUnknownStep means that all steps passed to [Migrate] have been applied,
+// but so have further steps that this program does not know. This happens when
+// a later release of your program has already run, for example after a
+// rollback. The error also matches [ErrMismatch].
 var ErrUnknownStep = fmt.Errorf("%w: a later release has applied this step", ErrMismatch)
 
-// StepError says which step of a migration has failed, or does not match its
-// record.
+// StepError is returned by [Migrate] if a step has failed, or does not match
+// the record of the step that was applied in its position.
 type StepError struct {
-	Path string // of the record, whether it is there or not
-	Step string // its name; that of the record, where the program has no such step
+	Path string // the path of the step's record, which may not exist
+	Step string // the step's name, taken from the record if the program has no such step
 	Err  error
 }
 
-// Error names the step and the record.
+// Error returns a message that names the step and the path of its record.
 func (e *StepError) Error() string {
 	return fmt.Sprintf("recipes: migration step %q (%s): %v", e.Step, e.Path, e.Err)
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the underlying error.
 func (e *StepError) Unwrap() error { return e.Err }
 
 // stepRecord is the data of the znode that records an applied step.
 type stepRecord struct {
 	Step string `json:"step"`
-	Sum  string `json:"sum"` // SHA-256 of the name and of what was done, in hex
+	Sum  string `json:"sum"` // hex SHA-256 of the step's name and operations
 
-	// Quoted is the name as it went into Sum, unless it is ASCII. Go escapes the
-	// letters that its version of Unicode lacks, so another build may quote it differently.
+	// Quoted is the quoted form of the name that went into Sum. It is stored
+	// only if the name is not ASCII, because strconv.Quote escapes characters
+	// that its version of Unicode lacks, so a program built with another Go
+	// version may quote the same name differently.
 	Quoted string `json:"quoted,omitempty"`
 }
 
-// Migrate applies the pending steps, in order. Each is applied once in the life
-// of the tree, however many processes call Migrate. All instances of a program
-// call it when they start, and it returns once the tree is as they need it. id
-// is the path of the records.
+// Migrate applies, in order, those of the given steps that have not been
+// applied yet, like a schema migration tool for the tree. Call it at startup in
+// every instance of your program. It returns nil once all steps have been
+// applied, by this instance or by another one.
 //
-// Each step and its record are one transaction, under a lock that the
-// transaction checks. So a step happens as a whole and once, even if the
-// instance that applies it stalls and another one takes over. It stays, even if
-// a later step fails. The steps that have happened must be the first ones of
-// the list, with the same checksums. Otherwise nothing is done. Add new steps
-// at the end.
+// Each step is applied once in the life of the tree, however many processes
+// call Migrate. To keep track, Migrate stores a record of each applied step
+// below the path id. It writes a step and its record in one transaction, which
+// also checks that the migration lock is still held. A step is therefore
+// applied completely and only once, even if the instance that applies it stalls
+// and another instance takes over. An applied step is not undone if a later
+// step fails.
 //
-// A rollback undoes no step. The old release then gets [ErrUnknownStep], and can
-// go on if the later steps have left what it needs.
+// Migrate does not know what a step does, so if a step is too large for one
+// transaction, you must split it yourself. Do not modify the records. For
+// example, if an operator deletes the last record, its step is applied again.
 //
-// Layout: ID is a container of persistent records meta-0000000000,
-// meta-0000000001, ..., and ID-lock is a Lock. The names are those of the
-// metadata of Curator's MigrationManager, but the records differ: each refuses
-// what the other has done.
+// # Changing the list of steps
 //
-// Cost: if all steps have happened, local reads and no write. Otherwise one
-// write for the lock, one for each step, and one for the release. Waiting for
-// another instance that makes the steps costs as much as waiting for a Lock.
+// Add new steps at the end of the list. The steps that have been applied must
+// be the first ones in the list, and their checksums must be unchanged.
+// Otherwise Migrate fails without applying anything.
 //
-// Migrate does not know what a step does. If one is too large for a
-// transaction, divide it. Do not touch the records: if an operator deletes the
-// last one, its step happens again.
+// Rolling back your program does not undo any step. The older release gets
+// [ErrUnknownStep] from Migrate, and can carry on if the later steps have left
+// the data that it needs intact.
 //
-// Errors: a [*StepError], which wraps [ErrMismatch] if a record and a step differ,
-// ErrUnknownStep, [ErrBroken] if a record is missing, a [*DecodeError] for a record
-// that cannot be read, what Ops returns, and what the transaction returns; and the
-// errors of [Lock.Acquire]. If [zk.MaybeApplied] is true, the step may have
-// happened. Call Migrate again: it finds out.
+// # Errors
+//
+// Migrate can return the errors of [Lock.Acquire], or a [*StepError] that wraps
+// one of the following:
+//
+//   - [ErrMismatch] if a step differs from its record.
+//   - ErrUnknownStep if there are more records than steps.
+//   - [ErrBroken] if a record is missing.
+//   - A [*DecodeError] if a record cannot be decoded.
+//   - The error from the step's Ops function, or from its transaction.
+//
+// If [zk.MaybeApplied] is true for the error, the step may have been applied.
+// Call Migrate again, which finds out from the records.
+//
+// # Cost
+//
+// If all steps have been applied, Migrate makes only local reads. Otherwise it
+// takes one write to acquire the lock, one for each step, and one to release
+// the lock. Waiting while another instance applies the steps costs as much as
+// waiting for a Lock.
+//
+// # Znodes
+//
+// The znode ID, meaning the path id, is a container for the persistent records
+// meta-0000000000, meta-0000000001 and so on. ID-lock is a Lock. Curator's
+// MigrationManager uses the same names for its metadata, but a different
+// format, so each rejects the records that the other has written.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
 		return badArgument("migrate", id, "the path leaves no room for a sibling lock znode")
@@ -181,8 +212,9 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 		}
 		quoted := cmp.Or(was.Quoted, strconv.Quote(step.Name))
 		var ops []zk.Op
-		// A step without operations has worked outside the tree, and must not
-		// run again.
+		// Call Ops to verify the checksum, unless the record shows that the
+		// step returned no operations. Such a step did its work outside the
+		// tree, and must not run again.
 		if !step.Reads && step.sum(quoted, nil) != was.Sum {
 			if ops, err = step.Ops(ctx, s); err != nil {
 				return 0, m.failed(i, step.Name, err)
@@ -197,7 +229,8 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 
 var errRecord = errors.New("no record of a step")
 
-// sum is the checksum of a step, whose name in quotes is quoted.
+// sum returns the checksum of a step with the given operations. quoted is the
+// step's name in quoted form (see stepRecord.Quoted).
 func (x Step) sum(quoted string, ops []zk.Op) string {
 	h := sha256.New()
 	fmt.Fprintf(h, "%s reads: %v\n", quoted, x.Reads)

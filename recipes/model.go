@@ -14,32 +14,43 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// Model is a family of typed znodes: all znodes whose paths fit a template such
-// as /app/{tenant}/conf have values of one type. It is a plain value, which you
-// may copy.
+// Model gives typed access to a family of znodes. All znodes whose paths match
+// a template, such as /app/{tenant}/conf, hold a value of type T:
 //
-// Layout: the znodes themselves, persistent, with what the codec makes of a
-// value. Curator's ModeledFramework with a JacksonModelSerializer reads and
-// writes the same bytes, if its ModelSpec does not compress them.
+//	confs := recipes.NewModel[Config](m, "/app/{tenant}/conf")
+//	err := confs.Put(ctx, "/app/acme/conf", Config{Limit: 10})
+//	conf, _, err := confs.Get(ctx, "/app/acme/conf")
 //
-// Cost: Get and All take local reads, and Put one write. For everything else,
-// such as Update and Watch, use Value, which says what it costs.
+// For other operations, such as Update and Watch, get a [Value] for one path
+// from [Model.Value]. As with a Value, reads return what the session's member
+// knows, which may be stale.
 //
-// You read what this member knows, which may be stale: see Value.
+// A Model is a plain value, which you may copy.
+//
+// # Cost
+//
+// Get and All make local reads, and Put takes one write. [Value] documents the
+// cost of its own methods.
+//
+// # Sharing a model with Curator
+//
+// Each value is stored in a persistent znode, as the bytes that the codec
+// produces. Curator's ModeledFramework with a JacksonModelSerializer reads and
+// writes the same bytes, unless its ModelSpec compresses them.
 type Model[T any] struct {
 	Session  zk.SessionSource
-	Codec    Codec[T] // default: []byte and string as they are, everything else as JSON
-	Template string   // a name in braces stands for any one name; "" is for all paths
+	Codec    Codec[T] // by default, []byte and string are stored as they are, and other types as JSON
+	Template string   // a path in which {name} matches any one segment; "" matches all paths
 }
 
-// NewModel returns the model of all znodes whose path fits a template.
+// NewModel returns a Model for the znodes whose paths match template.
 func NewModel[T any](s zk.SessionSource, template string) Model[T] {
 	return Model[T]{Session: s, Template: template}
 }
 
 var errSlots = errors.New("braces must enclose a whole path segment, and stars are not allowed")
 
-// names splits the template at its slashes, and checks it.
+// names validates the template, and returns its path segments.
 func (m Model[T]) names() ([]string, error) {
 	err := zk.ValidPath(m.Template)
 	names := strings.Split(m.Template, "/")[1:]
@@ -51,8 +62,9 @@ func (m Model[T]) names() ([]string, error) {
 	return names, err
 }
 
-// Path fills the names into the braces, from left to right. Errors:
-// [zk.ErrBadArguments] for invalid names, and for too many or too few.
+// Path builds a path from the template by replacing its placeholders with
+// names, from left to right. It returns [zk.ErrBadArguments] if a name is
+// invalid, or if there are more or fewer names than placeholders.
 func (m Model[T]) Path(names ...string) (string, error) {
 	list, err := m.names()
 	if err != nil {
@@ -97,8 +109,9 @@ func (m Model[T]) fits(path string) error {
 	return nil
 }
 
-// Value returns the Value at path, with everything that a Value can do. Error:
-// [zk.ErrBadArguments] for a path that does not fit.
+// Value returns a [Value] for the znode at path, which offers more operations
+// than the Model does. It returns [zk.ErrBadArguments] if path does not match
+// the template.
 func (m Model[T]) Value(path string) (*Value[T], error) {
 	if err := m.fits(path); err != nil {
 		return nil, err
@@ -106,9 +119,13 @@ func (m Model[T]) Value(path string) (*Value[T], error) {
 	return &Value[T]{Session: m.Session, Path: path, Codec: m.Codec}, nil
 }
 
-// Get returns the value at path, and the Stat of its znode. Errors:
-// [zk.ErrNoNode] if there is none; [*DecodeError], with the Stat;
-// [zk.ErrBadArguments] for a path that does not fit; and those of every read.
+// Get returns the value at path, and the Stat of its znode. Besides the usual
+// read errors, it can return:
+//
+//   - [zk.ErrNoNode] if there is no value at path.
+//   - A [*DecodeError] if the data cannot be decoded. The Stat is still
+//     returned.
+//   - [zk.ErrBadArguments] if path does not match the template.
 func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err error) {
 	v, err := m.Value(path)
 	if err == nil {
@@ -120,9 +137,10 @@ func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err er
 	return x, st, err
 }
 
-// Put writes the value at path, whatever is there. It creates the znode if it
-// is missing, with its parents. Errors: [zk.ErrBadArguments] for a path that does
-// not fit; the codec's; and those of every write.
+// Put stores x at path, overwriting any existing value. It creates the znode
+// and its parents if they are missing. It can return [zk.ErrBadArguments] if
+// path does not match the template, an error from the codec, and the usual
+// write errors.
 func (m Model[T]) Put(ctx context.Context, path string, x T) error {
 	v, err := m.Value(path)
 	if err != nil {
@@ -131,8 +149,9 @@ func (m Model[T]) Put(ctx context.Context, path string, x T) error {
 	return v.Set(ctx, x)
 }
 
-// Check returns an error if data cannot be decoded, or the path does not fit.
-// It is made for [Rule.Check], and reads nothing.
+// Check returns an error if path does not match the template, or if data cannot
+// be decoded as a T. It does not read the tree. Use it as the [Rule.Check]
+// function of a [Schema], to reject writes of invalid data.
 func (m Model[T]) Check(path string, data []byte) error {
 	if err := m.fits(path); err != nil {
 		return err
@@ -143,18 +162,20 @@ func (m Model[T]) Check(path string, data []byte) error {
 	return nil
 }
 
-// Item is one znode of a Model, as of one zxid. It is a plain value.
+// Item is a copy of one znode of a Model, as yielded by [Model.All].
 type Item[T any] struct {
 	Path  string
-	Value T // zero where it could not be decoded
+	Value T // the zero value if the data could not be decoded
 	Stat  zk.Stat
 }
 
-// All yields every znode that fits the template, in byte order of names, as
-// they were at one zxid. If one cannot be decoded, it yields a [*DecodeError] for
-// it, and continues with the others. It leaves out those that the session may
-// not read. It ends with any other read error. Without a template the error is
-// [zk.ErrBadArguments].
+// All yields every znode that matches the template, in byte order of their
+// names, from one consistent snapshot of the tree. It omits znodes that the
+// session may not read.
+//
+// If a znode's data cannot be decoded, All yields a [*DecodeError] for that
+// znode and continues with the others. Any other read error ends the iteration.
+// If the Model has no template, All yields [zk.ErrBadArguments].
 func (m Model[T]) All(ctx context.Context, opt ...zk.ReadOption) iter.Seq2[Item[T], error] {
 	return func(yield func(Item[T], error) bool) {
 		list, err := m.znodes(ctx, opt...)
@@ -163,7 +184,7 @@ func (m Model[T]) All(ctx context.Context, opt ...zk.ReadOption) iter.Seq2[Item[
 			return
 		}
 		v := &Value[T]{Codec: m.Codec}
-		for _, z := range list { // the View has ended by now, so the caller may take its time
+		for _, z := range list { // the View has already ended, so a slow loop body does no harm
 			x, err := v.decode(z)
 			if !yield(Item[T]{z.Path, x, z.Stat}, err) {
 				return
@@ -203,8 +224,9 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 	return list, err
 }
 
-// visit appends the znode at path if the template ends there, and otherwise the
-// matches below it.
+// visit appends the znode at path to list if no segments of the template remain
+// in names. Otherwise it appends the znodes below path that match those
+// segments.
 func visit(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode, error) {
 	if len(names) > 0 {
 		return find(v, path, names, list)

@@ -17,62 +17,109 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Partitioner shards work: it divides a set of shards, which its fields call
-// items, among the members of a group. One member works on each shard. When a
-// member joins or leaves, only those shards move that have to. Every key belongs
-// to a shard: Route finds its owner, and there Do serves the request.
+// Partitioner divides a set of shards among the instances of a service, so that
+// each shard is worked on by one instance. When an instance joins or leaves,
+// only those shards move that have to. The API calls a shard an item, and calls
+// the instances that share a Path the members of a group.
 //
-// Layout, kazoo's SetPartitioner: PATH/party/HEX-ID, a Group of layout Shallow,
-// and PATH/locks/ITEM, a Lock of layout Kazoo whose data is the member's id and
-// address as JSON. kazoo's programs take part if both sides assign in the same
-// way: kazoo's default is Deal.
+// Every instance calls [Partitioner.Run], which runs a function for each shard
+// that the instance owns:
 //
-// Cost: one write to join and one to leave, one to get a shard and one to let
-// go of it. A member has two local watches, one for each shard that it has (two
-// with Addr), and two for each shard that it waits for. A change of the group
-// costs each member one assignment, and no message.
+//	p := recipes.NewPartitioner(m, "/app/shards", m.ID(), []string{"a", "b", "c"})
+//	err := p.Run(ctx, func(ctx context.Context, shard string, h *recipes.Held) error {
+//		return serve(ctx, shard) // ctx is canceled when the shard moves
+//	})
 //
-// Give all members the same shards; they must have the same Assign. While a new
-// release with other shards replaces the old one, each list is shared among
-// those who have it, and the log says so. If a shard is in both lists, one of
-// them works on it. Only the locks decide who owns what. Members that see
-// different parties, because one is behind or partitioned, wait for each
-// other's shards. If the work on a shard is paused for longer than its lease,
-// it continues until it checks. So send the token of its Held with everything
-// that it does, or use the guard.
+// A Partitioner also maps every key, such as a user ID, to a shard. Use
+// [Partitioner.Route] to send a request to the instance that owns the key's
+// shard, and [Partitioner.Do] to serve the request on that instance.
+//
+// # Ownership
+//
+// Each shard has a lock, and only that lock decides who owns the shard.
+// Instances may disagree about who is in the group, because one of them lags or
+// is cut off by a network partition. If they then want the same shard, one
+// waits for the other to release it.
+//
+// An owner whose process is paused for longer than its session's lease keeps
+// working until it next checks, although the shard may have moved by then. To
+// guard against such an owner, send the fencing token [Held.Token] with
+// everything that it does, or add [Held.Guard] to its transactions.
+//
+// # Instances with different shards
+//
+// All instances must use the same Assign function, and should have the same
+// list of shards. The lists may differ while you roll out a release that
+// changes them. Each list is then divided among the instances that have that
+// list, and a warning is logged. A shard that is in both lists is still worked
+// on by only one instance.
+//
+// # Cost
+//
+// Joining the group, leaving it, acquiring a shard and releasing a shard take
+// one write each. An instance uses two local watches, plus one for each shard
+// that it owns (two if Addr is set), plus two for each shard that it is waiting
+// for. When the group changes, each instance computes the assignment once,
+// without sending a message.
+//
+// # Sharing shards with kazoo
+//
+// The znodes are those of kazoo's SetPartitioner. Each instance has a znode
+// PATH/party/HEX-ID in a Group with the layout Shallow. Each shard has a Lock
+// with the layout Kazoo at PATH/locks/ITEM, whose data is the instance's ID and
+// address as JSON.
+//
+// Programs that use kazoo can take part if both sides assign shards in the same
+// way. To match kazoo's default, set Assign to [Deal].
 type Partitioner struct {
 	_ noCopy
 
-	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session Run returns when that ends
-	Path    string
-	ID      string   // of this member, unique in the group; the log warns if it is not
-	Items   []string // each a name that a znode may have; SetItems changes them
+	// With a *zk.Member as Session, Run continues after a session has expired.
+	// With a *zk.Session, Run returns when that session ends.
+	Session zk.SessionSource
 
-	// Addr is where the others reach this member, in any form, such as
-	// host:port. Owner and Route report it. It is kept in the data of each
-	// lock, which Revoke overwrites. So a member with an Addr releases a
-	// revoked shard, and queues for it again.
+	Path  string
+	ID    string   // identifies this instance; must be unique in the group, or a warning is logged
+	Items []string // the shards, each a valid znode name; use SetItems to change them
+
+	// Addr is the address at which other instances can reach this one, in any
+	// form, such as host:port. Owner and Route report it to their callers.
+	//
+	// The address is stored in the data of each shard's lock, and [Revoke]
+	// overwrites that data. An instance that has an Addr therefore releases a
+	// shard whose lock is revoked, and queues for the lock again.
 	Addr string
 
-	// Assign returns for each shard the id of the member that should have it.
-	// It gets both lists sorted and without duplicates. The default is
-	// Rendezvous. It is called on Run's goroutine, and must give the same
-	// result on all members. It may leave out shards, which then have no owner.
+	// Assign decides which instance should own each shard. It is given the IDs
+	// of the instances and the names of the shards, both sorted and without
+	// duplicates, and returns a map from shard to ID. A shard that is missing
+	// from the map gets no owner. The default is [Rendezvous].
+	//
+	// Assign is called on Run's goroutine, and must return the same result on
+	// all instances.
 	Assign func(members, items []string) map[string]string
 
-	// Quiet is a debounce: the shards are assigned again once no member has
-	// joined or left for that long; 0 means 1 s. There is at most one
-	// assignment in that time. If members keep coming and going, the shards are
-	// assigned after three times Quiet, among those who have stayed for Quiet.
-	// A member that twice in a row stays for less than ten times Quiet is
-	// flapping. It is left out until it stays that long.
+	// Quiet debounces changes of the group: shards are reassigned once no
+	// instance has joined or left for this long, and at most once in each such
+	// period. Zero means 1 s.
+	//
+	// If instances keep joining and leaving, the shards are reassigned anyway
+	// after three times Quiet, among the instances that have been in the group
+	// for at least Quiet.
+	//
+	// An instance is considered to be flapping if, twice in a row, it leaves
+	// less than ten times Quiet after joining. It is left out of assignments
+	// until it has remained in the group for that long.
 	Quiet time.Duration
 
-	// Retry keeps one shard's failure from ending Run. If the shard's function
-	// returns an error or panics, or its lock cannot be acquired, Run logs that
-	// and releases the shard. After the backoff it tries again, for as long as
-	// the shard is assigned to this member. The backoff starts over once the
-	// function has run for a minute. With nil, the first failure ends Run.
+	// Retry keeps the failure of one shard from ending Run. If Retry is nil,
+	// the first failure ends Run.
+	//
+	// A shard fails if the function passed to Run returns an error or panics,
+	// or if the shard's lock cannot be acquired. With Retry, Run logs the
+	// failure, releases the shard, and tries again after the backoff, for as
+	// long as the shard is assigned to this instance. The backoff is reset once
+	// the function has run for a minute.
 	Retry *Backoff
 
 	itemsSet notifier // wakes Run after SetItems
@@ -81,24 +128,32 @@ type Partitioner struct {
 	mu       sync.Mutex // guards the fields below
 	running  bool
 	list     *itemList // nil before the first use
-	replaced bool      // list is from SetItems
+	replaced bool      // list was set by SetItems, so Items is ignored
 	owned    map[string]*shardOwnership
 }
 
-// NewPartitioner returns a member of the group at path. Call Run to take part.
+// NewPartitioner returns a Partitioner for the instance with the given ID,
+// which shares the shards in items with the other instances that use path. The
+// instance joins the group when you call Run.
 func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partitioner {
 	return &Partitioner{Session: s, Path: path, ID: id, Items: items}
 }
 
-// Rendezvous is the default of [Partitioner.Assign]. It gives each shard to the
-// member whose hash together with the shard is the highest. A new member takes
-// shards from the others, a member that goes leaves its own to them, and no
-// other shard moves. Shares are equal only on average. If two hashes of 64 bits
-// are the same, the member that is listed first gets the shard, so all who use
-// the same order agree. Listing a member or a shard twice changes nothing.
-// Without members the result is empty. It takes time in proportion to members
-// times shards, and gives the same result in every version and on every
-// machine. It is a pure function, and safe for concurrent use.
+// Rendezvous assigns shards to instances by rendezvous hashing, and is the
+// default for [Partitioner.Assign]. Each shard is given to the instance whose
+// ID, hashed together with the shard's name, has the highest value. As a
+// result, the only shards that move are those that a new instance takes from
+// the others, and those of an instance that leaves. Instances get equal numbers
+// of shards only on average.
+//
+// If two of the 64-bit hashes are equal, the instance that comes first in
+// members gets the shard, so all callers that use the same order agree.
+// Duplicates in either list have no effect. If members is empty, so is the
+// result.
+//
+// Rendezvous is a pure function that is safe for concurrent use, and returns
+// the same result in every version and on every machine. Its running time is
+// proportional to the number of instances times the number of shards.
 func Rendezvous(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for _, item := range items {
@@ -115,8 +170,9 @@ func Rendezvous(members, items []string) map[string]string {
 	return owners
 }
 
-// weight hashes a member and a shard with FNV-1a, and mixes the result so that
-// similar names differ in all bits. It must be the same on all members forever.
+// weight hashes an instance's ID and a shard's name with FNV-1a, and mixes the
+// result so that similar names get unrelated hashes. The result must never
+// change, because all instances have to compute the same assignment.
 func weight(member, item string) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(member))
@@ -132,14 +188,19 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// Deal is an Assign that deals the shards out to the members in turn, as
-// kazoo's SetPartitioner does. Shares differ by one shard at most, but most
-// shards move when a member comes or goes. It depends on the order of both
-// lists, which has to be the same for all: a Partitioner sorts them, and lists
-// nothing twice. A member that is listed twice has two shares. A shard that is
-// listed twice moves those that follow it, and its last place counts. Without
-// members the result is empty. It takes time in proportion to the shards. It is
-// a pure function, and safe for concurrent use.
+// Deal is an alternative for [Partitioner.Assign] that assigns the shards round
+// robin, as kazoo's SetPartitioner does. The numbers of shards per instance
+// differ by at most one, but most shards move whenever an instance joins or
+// leaves.
+//
+// The result depends on the order of both lists, so all callers must use the
+// same order. A Partitioner ensures this by sorting the lists and removing
+// duplicates. If you call Deal yourself, an instance that is listed twice gets
+// two shares. A shard that is listed twice is assigned by its last position,
+// and shifts the shards that follow it. If members is empty, so is the result.
+//
+// Deal is a pure function that is safe for concurrent use. Its running time is
+// proportional to the number of shards.
 func Deal(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for i, item := range items {
@@ -150,35 +211,57 @@ func Deal(members, items []string) map[string]string {
 	return owners
 }
 
-// errMoved is why a shard's context ends when another member is to have it.
+// errMoved is the cause with which a shard's context is canceled when the shard
+// has been assigned to another instance.
 var errMoved = errors.New("recipes: the item is another member's now")
 
-// Run joins the group. It calls own for each shard that is assigned to this
-// member, as soon as it has the shard's lock, each on a goroutine of its own.
-// own's context is canceled when the lock is lost, when the shard goes to
-// another member, or when ctx is; in the last two cases once the shard's calls
-// of Do have finished. The lock is released when own has returned, and not
-// before. If own returns nil while the shard still belongs to this member, the
-// member keeps the shard. own is then called again only if the lock is lost. If
-// a shard is lost with a session, or because of an operator, Run gets it back.
-// Items that stay are not disturbed when others move. The log names a shard
-// whose handover takes longer than a session timeout.
+// Run joins the group, and works on the shards that are assigned to this
+// instance until ctx is canceled. For each such shard, it acquires the shard's
+// lock and then calls own on a separate goroutine. The lock is not released
+// before own has returned. When shards are reassigned, those that remain with
+// this instance are not disturbed.
 //
-// When Run begins to stop, it leaves the group at once. So each shard moves as
-// soon as its own function has returned, however slow the others are.
+// The context passed to own is canceled in these cases:
 //
-// If a full tree, a quota or a session's limit refuses to let it join or to lock a
-// shard, Run logs that, waits and tries again.
+//   - The shard's lock is lost, because the session was lost or an operator
+//     intervened. Run then acquires the lock again.
+//   - The shard is assigned to another instance, or ctx is canceled. In both
+//     cases, Run first lets the running calls of [Partitioner.Do] for that
+//     shard finish.
 //
-// Run returns ctx's error when ctx is canceled. Without Retry it returns an
-// error of own, unless that is its context's. Whatever own returns after its
-// shard was lost or has moved is only logged. If own panics, Run without Retry
-// logs own's stack and panics with the same value; a crash prints that stack
-// too. If own calls runtime.Goexit, that is an error. Run also returns any
-// other error of writing or reading but the end of a session. What the other
-// functions then return is joined to it. When Run returns, all functions have
-// returned. All shards have been released and the group has been left, or that
+// If own returns nil while the shard is still assigned to this instance, the
+// instance keeps the shard, and own is called again only if the lock is lost.
+// If handing over a shard takes longer than a session timeout, Run logs a
+// warning that names the shard.
+//
+// # Stopping
+//
+// When Run begins to stop, it leaves the group immediately, so that each shard
+// can move as soon as its call of own has returned, however slow the other
+// calls are. By the time Run returns, all calls of own have returned. The
+// shards have been released and the group has been left, or that cleanup
 // continues in the background.
+//
+// # Errors
+//
+// Run returns the context's error when ctx is canceled. It also stops and
+// returns an error in the following cases, and joins to that error whatever the
+// remaining calls of own return:
+//
+//   - Retry is nil, and own returns an error other than the error of its
+//     context. A call of runtime.Goexit in own counts as an error. However, an
+//     error that own returns after its shard was lost or has moved is only
+//     logged.
+//   - A read or a write fails for a reason other than the end of a session or
+//     a limit. With Retry, a failure to acquire a shard's lock is retried
+//     instead.
+//
+// If a limit keeps Run from joining the group or locking a shard, Run logs a
+// warning, waits and tries again. This applies to a full tree, a quota and a
+// session's limit.
+//
+// If own panics and Retry is nil, Run logs own's stack and panics with the same
+// value. If the program crashes as a result, it prints that stack too.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
@@ -236,8 +319,9 @@ func (p *Partitioner) begin() (*itemList, error) {
 	return items, err
 }
 
-// share follows the group's members and the shards, and runs the workers of the
-// shards that are assigned to this member.
+// share is the main loop of Run. It follows changes of the group and of the
+// list of shards, and runs a worker for each shard that is assigned to this
+// instance.
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
@@ -262,7 +346,9 @@ func (p *Partitioner) share(
 		exits:   make(chan shardExit),
 	}
 	defer func() {
-		// Leave first: the others take no shard of a member that is in the group.
+		// Leave the group before stopping the workers, because other instances
+		// do not take over the shards of an instance that is still in the
+		// group.
 		now, cancel := context.WithCancel(ctx)
 		cancel()
 		membership.Stop(now) // the canceled context only starts the removal; Run waits for it later
@@ -281,7 +367,9 @@ func (p *Partitioner) share(
 	for {
 		select {
 		case <-d.changed():
-			// A wrong ACL would stop all members at once, so they keep their shards until it is put right.
+			// Ignore ErrNoAuth, because a wrong ACL would otherwise stop all
+			// instances at the same time. They keep their shards until the ACL
+			// is corrected.
 			if err := d.advance(); err != nil && !noAuth(err) {
 				return err
 			}
@@ -297,7 +385,7 @@ func (p *Partitioner) share(
 			switch err := membership.Set(ctx, []byte(p.ID+next.mark)); {
 			case err == nil:
 				b.setItems(next)
-			case atLimit(err): // the old shards still need their owners meanwhile
+			case atLimit(err): // keep running and retry later, because the old shards still need their owners
 				limits.warn(ctx, err)
 				retryItems = time.After(retryBackoff.Max)
 			default:
@@ -324,7 +412,8 @@ func (p *Partitioner) share(
 	}
 }
 
-// Owned returns the shards that this member works on, sorted.
+// Owned returns the sorted names of the shards that this instance is currently
+// working on.
 func (p *Partitioner) Owned() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,41 +12,46 @@ import (
 	"github.com/zk/zk"
 )
 
-// Changes postpone an assignment, but by no more than these multiples of Quiet.
-// Otherwise constant changes would prevent every assignment. A new list of
-// shards gets more time, because it has to reach every member.
+// Each change of the group or of the list of shards postpones the next
+// assignment. These constants limit the total delay, in multiples of Quiet,
+// because constant changes would otherwise prevent any assignment. A change of
+// the list is allowed more time, because the new list has to reach every
+// instance.
 const (
 	maxMemberDebounces = 3
 	maxItemDebounces   = 10
 )
 
-// balancer decides when a member of a Partitioner assigns the shards, and among
-// whom. Only Run's goroutine uses it.
+// balancer decides when a Partitioner recomputes the assignment of shards, and
+// which instances take part in that assignment. Only Run's goroutine uses it.
 type balancer struct {
 	p      *Partitioner
 	log    *slog.Logger
 	roster roster
 	items  *itemList
 
-	due      *time.Timer // of the next assignment
-	deadline time.Time   // due is not put off beyond it; zero if nothing has changed
+	due      *time.Timer // fires when the next assignment is due
+	deadline time.Time   // the latest time to which due may be postponed; zero if nothing has changed
 
-	// The inputs of the last assignment.
+	// The inputs of the last assignment: the instances, and the digest of the
+	// shards.
 	among []Member
 	mark  string
 
-	warned bool // the log has said that members list different shards
+	warned bool // we have logged that instances have different lists of shards
 
-	twin        zk.Token    // see roster.oldestTwin
-	twinStays   *time.Timer // fires once twin has lasted too long to be left over from a crash
+	twin        zk.Token    // set while another group member has our ID; see roster.oldestTwin
+	twinStays   *time.Timer // fires when the duplicate ID has lasted too long to be left over from a crash
 	twinTimeout time.Duration
 }
 
 func newBalancer(p *Partitioner, s *zk.Session, items *itemList, members []Member) *balancer {
 	log, quiet := s.Logger().With("path", p.Path), cmp.Or(p.Quiet, time.Second)
 	b := &balancer{p: p, log: log, items: items, roster: roster{self: p.ID, quiet: quiet, log: log}}
-	// A crashed member's session can last two timeouts, because a new leader
-	// starts the timeouts again.
+	// After a crash and a restart, the old session's znode looks like another
+	// instance with our ID. That session can last for two timeouts, because a
+	// new leader restarts all session timeouts, so wait that long before
+	// warning.
 	b.twinTimeout = 2 * s.Timeout()
 	b.due, b.twinStays = time.NewTimer(quiet), time.NewTimer(b.twinTimeout)
 	b.twinStays.Stop()
@@ -82,8 +87,9 @@ func (b *balancer) setItems(items *itemList) {
 	b.debounce(maxItemDebounces)
 }
 
-// debounce postpones the next assignment by Quiet. It also sets a deadline of
-// most times Quiet from now, which later changes cannot extend.
+// debounce schedules the next assignment for Quiet from now. So that repeated
+// changes cannot postpone it forever, debounce also sets a deadline of
+// most*Quiet from now, which later calls cannot extend.
 func (b *balancer) debounce(most int) {
 	quiet := b.roster.quiet
 	limit := time.Now().Add(max(time.Duration(most)*quiet, quiet)) // the product may overflow
@@ -93,8 +99,9 @@ func (b *balancer) debounce(most int) {
 	b.due.Reset(min(quiet, time.Until(b.deadline)))
 }
 
-// assign is called when due has fired. It returns the shards that this member
-// should have, or nil if nothing has changed.
+// assign computes the assignment, and is called when the timer b.due has fired.
+// It returns the shards that this instance should own, or nil if neither the
+// instances nor the shards have changed since the last assignment.
 func (b *balancer) assign() map[string]bool {
 	now := time.Now()
 	b.deadline = time.Time{}
@@ -130,9 +137,11 @@ func (b *balancer) assign() map[string]bool {
 	return wants
 }
 
-// sharing returns the members that have this member's shards. Members of
-// earlier releases and of kazoo publish no digest, and count as sharing. So
-// does this member, whose new digest may not be visible yet.
+// sharing returns those group members that have the same list of shards as this
+// instance, judging by the digest that each one publishes. Instances that run
+// an earlier release or kazoo publish no digest, and are assumed to have the
+// same list. This instance is always included, because its own new digest may
+// not be visible yet.
 func (b *balancer) sharing(members []Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
 		data := string(m.Data)

@@ -12,14 +12,15 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// itemsMark separates, in a member's data, its id from a digest of its shards.
+// itemsMark separates the two parts of the data that an instance publishes in
+// the group: its ID, and a digest of its list of shards.
 const itemsMark = " items:"
 
-// itemList is the shards of a Partitioner. It is immutable.
+// itemList is an immutable list of a Partitioner's shards.
 type itemList struct {
 	names  []string // sorted and distinct
-	hashes []uint64 // of each name
-	mark   string   // itemsMark and the digest
+	hashes []uint64 // hashes[i] is the hash of names[i]
+	mark   string   // itemsMark followed by a digest of names
 }
 
 func newItemList(path string, items []string) (*itemList, error) {
@@ -40,8 +41,8 @@ func (l *itemList) has(item string) bool {
 	return found
 }
 
-// of returns the shard of a key, or "" if there are no shards. It uses
-// rendezvous hashing, and must give the same result in every release.
+// of returns the shard that key belongs to, or "" if there are no shards. It
+// uses rendezvous hashing, and must return the same result in every release.
 func (l *itemList) of(key string) (item string) {
 	if l.has(key) {
 		return key
@@ -55,18 +56,22 @@ func (l *itemList) of(key string) (item string) {
 	return item
 }
 
-// SetItems replaces the shards, before Run or while it runs; the field Items no
-// longer counts. Call it on every member at about the same time, for example
-// whenever a Live that holds the list has changed. After Quiet, new shards get
-// an owner and removed ones are released. With Rendezvous no other shard moves.
-// A full tree or a quota can put that off until there is room, and Run logs it.
+// SetItems replaces the list of shards, either before Run or while Run is
+// running. From then on, the Items field is ignored. Call SetItems on every
+// instance at about the same time, for example whenever a [Live] that holds the
+// list changes.
 //
-// Keys belong to the new shards at once. So while two members have different
-// lists, a key can belong to a different item on each. Items themselves never
-// have two owners.
+// After the Quiet period, new shards get an owner and removed shards are
+// released. With [Rendezvous], no other shard moves. If the tree or a quota is
+// full, the change may be delayed until there is space, and Run logs a warning.
 //
-// It does not wait, and costs Run one write. The error is [zk.ErrBadArguments]
-// for a shard that cannot be the name of a znode, and nothing changes then.
+// Keys are mapped to the new list immediately. While two instances have
+// different lists, they may therefore map the same key to different shards.
+// Even then, no shard has two owners.
+//
+// SetItems does not block, and causes Run to make one write. If a shard's name
+// is not a valid znode name, SetItems returns [zk.ErrBadArguments] and changes
+// nothing.
 func (p *Partitioner) SetItems(items []string) error {
 	list, err := newItemList(p.Path, items)
 	if err != nil {

@@ -9,23 +9,25 @@ import (
 	"time"
 )
 
-// shardOwnership is the time in which a member holds a shard's lock. It orders
-// a handover: first Do refuses new calls, then the running ones finish, and
-// only then is the shard's function told to stop.
+// shardOwnership represents one period during which this instance holds a
+// shard's lock. It enforces the order of a handover to the next owner: first
+// Partitioner.Do rejects new calls, then the running calls finish, and only
+// then is the context of the shard's function (the one passed to Run) canceled.
 type shardOwnership struct {
 	held    *Held
-	ctx     context.Context         // of the shard's function, and of calls of Do
+	ctx     context.Context         // passed to the shard's function; also cancels calls of Do
 	end     context.CancelCauseFunc // begins the handover
 	ending  context.Context         // canceled when the handover begins
 	stopped chan struct{}           // closed when handOver has returned
-	unwatch func()                  // ends the watch for a stuck handover; set before stopped is closed
+	unwatch func()                  // stops warnIfStuck; set before stopped is closed
 
 	mu     sync.Mutex // guards closed, and additions to calls
-	closed bool       // Do is refused
+	closed bool       // new calls of Do are rejected
 	calls  sync.WaitGroup
 }
 
-// beginOwnership makes a shard available to Do, until ctx is canceled.
+// beginOwnership records that this instance owns a shard, so that Do accepts
+// calls for it. The shard's handover begins when ctx is canceled.
 func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held, log *slog.Logger) *shardOwnership {
 	t := &shardOwnership{held: h, stopped: make(chan struct{})}
 	t.ending, t.end = context.WithCancelCause(ctx)
@@ -47,7 +49,8 @@ func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held, 
 	return t
 }
 
-// endOwnership returns when no call of Do uses the shard any more.
+// endOwnership begins the shard's handover if it has not begun yet, waits until
+// no call of Do uses the shard any more, and removes the shard from p.owned.
 func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	t.end(errMoved)
 	<-t.stopped
@@ -57,8 +60,10 @@ func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 	delete(p.owned, item)
 }
 
-// warnIfStuck logs a handover that takes longer than limit, and then its end.
-// Nothing more can be done: the lock must stay while the shard's code runs.
+// warnIfStuck logs a warning if a shard's handover takes longer than limit.
+// Call ended when the handover is over, which is logged too if there was a
+// warning. Logging is all that can be done, because the lock must not be
+// released while the user's code for the shard is running.
 func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func()) {
 	began, warned := time.Now(), false
 	stop := runAfter(context.Background(), limit, func(context.Context) {
@@ -73,7 +78,8 @@ func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func
 	}
 }
 
-// obeyRevoke ends the ownership when Revoke has overwritten the owner's
+// obeyRevoke gives up the shard if its lock is revoked, because Revoke
+// overwrites the lock's data, where other instances look up the owner's
 // address.
 func (t *shardOwnership) obeyRevoke() {
 	select {
@@ -83,8 +89,9 @@ func (t *shardOwnership) obeyRevoke() {
 	}
 }
 
-// handOver waits for the calls of Do, and cancels t.ctx. It cancels it earlier
-// if the lock is lost, or if the calls take longer than a session timeout.
+// handOver rejects new calls of Do, waits for the running calls, and then
+// cancels t.ctx to stop the shard's function. It cancels t.ctx earlier if the
+// lock is lost, or if the calls take longer than a session timeout.
 func (t *shardOwnership) handOver(cancel context.CancelCauseFunc) {
 	defer close(t.stopped)
 	stop := func() { cancel(context.Cause(t.ending)) }
@@ -97,7 +104,8 @@ func (t *shardOwnership) handOver(cancel context.CancelCauseFunc) {
 	t.calls.Wait()
 }
 
-// enter admits a call of Do, which must then call leave.
+// enter reports whether a call of Do may use the shard. If it returns true, the
+// caller must call leave when it is done.
 func (t *shardOwnership) enter() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

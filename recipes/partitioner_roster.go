@@ -10,34 +10,41 @@ import (
 	"github.com/zk/zk"
 )
 
-// A member flaps if it has left the group flapStays times in a row, each time
-// within steadyQuiets times Quiet of joining. It stops flapping once it has been
-// present, or absent, for that long.
+// An instance is flapping if it has left the group flapStays times in a row,
+// each time within steadyQuiets times Quiet of joining. It stops flapping once
+// it has been continuously present, or continuously absent, for that long.
 const (
 	flapStays    = 2
 	steadyQuiets = 10
 )
 
-// roster is what one member of a Partitioner has seen of the group over time.
-// It decides who counts in an assignment. Members may disagree for a while,
-// which is safe because of the locks. Each always counts itself, so with
-// Rendezvous no shard loses its owner because somebody is left out.
+// roster is one instance's history of who has joined and left a Partitioner's
+// group. It decides which instances take part in an assignment, and leaves out
+// those that are flapping or have only just joined.
+//
+// The rosters of different instances may disagree for a while, which is safe
+// because the shards' locks decide ownership. Each instance always includes
+// itself, so with Rendezvous, leaving out an instance never causes a shard to
+// have no owner.
 type roster struct {
 	self    string
 	quiet   time.Duration
 	log     *slog.Logger
-	members []Member         // sorted by id, then by token
-	stays   map[string]*stay // by id; nil before the first observation
+	members []Member         // sorted by ID, then by token
+	stays   map[string]*stay // by instance ID; nil before the first call of observe
 }
 
-// stay is the current presence or absence of an id.
+// stay describes the current period during which an instance ID has been
+// continuously in the group, or continuously absent from it.
 type stay struct {
-	token zk.Token // of its newest znode; 0 while it is away
+	token zk.Token // the token of the ID's newest znode; 0 while the ID is absent
 	since time.Time
-	short int // stays in a row that were short
+	short int // how many times in a row the instance left soon after joining
 }
 
-// observe takes note of the group's members, and of the time that has passed.
+// observe updates the roster with the group's current members. It also clears
+// the flapping history of instances that have been present or absent for long
+// enough.
 func (r *roster) observe(members []Member, now time.Time) {
 	newest := map[string]zk.Token{}
 	for _, m := range members {
@@ -47,8 +54,9 @@ func (r *roster) observe(members []Member, now time.Time) {
 	if r.stays == nil {
 		r.stays = map[string]*stay{}
 		for id, token := range newest {
-			// The member may have joined long ago. So short begins at -1, and
-			// this stay will not count.
+			// This is our first look at the group, so the instance may have
+			// joined long ago. Starting short at -1 keeps its next departure
+			// from counting as flapping.
 			r.stays[id] = &stay{token: token, since: now, short: -1}
 		}
 	}
@@ -79,14 +87,15 @@ func (r *roster) observe(members []Member, now time.Time) {
 
 func (r *roster) flaps(id string) bool { return id != r.self && r.stays[id].short >= flapStays }
 
-// candidates returns the members that do not flap.
+// candidates returns the group members that are not flapping.
 func (r *roster) candidates() []Member {
 	return slices.DeleteFunc(slices.Clone(r.members), func(m Member) bool { return r.flaps(m.ID) })
 }
 
-// settled returns the candidates that have been here for Quiet. The others
-// would not take their shards yet, and may never do. final is false if the
-// result can change by the passing of time alone.
+// settled returns the instances that take part in an assignment: those that are
+// not flapping, and have been in the group for at least Quiet. A newer instance
+// would not take its shards yet, and might never do so. final is false if the
+// result can change merely because time passes.
 func (r *roster) settled(now time.Time) (members []Member, final bool) {
 	members = slices.DeleteFunc(r.candidates(), func(m Member) bool {
 		return m.ID != r.self && now.Sub(r.stays[m.ID].since) < r.quiet
@@ -99,8 +108,9 @@ func (r *roster) settled(now time.Time) (members []Member, final bool) {
 	return members, len(members) == len(r.members)
 }
 
-// oldestTwin returns the token of the oldest member that has this member's id,
-// or 0 unless there are several.
+// oldestTwin detects a duplicate ID. If several group members have this
+// instance's ID, it returns the token of the oldest of them. Otherwise it
+// returns 0.
 func (r *roster) oldestTwin() zk.Token {
 	i := slices.IndexFunc(r.members, func(m Member) bool { return m.ID == r.self })
 	if i < 0 || i+1 == len(r.members) || r.members[i+1].ID != r.self {

@@ -18,15 +18,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Owner says who works on a key, as of one moment. It is a plain value.
+// Owner describes the instance that owned a key's shard at the moment when it
+// was looked up.
 type Owner struct {
 	Item  string   // the shard that the key belongs to; "" if there are no shards
 	ID    string   // the owner's Partitioner.ID
-	Addr  string   // its Partitioner.Addr; "" for an earlier release, or kazoo
-	Token zk.Token // of the shard's lock; 0: the shard has no owner
+	Addr  string   // the owner's Partitioner.Addr; "" if the owner runs an earlier release or kazoo
+	Token zk.Token // the fencing token of the shard's lock; 0 if the shard has no owner
 }
 
-// ownerData is the data of a contender for a shard's lock.
+// ownerData is stored as JSON in the znode with which an instance holds or
+// waits for a shard's lock.
 type ownerData struct {
 	ID   string `json:"id"`
 	Addr string `json:"addr,omitempty"`
@@ -41,21 +43,23 @@ func (p *Partitioner) lockData() []byte {
 	return data
 }
 
-// Owner returns the shard that a key belongs to, and the member that holds its
-// lock. A key that is the name of a shard belongs to that shard. Any other key
-// is hashed to one, in the same way in every release. If shards are added or
-// removed, only their keys move.
+// Owner returns the shard that key belongs to, and the instance that holds that
+// shard's lock. The result is what the session's member knows, and may be out
+// of date.
 //
-// It needs only Session, Path and the shards, so a process that never calls Run
-// can ask too. The answer is what this member knows, and may be out of date. It
-// costs one local read, and time in proportion to the shards. Errors: those of
-// every read.
+// A key that is the name of a shard belongs to that shard. Any other key is
+// hashed to a shard, in the same way in every release. When shards are added or
+// removed, only the keys of those shards move.
+//
+// Owner needs only Session, Path and the list of shards, so a process that
+// never calls Run can use it too. It takes one local read, and time
+// proportional to the number of shards. It can return the usual read errors.
 func (p *Partitioner) Owner(ctx context.Context, key string) (o Owner, err error) {
 	o, _, err = p.owner(ctx, key)
 	return o, err
 }
 
-// owner is Owner that also returns the znode that holds the lock.
+// owner is like Owner, but also returns the znode of the lock's holder.
 func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk.Znode, err error) {
 	err = eachSession(ctx, p.Session, "owner", p.Path, func(s *zk.Session) error {
 		items, err := p.items()
@@ -89,8 +93,9 @@ func (p *Partitioner) owner(ctx context.Context, key string) (o Owner, holder zk
 	return o, holder, nil
 }
 
-// idOf returns the id under which a session is in the group, or "" unless there
-// is exactly one. Earlier releases do not put their id into their locks.
+// idOf returns the ID under which the given session has joined the group, or ""
+// unless there is exactly one such ID. It is needed because earlier releases do
+// not store their ID in a shard's lock.
 func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionID) (id string, err error) {
 	group := p.group()
 	list, err := readChildren(ctx, s, group.Path)
@@ -105,30 +110,39 @@ func (p *Partitioner) idOf(ctx context.Context, s *zk.Session, owner zk.SessionI
 	return id, err
 }
 
-// routeBackoff spaces the attempts of Route. A handover takes Quiet.
+// routeBackoff is the delay between Route's attempts while a shard is moving,
+// which takes about Quiet.
 var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Millisecond}
 
-// Route calls send with the owner of a key, which may be this member. While the
-// key's shard has no owner, it waits. It looks the owner up again, and calls
-// send again, if send returns [ErrNotOwner] or a failure to dial (a
-// *net.OpError). So let the receiver call Do, and let send turn its refusal
-// back into ErrNotOwner. Requests are then delayed by a handover, but do not
-// fail: for about Quiet after a graceful shutdown, and for a session timeout
-// more after a crash.
+// Route looks up the instance that owns key's shard, which may be this
+// instance, and calls send to deliver a request to it. If the shard has no
+// owner, Route waits until it has one. Like [Partitioner.Owner], Route also
+// works before and after Run.
 //
-// Route returns any other result of send, because the request may have had its
-// effect. If the request is idempotent, wrap ErrNotOwner around every error of
-// the connection, and it survives a crash of the owner too.
+// If send returns [ErrNotOwner] or a failure to dial (a *net.OpError), Route
+// looks up the owner again and retries. To make use of this, have the receiver
+// serve the request with [Partitioner.Do], and have send return ErrNotOwner
+// whenever the receiver's Do did. Requests then do not fail when a shard moves,
+// but are delayed: by about Quiet after a graceful shutdown, and by a session
+// timeout more after a crash.
 //
-// A host that is frozen or off does not answer at all. So Route cancels send's
-// context within 2 s after the owner has lost the shard and left the group. If
-// send then returns an error that Route does not retry, [zk.MaybeApplied] is true
-// for it. To notice that, a send that takes long costs a local read a second.
+// Route returns any other result of send without retrying, because the request
+// may have taken effect. If the request is idempotent, wrap every connection
+// error in ErrNotOwner, so that the request is also retried if the owner
+// crashes while serving it.
 //
-// Give ctx a deadline. The context of send outlives Route, so a response can be
-// read later. When ctx is done during a wait, the error wraps ctx's and that of
-// the last attempt. Other errors: those of Owner. Like Owner, Route also works
-// before and after Run.
+// Give ctx a deadline. If ctx is done while Route waits to retry, the returned
+// error wraps both the context's error and the error of the last attempt. Route
+// can also return the errors of Owner. Returning from Route does not cancel the
+// context that was passed to send, so you can read a response afterwards.
+//
+// # Owners that do not answer
+//
+// A machine that is frozen or switched off does not answer at all. Route
+// therefore cancels send's context within 2 s after the owner has both lost the
+// shard and left the group. If send then returns an error that Route does not
+// retry, [zk.MaybeApplied] is true for Route's error. To detect this case,
+// Route makes a local read every second while a slow send is running.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
 		return badArgument("route", p.Path, "nil function")
@@ -149,13 +163,15 @@ func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx conte
 	}
 }
 
-// ownerCheckInterval is how often Route checks on an owner that has not
-// answered. It is also the time that the last answer of a departed owner has to
-// arrive. A watch instead would cost every quick request of a client a round
-// trip.
+// ownerCheckInterval is how often Route checks whether an owner that has not
+// answered is still there. Once the owner has gone, Route waits for one more
+// interval, in case its answer is still on the way. Route polls because, on a
+// client, setting a watch would add a round trip to every request, however
+// quick.
 const ownerCheckInterval = time.Second
 
-// attempt calls send, and cancels it if the owner has departed.
+// attempt calls send once, and cancels send's context if the owner loses the
+// shard and leaves the group in the meantime.
 func (p *Partitioner) attempt(
 	ctx context.Context, o Owner, holder zk.Znode, send func(ctx context.Context, o Owner) error,
 ) error {
@@ -177,10 +193,13 @@ func (p *Partitioner) attempt(
 	return err
 }
 
-// routeContexts has the contexts of Route's requests. One must last as long as
-// its parent, because a response may be read at any time. So requests with the
-// same parent and owner share one, or they would pile up in a parent that lives
-// as long as the program. The zero value is ready to use.
+// routeContexts holds the cancelable contexts that Route passes to its send
+// function. The zero value is ready to use.
+//
+// Such a context must live as long as its parent, because the caller may read a
+// response at any time after Route has returned. With one context per request,
+// they would pile up in a parent that lives as long as the program, so requests
+// with the same parent and the same owner share one context.
 type routeContexts struct {
 	mu   sync.Mutex
 	live map[routeKey]*routeContext
@@ -197,8 +216,9 @@ type routeContext struct {
 	owner  zk.Token
 }
 
-// context returns a context that is like ctx, and a function that cancels it for
-// all requests to o that share it.
+// context returns a context with the values and the cancellation of ctx, for a
+// request to the owner o. The returned function cancels all requests to o that
+// share this context.
 func (r *routeContexts) context(ctx context.Context, o Owner) (context.Context, context.CancelCauseFunc) {
 	key := routeKey{ctx.Done(), o.Item}
 	r.mu.Lock()
@@ -239,8 +259,9 @@ func (c *withValuesOf) Value(key any) any {
 	return c.values.Value(key)
 }
 
-// awaitDeparture returns true one interval after it has seen that the holder of
-// a shard's lock has departed, or false when ctx is done.
+// awaitDeparture polls until the holder of a shard's lock has departed (see
+// departed), waits for one more ownerCheckInterval, and returns true. It
+// returns false if ctx is done first.
 func (p *Partitioner) awaitDeparture(ctx context.Context, holder zk.Znode) bool {
 	for {
 		gone := p.departed(ctx, holder)
@@ -255,9 +276,10 @@ func (p *Partitioner) awaitDeparture(ctx context.Context, holder zk.Znode) bool 
 	}
 }
 
-// departed reports whether it is known that holder is deleted, and that its
-// session is not in the group. A member that has only handed the shard over is
-// alive, and will answer.
+// departed reports whether a shard's owner is known to be gone, meaning that
+// its lock znode, holder, has been deleted and that its session is no longer in
+// the group. The deletion alone is not enough, because an instance that has
+// only handed the shard over is alive and will still answer.
 func (p *Partitioner) departed(ctx context.Context, holder zk.Znode) bool {
 	s, err := p.Session.Session(ctx)
 	if err != nil {
@@ -272,22 +294,28 @@ func (p *Partitioner) departed(ctx context.Context, holder zk.Znode) bool {
 	})
 }
 
-// undelivered reports whether err says that a request has had no effect.
+// undelivered reports whether err shows that a request had no effect, so that
+// it is safe to send again.
 func undelivered(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return ok && op.Op == "dial" || errors.Is(err, ErrNotOwner)
 }
 
-// Do calls fn with the key's shard and its lock, if this member owns the shard.
-// Otherwise it returns [ErrNotOwner] at once. The shard is not handed over before
-// fn has returned. fn's context is canceled when ctx is, when the lock is lost,
-// or when a handover has waited for a session timeout. fn must not release h.
+// Do serves a request for key, if this instance owns the key's shard. It calls
+// fn with the shard's name and the shard's lock, which fn must not release. If
+// this instance does not own the shard, Do immediately returns [ErrNotOwner].
 //
-// Calls of Do run concurrently, with each other and with Run's function for the
-// shard. If that is still loading the shard's state, let fn return ErrNotOwner.
+// The shard is not handed over to another instance before fn has returned. The
+// context passed to fn is canceled when ctx is canceled, when the lock is lost,
+// or when a handover has been waiting for a session timeout.
 //
-// The error is fn's, joined with [ErrLost] if the lock was lost meanwhile. Do
-// costs no read and no message.
+// Calls of Do run concurrently with each other, and with the function that Run
+// has started for the shard. If that function is still loading the shard's
+// state, fn should return ErrNotOwner, so that [Partitioner.Route] retries the
+// request.
+//
+// Do returns fn's error, joined with [ErrLost] if the lock was lost during the
+// call. It makes no read and sends no message.
 func (p *Partitioner) Do(
 	ctx context.Context, key string, fn func(ctx context.Context, item string, h *Held) error,
 ) error {

@@ -12,15 +12,16 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// workers runs one goroutine for each shard of this member.
+// workers runs one goroutine, called a worker, for each shard that is assigned
+// to this instance.
 type workers struct {
 	p       *Partitioner
 	own     func(ctx context.Context, item string, h *Held) error
 	log     *slog.Logger
 	limits  *limitWaiter
-	timeout time.Duration // of a session
+	timeout time.Duration // the session's timeout
 	wants   map[string]bool
-	cancels map[string]context.CancelCauseFunc // of the goroutines
+	cancels map[string]context.CancelCauseFunc // by shard; cancels the shard's worker
 	exits   chan shardExit
 
 	panicked *panicError // the first panic of a worker
@@ -32,9 +33,10 @@ type shardExit struct {
 	err  error
 }
 
-// reconcile cancels the workers of unwanted shards and starts the missing ones.
-// A shard that is wanted again while its worker is stopping starts after that
-// worker's exit.
+// reconcile makes the running workers match f.wants: it cancels the workers of
+// shards that are no longer wanted, and starts the missing ones. If a shard is
+// wanted again while its old worker is still stopping, the new worker starts
+// only after the old one has exited.
 func (f *workers) reconcile(ctx context.Context) {
 	for item, end := range f.cancels {
 		if !f.wants[item] {
@@ -46,7 +48,8 @@ func (f *workers) reconcile(ctx context.Context) {
 	}
 }
 
-// start starts the worker of a shard that is wanted and has none.
+// start starts a worker for the shard, if the shard is wanted and has no
+// worker.
 func (f *workers) start(ctx context.Context, item string) {
 	if f.wants[item] && f.cancels[item] == nil {
 		ctx, end := context.WithCancelCause(ctx)
@@ -55,7 +58,8 @@ func (f *workers) start(ctx context.Context, item string) {
 	}
 }
 
-// recordExit forgets a worker that has exited, and returns its error.
+// recordExit removes a worker that has exited, and returns the worker's error.
+// A panic is stored in f.panicked instead of being returned.
 func (f *workers) recordExit(gone shardExit) error {
 	f.cancels[gone.item](nil)
 	delete(f.cancels, gone.item)
@@ -78,8 +82,9 @@ func (f *workers) stopAll() (panicked *panicError, err error) {
 	return f.panicked, err
 }
 
-// work acquires a shard's lock and runs its function, repeatedly until ctx is
-// canceled.
+// work is the body of a shard's worker. It acquires the shard's lock and runs
+// the user's function, repeatedly until ctx is canceled, and then reports its
+// exit on f.exits.
 func (f *workers) work(ctx context.Context, item string) {
 	runAndReport(func() error { return f.repeat(ctx, item) }, func(err error) {
 		if p, ok := err.(*panicError); ok {
@@ -89,8 +94,8 @@ func (f *workers) work(ctx context.Context, item string) {
 	})
 }
 
-// healthyRun is how long a shard's function has to run for Retry's backoff to
-// start over.
+// healthyRun is how long a shard's function must run before the backoff of
+// Partitioner.Retry is reset.
 const healthyRun = time.Minute
 
 func (f *workers) repeat(ctx context.Context, item string) error {
@@ -115,17 +120,22 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 		if f.p.Retry == nil {
 			return err
 		}
-		// All shards may fail at once. This one's lock is released, so a slow log delays only its retry.
+		// Write directly to the log, because all shards may fail at the same
+		// time. This shard's lock has already been released, so a slow log
+		// handler delays only this shard's retry.
 		logging.Direct(f.log).Error("shard failed", "shard", item, "attempt", failures+1, "err", err)
-		f.p.Retry.Wait(ctx, failures) // if ctx is canceled, acquire says so
+		f.p.Retry.Wait(ctx, failures) // the error is ignored, because the next acquire reports a canceled ctx
 		failures++
 	}
 }
 
-// acquire waits for a shard's lock, also across sessions.
+// acquire blocks until it holds a shard's lock. If the session ends, it
+// continues on the next session.
 func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, error) {
-	// A holder of an earlier release does not log that it is stuck, so warn here.
-	// First wait longer than a crashed holder could keep the lock.
+	// Warn if the shard's previous owner does not release the lock, because an
+	// owner that runs an earlier release does not log that it is stuck. The
+	// delay is longer than the time for which a crashed owner could keep the
+	// lock.
 	defer runAfter(ctx, 3*f.timeout, func(ctx context.Context) {
 		if o, _, err := f.p.owner(ctx, item); err == nil && o.Item == item && o.Token != 0 {
 			f.log.Warn("shard is assigned to this member, but still locked", "shard", item, "holder", o.ID)
@@ -141,7 +151,7 @@ func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, 
 		case err == nil || ctx.Err() != nil:
 			return h, err
 		case errors.Is(err, ErrBroken):
-			Backoff{}.Wait(ctx, broken) // if ctx is canceled, Acquire says so
+			Backoff{}.Wait(ctx, broken) // the error is ignored, because the next Acquire reports a canceled ctx
 			broken++
 		case !sessionReplaced(ctx, f.p.Session, err):
 			return nil, err
@@ -149,8 +159,9 @@ func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, 
 	}
 }
 
-// runAfter calls fn on a goroutine once d has passed. stop prevents that, or
-// cancels fn's context and waits for it.
+// runAfter calls fn on its own goroutine once d has passed. Calling stop
+// prevents the call or, if fn has already started, cancels fn's context and
+// waits for fn to return.
 func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -166,8 +177,9 @@ func runAfter(ctx context.Context, d time.Duration, fn func(ctx context.Context)
 	}
 }
 
-// hold calls the shard's function under its lock. It returns the function's
-// error, unless the shard was lost or has moved, or the error is the context's.
+// hold calls the user's function for a shard whose lock h is held. It returns
+// the function's error, unless the shard was lost or has moved, or the error
+// only reports the cancellation of the function's context.
 func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	_, err := h.serve(ctx, func(under context.Context) error {
 		if under.Err() != nil {
@@ -177,7 +189,7 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 		defer f.p.endOwnership(item, t)
 		err := f.call(t.ctx, item, h)
 		if err == nil {
-			<-t.ctx.Done() // the shard stays ours
+			<-t.ctx.Done() // keep the shard although the function has returned
 		}
 		if context.Cause(t.ctx) == errMoved {
 			h.logInterruption(err, errMoved)
@@ -191,7 +203,8 @@ func (f *workers) hold(ctx context.Context, item string, h *Held) error {
 	return err
 }
 
-// call calls the shard's function. With Retry, a panic is an error.
+// call calls the user's function for a shard. If Retry is set, it turns a panic
+// into an error.
 func (f *workers) call(ctx context.Context, item string, h *Held) error {
 	if f.p.Retry == nil {
 		return f.own(ctx, item, h)

@@ -17,60 +17,97 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Rate is a rate limiter that all instances share, for example for calls to an
-// API with a quota.
+// Rate is a rate limiter that all instances share, for example to stay within
+// the quota of an external API:
 //
-// Layout: the znode PATH itself. Its data is the time up to which all events
-// are reserved, in microseconds of the ensemble's time. It goes when it has not
-// been used for a minute and 2^n seconds, enough for its creator's Burst. The data
-// has n leading zeros. So you can have a Rate for each user. A znode that was there
-// before stays, even as the mere parent of another Rate. All stay with
-// [zk.Config.RefuseTTL].
+//	limit := recipes.NewRate(m, "/app/calls", 100, time.Second)
+//	if err := limit.Wait(ctx, 1); err != nil {
+//		return err
+//	}
+//	return call(ctx)
 //
-// Cost: one write for each call that is let through, however many events it
-// asks for. Calls on one Rate at the same time are one write, so share a Rate
-// among the goroutines of a process. Callers that have to wait sleep. The instances
-// take turns to write, and each waits for a commit. If that is too slow, let each
-// caller ask for several events at once. A Wait of over 30 s may make a second
-// write, a child that keeps the znode until then. So may an instance whose Burst
-// takes longer than the creator's.
+// [Rate.Wait] blocks until the caller may proceed, whereas [Rate.Take] and
+// [Rate.Allow] report whether it may proceed now.
 //
-// In any period, it lets through at most Events for each Per, and Burst more.
-// That goes by the ensemble's time, which a member may learn a few milliseconds
-// late. Events that were let through and not used are lost.
+// In any period, a Rate allows at most Events events for each Per, plus Burst
+// more. Periods are measured in the ensemble's time (see [zk.Session.Now]),
+// which a member may learn a few milliseconds late. Events that were allowed
+// count against the limit even if the caller does not use them.
 //
-// The znode holds a time and no count. So a higher rate on the same path first
-// waits out the time that a lower one has reserved: after 100 of 100 events a
-// day, that is nearly a day. Give each plan a path of its own.
+// # Changing the limit
+//
+// A Rate stores the time up to which events have been reserved, rather than a
+// count. If you raise the limit on a path, callers must therefore still wait
+// out the time that was reserved under the lower limit. For example, after
+// using all of 100 events a day, they wait for nearly a day. If users can move
+// between plans with different limits, give each plan its own path.
+//
+// # Cost
+//
+// Each call that is allowed takes one write, however many events it asks for.
+// Concurrent calls on the same Rate are combined into one write, so share one
+// Rate among the goroutines of a process. A caller that has to wait just
+// sleeps.
+//
+// Instances write one after another, and each waits for its write to commit. If
+// that is too slow for you, ask for several events in each call.
+//
+// A Wait of more than 30 s may make a second write, which creates a child znode
+// so that PATH does not expire during the wait. An instance may also make this
+// write if its Burst covers a longer time than the Burst of the instance that
+// created PATH.
+//
+// # Znodes
+//
+// The znode PATH holds the time up to which events are reserved, in
+// microseconds of the ensemble's time. It expires when it is idle, so you can
+// afford a Rate for each user. Its time to live is a minute plus 2^n seconds,
+// where n is large enough to cover the Burst of the instance that created it.
+// The data begins with n zeros to record this.
+//
+// PATH does not expire if it existed before the Rate first wrote to it, even if
+// it existed only as the parent of another Rate's path. With
+// [zk.Config.RefuseTTL], no Rate's znode expires.
 type Rate struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
-	Events  int           // in each Per, at least 1; each instance follows its own
-	Per     time.Duration // more than 0
-	Burst   int           // how many events may happen at once after a quiet time; 0 means Events
+	Events  int           // events allowed in each Per, at least 1; each instance applies its own value
+	Per     time.Duration // the length of the period, which must be positive
+	Burst   int           // how many events may happen together after an idle period; 0 means Events
 
 	calls lazyCombiner
 
-	// exact is the last reservation in nanoseconds. Without it each call of a
-	// batch would lose a part of a microsecond, which adds up at high rates.
+	// exact is the end of this Rate's last reservation in nanoseconds, whereas
+	// the znode stores only microseconds. Without it, each of the calls that
+	// are combined into one write would lose a fraction of a microsecond, which
+	// adds up at high rates.
 	exact atomic.Int64
 }
 
-// NewRate returns a limit of events in each per.
+// NewRate returns a Rate at the given path that allows the given number of
+// events in each period of length per.
 func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Rate {
 	return &Rate{Session: s, Path: path, Events: events, Per: per}
 }
 
-// Wait returns nil when n events may happen. Callers are served in arrival
-// order. Errors: context.DeadlineExceeded, at once and without using anything
-// up, if ctx would end before they may happen; ctx's if it is canceled meanwhile;
-// [zk.ErrBadArguments]; [*DecodeError] for the stored data; and those of every write.
+// Wait blocks until n events may happen, and then returns nil. Callers are
+// served in arrival order.
 //
-// Wait reserves its events before it sleeps, and does not give them back if it is
-// canceled. Later callers on all instances still wait behind them. So limit the
-// number of goroutines that wait, or give ctx a deadline.
+// Wait reserves its events before it sleeps, and does not give them back if ctx
+// is canceled, so later callers on all instances still wait behind them. To
+// keep such reservations from piling up, limit the number of goroutines that
+// wait, or give ctx a deadline.
+//
+// Besides the usual write errors, Wait can return:
+//
+//   - context.DeadlineExceeded if ctx's deadline is earlier than the time at
+//     which the events may happen. Wait then returns without sleeping, and
+//     reserves nothing.
+//   - The context's error if ctx is canceled during the wait.
+//   - [zk.ErrBadArguments] if n or a field of the Rate is invalid.
+//   - A [*DecodeError] if the stored data cannot be decoded.
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	got, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {
@@ -88,23 +125,26 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 	return nil
 }
 
-// Take is [Rate.Wait] without waiting. It is false, and uses nothing up, if n events
-// may not happen now.
+// Take is like [Rate.Wait], but does not wait. If n events may happen now, it
+// counts them against the limit and returns true. Otherwise it returns false
+// and reserves nothing.
 func (r *Rate) Take(ctx context.Context, n int) (ok bool, err error) {
 	got, _, err := r.reserve(ctx, "take from rate", n, false)
 	return err == nil && got.granted, err
 }
 
-// RateResult is the answer of [Rate.Allow]. Other callers may use up what it offers.
+// RateResult is the result of [Rate.Allow]. Remaining and RetryAfter hold only
+// as long as no other caller uses up events in the meantime.
 type RateResult struct {
-	OK         bool          // the events may happen now, and are counted
+	OK         bool          // the events may happen now, and have been counted against the limit
 	Remaining  int           // how many more events may happen now
-	RetryAfter time.Duration // how long until the refused events may happen; 0 if OK
+	RetryAfter time.Duration // how long until the rejected events may happen; 0 if OK
 }
 
-// Allow is [Rate.Take] that also tells how much is left and how long to wait, at
-// the same cost. No wait helps if n is over the burst, so the error is then
-// [zk.ErrBadArguments].
+// Allow is like [Rate.Take], and has the same cost, but also reports how many
+// events remain and how long a rejected caller should wait. It returns
+// [zk.ErrBadArguments] if n exceeds the burst size, because such a request
+// would be rejected however long the caller waited.
 func (r *Rate) Allow(ctx context.Context, n int) (RateResult, error) {
 	const op = "take from rate"
 	if n > r.burst() {
@@ -114,21 +154,23 @@ func (r *Rate) Allow(ctx context.Context, n int) (RateResult, error) {
 	if err != nil {
 		return RateResult{}, err
 	}
-	// A division could round differently from the next call.
+	// Search with due instead of dividing, because a division could round
+	// differently from the check that the next call makes.
 	remaining := sort.Search(r.burst(), func(i int) bool { return r.due(got.until, i+1).After(got.now) })
 	return RateResult{OK: got.granted, Remaining: remaining, RetryAfter: got.at.Sub(got.now)}, nil
 }
 
-// reservation is the outcome of a request for events, in the ensemble's time.
+// reservation is the outcome of a request for events. Its times are in the
+// ensemble's time.
 type reservation struct {
 	granted bool
-	now     time.Time // when it was decided
+	now     time.Time // when the request was decided
 	at      time.Time // when the events may happen; not before now
-	until   time.Time // up to when events are reserved, with these if they are granted
+	until   time.Time // the end of all reservations, including this one if it is granted
 }
 
-// reserve reserves n events. It reserves nothing if they may happen only after
-// ctx's deadline, or only in the future while later is false.
+// reserve tries to reserve n events. If they cannot happen now, it reserves
+// them only if later is true and they can happen by ctx's deadline.
 func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got reservation, s *zk.Session, err error) {
 	s, err = session(ctx, r.Session, op, r.Path)
 	if err != nil {
@@ -176,26 +218,37 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got r
 
 func (r *Rate) burst() int { return cmp.Or(r.Burst, r.Events) }
 
-// due returns when n events may happen, if others are reserved up to until.
+// due returns the earliest time at which n events may happen, given that
+// earlier events are reserved up to the time until.
 func (r *Rate) due(until time.Time, n int) time.Time {
-	return until.Add(r.timeFor(n - r.burst())) // two clamped times would cancel out
+	// Subtract the burst before converting to a duration, because two durations
+	// that timeFor has both clamped would cancel each other out.
+	return until.Add(r.timeFor(n - r.burst()))
 }
 
-// timeFor returns the time that n events use up, clamped to the 292 years of a Duration.
+// timeFor returns how much time n events take at this rate, clamped to the 292
+// years that a Duration can hold.
 func (r *Rate) timeFor(n int) time.Duration {
-	const most = 1<<63 - 1<<10 // the largest float64 that fits
+	const most = 1<<63 - 1<<10 // the largest float64 that fits into a Duration
 	return time.Duration(min(max(float64(r.Per)/float64(r.Events)*float64(n), -most), most))
 }
 
-// window returns how far ahead a caller can reserve without waiting.
+// window returns the time that a full burst takes at this rate, which is how
+// far ahead a caller can reserve without having to wait.
 func (r *Rate) window() time.Duration { return r.timeFor(r.burst()) }
 
-// maxRateZeros stands for more than longestTTL.
+// maxRateZeros limits the number of leading zeros in a Rate's data (see
+// zerosFor). 2^maxRateZeros seconds is already more than longestTTL.
 const maxRateZeros = 30
 
-// zerosFor returns how many leading zeros the data of z gets. They tell instances
-// with other settings its time to live, which no Stat shows. Earlier releases read
-// the same number with them.
+// zerosFor returns the number of leading zeros to write in the data of z. With
+// n zeros, the znode's time to live covers a reservation of 2^n seconds. An
+// existing znode keeps its zeros, and a new one gets enough to cover this
+// Rate's burst.
+//
+// The zeros are how instances with other settings learn the time to live,
+// because a Stat does not show it. Leading zeros do not change the number, so
+// earlier releases can still read the data.
 func (r *Rate) zerosFor(z zk.Znode) int {
 	if z.Stat.Czxid != 0 {
 		return min(len(z.Data)-len(strings.TrimLeft(z.Data, "0")), maxRateZeros)
@@ -207,7 +260,9 @@ func (r *Rate) zerosFor(z zk.Znode) int {
 	return zeros
 }
 
-// store is a replacer that gives a new znode its time to live.
+// store writes data to the Rate's znode z, and serves as the replacer of the
+// combiner in r.calls. It differs from replace in that it gives a new znode a
+// time to live.
 func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	if z.Stat.Czxid != 0 {
 		return replace(ctx, s, z, data, extra...)
@@ -220,17 +275,21 @@ func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte
 	return results[0].Stat, nil
 }
 
-// keepUntil keeps the znode for a reservation that may outlast its time to live.
-// That cannot be changed, but a znode with a child does not expire.
+// keepUntil keeps the Rate's znode from expiring before a reservation ends at
+// the time end. A znode's time to live cannot be changed, but a znode with a
+// child does not expire. If the time to live may be too short, keepUntil
+// therefore creates a child that lives long enough.
 func (r *Rate) keepUntil(ctx context.Context, s *zk.Session, op string, end time.Time, zeros int) error {
 	covered := time.Second << zeros
-	if zeros == 0 { // it has no time to live, or an earlier release has written to it
+	if zeros == 0 { // the znode has no time to live, or an earlier release has written to it
 		covered = r.window()
 	}
 	if end.Sub(s.Now())-lingerTime/2 <= covered {
 		return nil
 	}
-	step := max(r.window()/4, lingerTime/2) // reservations within one step share a child
+	// Round end up to a multiple of step, so that reservations that end at
+	// about the same time share one child.
+	step := max(r.window()/4, lingerTime/2)
 	end = end.Truncate(step).Add(step)
 	child := zkpath.Join(r.Path, "reserved-"+strconv.FormatInt(end.Unix(), 10))
 	err := eachSession(ctx, r.Session, op, r.Path, func(s *zk.Session) error {
@@ -244,7 +303,7 @@ func (r *Rate) keepUntil(ctx context.Context, s *zk.Session, op string, end time
 	case zk.ErrNodeExists:
 		return nil
 	case zk.ErrUnimplemented, zk.ErrNoAuth, zk.ErrNoNode, zk.ErrNoChildrenForEphemerals:
-		return nil // the znode is not one that store has given a time to live
+		return nil // the znode did not get a time to live from store, so it needs no child
 	}
 	return err
 }

@@ -13,37 +13,51 @@ import (
 	"github.com/zk/zk"
 )
 
-// Schema has rules for the tree: which znodes are ephemeral or numbered, which
-// are watched, which must not be deleted, and what their data looks like.
-// Validate checks an operation. On returns a session that obeys the schema.
+// Schema is a set of rules that catches mistakes in how your program uses the
+// tree. The rules say which znodes are ephemeral or sequential, which are
+// watched, which must not be deleted, and what data they may hold. [Schema.On]
+// wraps a session so that it rejects operations that break a rule:
 //
-// Layout: none; it works on any znodes. You can store a schema in a Value with
-// the codec [SchemaJSON]. Curator's SchemaSetLoader reads that, and we read its
-// schemas.
+//	schema := &recipes.Schema{Rules: []recipes.Rule{
+//		{Pattern: "/workers/*", Ephemeral: recipes.Must},
+//	}}
+//	_, err := schema.On(s).Create(ctx, "/workers/7", nil, zk.Persistent) // a *SchemaError
 //
-// Cost: only the caller's time. An exact path is found at once. Patterns are
-// tried one after the other.
+// To check an operation without sending it, use [Schema.Validate]. All methods
+// are safe for concurrent use.
 //
-// Only those who use the schema obey it. The ensemble does not enforce it, so
-// programs without it, and access control lists, know nothing of it. Each
-// operation is checked separately before it is sent, with the path that the
-// caller gives. For a numbered znode that is the path without its number, and
-// parents that [zk.Parents] makes are not checked. All methods are safe for
-// concurrent use.
+// The ensemble does not enforce a schema, so programs that do not use it can
+// still break its rules. A schema is also independent of access control lists.
+//
+// Each operation is checked on its own before it is sent, using the path that
+// the caller gave. For a sequential znode, that is the path without the
+// sequence number. Parents that are created by [zk.Parents] are not checked.
+//
+// # Cost
+//
+// A check uses only the caller's CPU time. A rule for an exact path is found
+// with one lookup, whereas patterns are tried one after another.
+//
+// # Sharing a schema with Curator
+//
+// A schema has no znodes of its own, but you can store it in a [Value] with the
+// codec [SchemaJSON]. Curator's SchemaSetLoader reads that format, and
+// SchemaJSON reads Curator's schemas.
 type Schema struct {
 	_ noCopy
 
-	// Rules must not change after the first call. A rule for an exact path comes
-	// before patterns, and these are tried in order.
+	// Rules lists the rules, and must not be changed after the Schema is first
+	// used. Only one rule applies to a path: the rule for that exact path if
+	// there is one, and otherwise the first rule whose pattern matches.
 	Rules []Rule
 
-	// Closed refuses changes and watches of znodes for which there is no rule.
+	// Closed rejects changes and watches of any znode that no rule matches.
 	Closed bool
 
 	once     sync.Once
 	exact    map[string]*Rule
 	patterns []patternRule
-	err      error // of the rules
+	err      error // set if the rules are invalid
 }
 
 type patternRule struct {
@@ -51,16 +65,19 @@ type patternRule struct {
 	rule *Rule
 }
 
-// Allowance says in a Rule whether a znode or a read may be of some kind.
+// Allowance says whether a [Rule] allows, requires or forbids a property, such
+// as a znode being ephemeral or a read setting a watch.
 type Allowance uint8
 
 const (
-	// Can leaves it to the caller: both are allowed. It is the default.
+	// Can allows operations with and without the property. It is the default.
 	Can Allowance = iota
-	// Must refuses what is not of the kind: a create that is not ephemeral or has
-	// no number, a read without a watch.
+	// Must requires the property. Depending on the field of the Rule, it
+	// rejects a create that is not ephemeral, a create that is not sequential,
+	// or a read without a watch.
 	Must
-	// Cannot refuses what is of the kind: an ephemeral or a numbered create, a watch.
+	// Cannot forbids the property. Depending on the field of the Rule, it
+	// rejects an ephemeral create, a sequential create, or a watch.
 	Cannot
 )
 
@@ -72,7 +89,8 @@ func (a Allowance) String() string {
 	return "unknown"
 }
 
-// MarshalText is [Allowance.String]; an unknown allowance is an error.
+// MarshalText returns the same text as [Allowance.String], or an error if the
+// Allowance is not one of the defined constants.
 func (a Allowance) MarshalText() ([]byte, error) {
 	if a > Cannot {
 		return nil, errAllowance
@@ -80,7 +98,8 @@ func (a Allowance) MarshalText() ([]byte, error) {
 	return []byte(a.String()), nil
 }
 
-// UnmarshalText understands what [Allowance.MarshalText] returns, in any case.
+// UnmarshalText parses the text that [Allowance.MarshalText] returns, ignoring
+// case.
 func (a *Allowance) UnmarshalText(b []byte) error {
 	i := slices.Index([]string{"can", "must", "cannot"}, strings.ToLower(string(b)))
 	if i < 0 {
@@ -92,28 +111,35 @@ func (a *Allowance) UnmarshalText(b []byte) error {
 
 var errAllowance = errors.New("neither can, must nor cannot")
 
-// Rule is what a Schema says about some paths. A Rule that has only a Pattern
-// allows everything.
+// Rule restricts the operations on the paths that match its Pattern, as part of
+// a [Schema]. A Rule that has only a Pattern allows everything.
 type Rule struct {
-	// Pattern is a path in which a name in braces, as in /app/{tenant}/conf,
-	// stands for any one name, a star within a name for anything, and /** at the
-	// end for everything below. With Regexp it is a regular expression that has to
+	// Pattern selects the paths to which the rule applies. It is a path that
+	// may contain these wildcards:
+	//
+	//   - A segment in braces, as in /app/{tenant}/conf, matches any one
+	//     segment.
+	//   - A star matches any characters within one segment.
+	//   - A final /** matches everything below the path before it.
+	//
+	// If Regexp is true, Pattern is instead a regular expression that must
 	// match the whole path.
 	Pattern string
 	Regexp  bool
 
-	Ephemeral  Allowance // of creates
-	Sequential Allowance // of creates
-	Watched    Allowance // Must: reads without a watch are refused
+	Ephemeral  Allowance // whether created znodes are ephemeral
+	Sequential Allowance // whether created znodes are sequential
+	Watched    Allowance // whether reads set a watch; Must rejects reads without one
 	NoDelete   bool
 
-	// Check returns an error if data must not be written; nil data stands for
-	// null. It is called on the caller's goroutine, by several at the same time.
-	// Callers get its error wrapped in a *SchemaError. Check may be nil.
+	// Check, if not nil, validates the data of each create and set. If it
+	// returns an error, the write is rejected with a *SchemaError that wraps
+	// the error. A nil data argument stands for ZooKeeper's null data. Check
+	// runs on the writer's goroutine, and may be called concurrently.
 	Check func(path string, data []byte) error
 
-	// The fields below serve documentation and SchemaJSON.
-	Name      string // unique, where it is not empty
+	// The fields below are used for documentation, and by SchemaJSON.
+	Name      string // must be unique within the Schema, unless it is empty
 	Validator string // the name of Check in SchemaJSON.Checks
 	Doc       string
 	Metadata  map[string]string
@@ -129,15 +155,16 @@ func (r *Rule) title() string {
 	return r.Pattern
 }
 
-// SchemaError says what a Schema does not allow. Nothing was sent.
+// SchemaError reports an operation that a [Schema] does not allow. The
+// operation was not sent to the ensemble.
 type SchemaError struct {
-	Op   string // what was to be done
+	Op   string // the name of the rejected operation
 	Path string
-	Rule string // the rule's name, or its pattern; "" if there is none for Path
-	Err  error  // what is wrong; that of Rule.Check, if it was that
+	Rule string // the rule's name, or else its pattern; "" if no rule matches Path
+	Err  error  // the reason, which is the error from Rule.Check if that function rejected the data
 }
 
-// Error names the operation, the path and the rule.
+// Error returns a message that names the operation, the path and the rule.
 func (e *SchemaError) Error() string {
 	if e.Rule == "" {
 		return fmt.Sprintf("recipes: %s %s: %v", e.Op, e.Path, e.Err)
@@ -145,7 +172,7 @@ func (e *SchemaError) Error() string {
 	return fmt.Sprintf("recipes: %s %s: violates rule %q: %v", e.Op, e.Path, e.Rule, e.Err)
 }
 
-// Unwrap returns what is wrong.
+// Unwrap returns the reason why the operation was rejected.
 func (e *SchemaError) Unwrap() error { return e.Err }
 
 var (
@@ -155,7 +182,8 @@ var (
 	errNotWatched = errors.New("it must be watched")
 )
 
-// compile prepares the rules.
+// compile validates and indexes the rules on its first call. Every call returns
+// the result of that validation.
 func (x *Schema) compile() error {
 	x.once.Do(func() {
 		x.exact = map[string]*Rule{}
@@ -194,8 +222,8 @@ func (x *Schema) compile() error {
 	return x.err
 }
 
-// rule finds the rule for a path: nil if there is none, which is an error if
-// the schema is closed.
+// rule returns the rule that applies to path, or nil if there is none. If the
+// schema is Closed, a missing rule is also an error.
 func (x *Schema) rule(op, path string) (*Rule, error) {
 	if err := x.compile(); err != nil {
 		return nil, err
@@ -214,9 +242,10 @@ func (x *Schema) rule(op, path string) (*Rule, error) {
 	return nil, nil
 }
 
-// Validate returns nil if an operation is allowed, a [*SchemaError] if not, or
-// [zk.ErrBadArguments] if the schema itself is wrong. Operations that change no
-// data and delete nothing are always allowed.
+// Validate checks an operation against the schema. It returns nil if the
+// operation is allowed, a [*SchemaError] if it is not, and [zk.ErrBadArguments]
+// if the schema's own rules are invalid. Only creates, sets and deletes are
+// restricted, so other operations are always allowed.
 func (x *Schema) Validate(op zk.Op) error { return x.validate(op, op.Path()) }
 
 // validate is Validate, but checks the operation as if it had the given path.
@@ -263,10 +292,11 @@ func (r *Rule) allows(op zk.Op, path string) error {
 	return r.Check(path, op.Data())
 }
 
-// ValidateRead is [Schema.Validate] for a read, with a watch or without one.
+// ValidateRead is like [Schema.Validate], but checks a read of path. The watch
+// argument says whether the read sets a watch.
 func (x *Schema) ValidateRead(path string, watch bool) error {
 	r, err := x.rule("read", path)
-	if !watch && err != nil { // a closed schema still allows plain reads
+	if !watch && err != nil { // a Closed schema still allows reads without a watch
 		return x.err
 	}
 	if r == nil || err != nil {
@@ -283,16 +313,18 @@ func (x *Schema) ValidateRead(path string, watch bool) error {
 	return &SchemaError{Op: "read", Path: path, Rule: r.title(), Err: err}
 }
 
-// A pattern is a path in which a name in braces, as in /app/{tenant}/conf,
-// stands for any one name, a star within a name for anything, and /** at the
-// end for everything below.
+// The functions below handle path patterns. In a pattern, a segment in braces,
+// as in /app/{tenant}/conf, matches any one segment, a star matches any
+// characters within one segment, and a final /** matches everything below.
 
-// slotName reports whether a name of a pattern stands for any one name.
+// slotName reports whether a segment of a pattern is a placeholder in braces,
+// such as {tenant}.
 func slotName(name string) bool {
 	return len(name) > 2 && name[0] == '{' && name[len(name)-1] == '}'
 }
 
-// exact reports whether a pattern is the path of one znode.
+// exact reports whether a pattern has no wildcards, and so matches only one
+// path.
 func exact(pattern string) bool {
 	for name := range strings.SplitSeq(pattern, "/") {
 		if slotName(name) || strings.Contains(name, "*") {
@@ -302,8 +334,9 @@ func exact(pattern string) bool {
 	return true
 }
 
-// patternRegexp turns a pattern into a regular expression for whole paths,
-// which means the same in Go and in Java.
+// patternRegexp converts a pattern into a regular expression that is meant to
+// be matched against whole paths. The expression has the same meaning in Go and
+// in Java.
 func patternRegexp(pattern string) (string, error) {
 	if err := zk.ValidPath(pattern); err != nil {
 		return "", err
@@ -326,8 +359,8 @@ func patternRegexp(pattern string) (string, error) {
 	return b.String(), nil
 }
 
-// compileAnchored compiles a regular expression that has to match all of a
-// path.
+// compileAnchored compiles a regular expression so that it matches only whole
+// paths.
 func compileAnchored(expression string) (*regexp.Regexp, error) {
 	// The expression is first compiled alone, because a stray ) in it would close the group below.
 	if _, err := regexp.Compile(expression); err != nil {

@@ -10,18 +10,22 @@ import (
 	"io"
 )
 
-// SchemaJSON is a codec for schemas: the format of Curator's SchemaSetLoader,
-// an array with an object for each rule,
+// SchemaJSON is a codec that stores a [Schema] in the JSON format of Curator's
+// SchemaSetLoader. The format is an array with one object for each rule:
 //
 //	{"name": "hosts", "path": "/app/hosts/.*", "isRegex": true, "ephemeral": "must", "canBeDeleted": true}
 //
-// and besides "sequential", "watched", "schemaValidator", "documentation" and
-// "metadata". As there, name and path are required, and what is not said to be
-// deletable is not. Patterns are written as the regular expressions that mean
-// the same. Closed is not part of the format: what is decoded is open. Unknown
-// fields are an error.
+// An object may also have the fields "sequential", "watched",
+// "schemaValidator", "documentation" and "metadata". Any other field is an
+// error. As in Curator, "name" and "path" are required, and a znode may be
+// deleted only if "canBeDeleted" is true.
+//
+// A Pattern with wildcards is encoded as the equivalent regular expression. The
+// format cannot express Schema.Closed, so Closed is false in a decoded schema.
 type SchemaJSON struct {
-	// Checks has what Rule.Validator names. A validator that is not there is an error.
+	// Checks maps the names used in Rule.Validator to the functions that Decode
+	// puts into Rule.Check. Decode fails if a rule names a validator that is
+	// not in the map.
 	Checks map[string]func(path string, data []byte) error
 }
 
@@ -38,8 +42,8 @@ type ruleJSON struct {
 	Metadata     map[string]string `json:"metadata,omitempty"`
 }
 
-// Encode writes a schema whose rules all have a name, and a Validator for each
-// Check. All else is an error.
+// Encode returns the JSON form of a schema. It returns an error unless every
+// rule has a Name, and every rule with a Check function also has a Validator.
 func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	if x == nil {
 		return nil, errors.New("no schema")
@@ -76,8 +80,8 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 	return json.Marshal(list)
 }
 
-// Decode reads a schema, and checks that it is one. The error, which a Value
-// wraps in a [*DecodeError], names the rule.
+// Decode parses a schema and validates its rules. If a rule is invalid, the
+// error names that rule. A [Value] wraps the error in a [*DecodeError].
 func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 	d := json.NewDecoder(bytes.NewReader(withoutBOM(b)))
 	d.DisallowUnknownFields()

@@ -9,25 +9,30 @@ import (
 	"github.com/zk/zk"
 )
 
-// SchemaSession is a session that obeys a Schema. Its own methods are those of
-// [zk.Session]. If the schema does not allow something, they return a
-// [*SchemaError] and send nothing. All methods are safe for concurrent use.
+// SchemaSession is a session that checks operations against a [Schema] before
+// it sends them. Get one from [Schema.On]. Its methods work like those of
+// [zk.Session], except that they return a [*SchemaError] and send nothing if
+// the schema does not allow the operation. All methods are safe for concurrent
+// use.
 //
-// Methods that it only has from Session, such as View, Walk and Listener, are
-// not checked. Neither are recipes, because they take Session itself.
+// Methods that are only promoted from the embedded Session, such as View, Walk
+// and Listener, are not checked. The operations of recipes are not checked
+// either, because recipes use the embedded Session directly.
 type SchemaSession struct {
 	*zk.Session
 
 	schema *Schema
-	prefix string // of Sub
+	prefix string // the path prefix that calls of Sub have added
 }
 
-// On returns a session that obeys the schema. The paths of the rules are those
-// of s.
+// On returns a session that sends its operations through s, after checking them
+// against the schema. The patterns of the rules are matched against paths as s
+// sees them.
 func (x *Schema) On(s *zk.Session) *SchemaSession { return &SchemaSession{Session: s, schema: x} }
 
-// Sub is [zk.Session.Sub]. Paths then start below prefix, but those of the rules
-// stay the same.
+// Sub is like [zk.Session.Sub], and returns a session whose paths are relative
+// to prefix. The schema still applies, and its rules are matched against the
+// full paths, including prefix.
 func (s *SchemaSession) Sub(prefix string) *SchemaSession {
 	return &SchemaSession{Session: s.Session.Sub(prefix), schema: s.schema, prefix: s.at(prefix)}
 }
@@ -52,7 +57,7 @@ func (s *SchemaSession) allows(ops ...zk.Op) error {
 	return nil
 }
 
-// Create is [zk.Session.Create].
+// Create calls [zk.Session.Create] if the schema allows the operation.
 func (s *SchemaSession) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (zk.Znode, error) {
 	if err := s.allows(zk.OpCreate(path, data, mode)); err != nil {
 		return zk.Znode{}, err
@@ -60,7 +65,7 @@ func (s *SchemaSession) Create(ctx context.Context, path string, data []byte, mo
 	return s.Session.Create(ctx, path, data, mode)
 }
 
-// Set is [zk.Session.Set].
+// Set calls [zk.Session.Set] if the schema allows the operation.
 func (s *SchemaSession) Set(ctx context.Context, path string, data []byte, version int32) (zk.Stat, error) {
 	if err := s.allows(zk.OpSet(path, data, version)); err != nil {
 		return zk.Stat{}, err
@@ -68,7 +73,7 @@ func (s *SchemaSession) Set(ctx context.Context, path string, data []byte, versi
 	return s.Session.Set(ctx, path, data, version)
 }
 
-// Delete is [zk.Session.Delete].
+// Delete calls [zk.Session.Delete] if the schema allows the operation.
 func (s *SchemaSession) Delete(ctx context.Context, path string, version int32) error {
 	if err := s.allows(zk.OpDelete(path, version)); err != nil {
 		return err
@@ -76,9 +81,9 @@ func (s *SchemaSession) Delete(ctx context.Context, path string, version int32) 
 	return s.Session.Delete(ctx, path, version)
 }
 
-// DeleteTree is [zk.Session.DeleteTree]. The schema must allow the deletion of
-// everything that this member knows to be there. Znodes that others create
-// meanwhile are not checked.
+// DeleteTree calls [zk.Session.DeleteTree] if the schema allows deleting every
+// znode of the subtree, as the session's member currently knows it. Znodes that
+// others create in the meantime are not checked.
 func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	if err := checkContext(ctx, "delete tree", path); err != nil {
 		return err
@@ -95,7 +100,7 @@ func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	return s.Session.DeleteTree(ctx, path)
 }
 
-// Do is [zk.Session.Do].
+// Do calls [zk.Session.Do] if the schema allows the operation.
 func (s *SchemaSession) Do(ctx context.Context, op zk.Op) (zk.Result, error) {
 	if err := s.allows(op); err != nil {
 		return zk.Result{}, err
@@ -103,7 +108,7 @@ func (s *SchemaSession) Do(ctx context.Context, op zk.Op) (zk.Result, error) {
 	return s.Session.Do(ctx, op)
 }
 
-// Txn is [zk.Session.Txn].
+// Txn calls [zk.Session.Txn] if the schema allows all the operations.
 func (s *SchemaSession) Txn(ctx context.Context, ops ...zk.Op) ([]zk.Result, error) {
 	if err := s.allows(ops...); err != nil {
 		return nil, err
@@ -111,7 +116,7 @@ func (s *SchemaSession) Txn(ctx context.Context, ops ...zk.Op) ([]zk.Result, err
 	return s.Session.Txn(ctx, ops...)
 }
 
-// TxnLate is [zk.Session.TxnLate].
+// TxnLate calls [zk.Session.TxnLate] if the schema allows all the operations.
 func (s *SchemaSession) TxnLate(ctx context.Context, late func([]zk.Result, error), ops ...zk.Op) ([]zk.Result, error) {
 	if err := s.allows(ops...); err != nil {
 		return nil, err
@@ -123,7 +128,7 @@ func (s *SchemaSession) reads(path string, watch bool) error {
 	return s.schema.ValidateRead(s.at(path), watch)
 }
 
-// Get is [zk.Session.Get].
+// Get calls [zk.Session.Get] if the schema allows a read without a watch.
 func (s *SchemaSession) Get(ctx context.Context, path string, opt ...zk.ReadOption) ([]byte, zk.Stat, error) {
 	if err := s.reads(path, false); err != nil {
 		return nil, zk.Stat{}, err
@@ -131,7 +136,8 @@ func (s *SchemaSession) Get(ctx context.Context, path string, opt ...zk.ReadOpti
 	return s.Session.Get(ctx, path, opt...)
 }
 
-// GetString is [zk.Session.GetString].
+// GetString calls [zk.Session.GetString] if the schema allows a read without a
+// watch.
 func (s *SchemaSession) GetString(ctx context.Context, path string, opt ...zk.ReadOption) (string, zk.Stat, error) {
 	if err := s.reads(path, false); err != nil {
 		return "", zk.Stat{}, err
@@ -139,7 +145,7 @@ func (s *SchemaSession) GetString(ctx context.Context, path string, opt ...zk.Re
 	return s.Session.GetString(ctx, path, opt...)
 }
 
-// Exists is [zk.Session.Exists].
+// Exists calls [zk.Session.Exists] if the schema allows a read without a watch.
 func (s *SchemaSession) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (zk.Stat, bool, error) {
 	if err := s.reads(path, false); err != nil {
 		return zk.Stat{}, false, err
@@ -147,7 +153,8 @@ func (s *SchemaSession) Exists(ctx context.Context, path string, opt ...zk.ReadO
 	return s.Session.Exists(ctx, path, opt...)
 }
 
-// Children is [zk.Session.Children].
+// Children calls [zk.Session.Children] if the schema allows a read without a
+// watch.
 func (s *SchemaSession) Children(ctx context.Context, path string, opt ...zk.ReadOption) ([]string, zk.Stat, error) {
 	if err := s.reads(path, false); err != nil {
 		return nil, zk.Stat{}, err
@@ -155,7 +162,7 @@ func (s *SchemaSession) Children(ctx context.Context, path string, opt ...zk.Rea
 	return s.Session.Children(ctx, path, opt...)
 }
 
-// GetW is [zk.Session.GetW].
+// GetW calls [zk.Session.GetW] if the schema allows watching path.
 func (s *SchemaSession) GetW(ctx context.Context, path string) ([]byte, zk.Stat, <-chan zk.Event, error) {
 	if err := s.reads(path, true); err != nil {
 		return nil, zk.Stat{}, nil, err
@@ -163,7 +170,7 @@ func (s *SchemaSession) GetW(ctx context.Context, path string) ([]byte, zk.Stat,
 	return s.Session.GetW(ctx, path)
 }
 
-// ExistsW is [zk.Session.ExistsW].
+// ExistsW calls [zk.Session.ExistsW] if the schema allows watching path.
 func (s *SchemaSession) ExistsW(ctx context.Context, path string) (zk.Stat, bool, <-chan zk.Event, error) {
 	if err := s.reads(path, true); err != nil {
 		return zk.Stat{}, false, nil, err
@@ -171,7 +178,7 @@ func (s *SchemaSession) ExistsW(ctx context.Context, path string) (zk.Stat, bool
 	return s.Session.ExistsW(ctx, path)
 }
 
-// ChildrenW is [zk.Session.ChildrenW].
+// ChildrenW calls [zk.Session.ChildrenW] if the schema allows watching path.
 func (s *SchemaSession) ChildrenW(ctx context.Context, path string) ([]string, zk.Stat, <-chan zk.Event, error) {
 	if err := s.reads(path, true); err != nil {
 		return nil, zk.Stat{}, nil, err
@@ -179,7 +186,8 @@ func (s *SchemaSession) ChildrenW(ctx context.Context, path string) ([]string, z
 	return s.Session.ChildrenW(ctx, path)
 }
 
-// Watch is [zk.Session.Watch]. For a subtree only the root is checked.
+// Watch calls [zk.Session.Watch] if the schema allows watching path. For a
+// watch on a subtree, only the subtree's root is checked.
 func (s *SchemaSession) Watch(ctx context.Context, path string, kind zk.WatchKind) (*zk.Watch, error) {
 	if err := s.reads(path, true); err != nil {
 		return nil, err
@@ -187,7 +195,7 @@ func (s *SchemaSession) Watch(ctx context.Context, path string, kind zk.WatchKin
 	return s.Session.Watch(ctx, path, kind)
 }
 
-// WatchValue is [zk.Session.WatchValue].
+// WatchValue calls [zk.Session.WatchValue] if the schema allows watching path.
 func (s *SchemaSession) WatchValue(ctx context.Context, path string) iter.Seq2[zk.Znode, error] {
 	if err := s.reads(path, true); err != nil {
 		return func(yield func(zk.Znode, error) bool) { yield(zk.Znode{}, err) }
@@ -195,7 +203,8 @@ func (s *SchemaSession) WatchValue(ctx context.Context, path string) iter.Seq2[z
 	return s.Session.WatchValue(ctx, path)
 }
 
-// WatchChildren is [zk.Session.WatchChildren].
+// WatchChildren calls [zk.Session.WatchChildren] if the schema allows watching
+// path.
 func (s *SchemaSession) WatchChildren(ctx context.Context, path string) iter.Seq2[[]string, error] {
 	if err := s.reads(path, true); err != nil {
 		return func(yield func([]string, error) bool) { yield(nil, err) }

@@ -19,58 +19,96 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// TwoPhase is a two-phase commit: several sites do something together, or not
-// at all. A proposal is committed if every site has voted for it in time, and
-// aborted otherwise. It is the two-phase commit of ZooKeeper's recipes page,
-// but does not wait for a coordinator that has crashed: every participant can
-// write the decision.
+// TwoPhase implements two-phase commit, in which several participants, called
+// sites, agree to carry out a request either all together or not at all. A
+// proposal is committed if every site votes for it in time, and aborted
+// otherwise.
 //
-// Layout, all persistent except for alive: PATH/ID has the request.
-// PATH/ID/SITE has the vote, which is empty at first and then "commit" or
-// "abort". PATH/ID/decision has the number of sites at first, and then the same
-// words. PATH/ID/SITE/alive is ephemeral, and stays as long as the site's
-// session lives. Everything that Propose creates has one zxid, and znodes that
-// take its place do not count. Any program that speaks ZooKeeper's protocol can
-// vote by setting version 0 of the site's znode.
+// A coordinator makes a proposal and waits for the decision:
 //
-// Cost: Propose is one write, and so is Forget. Each site makes one write to
-// say that it is there, and one for its vote. The last vote, and a vote
-// against, carry the decision with them. If the last votes come at the same
-// moment, one more write decides. When the time for votes is over, each party
-// that still waits makes one. Waiting takes one local watch, only of decision,
-// and no message. The decision wakes each waiter once. Proposals has one local
-// watch, which [zk.Stats] counts as two. For each new proposal it reads the names
-// under PATH again, locally, so Forget those that are done.
+//	transfers := recipes.NewTwoPhase(m, "/app/transfers")
+//	p, err := transfers.Propose(ctx, "transfer-17", request, "site-a", "site-b")
+//	if err != nil {
+//		return err
+//	}
+//	committed, err := p.Decision(ctx)
 //
-// A site that has voted to commit is bound by that until it knows the decision,
-// whatever else fails. So keep on disk what you need to carry it out, and ask
-// Proposals again after a restart. A decision means that all have promised, not
-// that they have done it. Restoring a backup undoes the decisions that came
-// after it.
+// Each site receives its proposals from [TwoPhase.Proposals], calls
+// [Proposal.Vote], and then acts on the result of [Proposal.Decision]. Unlike
+// the two-phase commit on ZooKeeper's recipes page, TwoPhase does not block if
+// the coordinator crashes, because every participant can write the decision.
+//
+// # Crashes and restores
+//
+// A site that has voted to commit is bound by its vote until it learns the
+// decision, whatever fails in the meantime. It should therefore save to disk
+// what it needs to carry out the request, and call Proposals again after a
+// restart. A decision to commit means that all sites have promised to carry out
+// the request, not that they have done so.
+//
+// Restoring a backup of the tree undoes the decisions that were made after the
+// backup.
+//
+// # Cost
+//
+// Propose and Forget take one write each. Each site makes one write to announce
+// that it is alive, and one to vote. The decision is written together with the
+// last vote, or with a vote to abort. If the last votes are cast at the same
+// moment, the decision takes one more write. When the time for voting is over,
+// each caller that is still waiting makes one write to decide.
+//
+// Waiting for the decision uses one local watch, on the decision's znode only,
+// and sends no message. The decision wakes each waiter once.
+//
+// Proposals uses one local watch, which [zk.Stats] counts as two. For each new
+// proposal it lists all children of PATH again with a local read, so call
+// [Proposal.Forget] on proposals that are finished.
+//
+// # Znodes
+//
+// A proposal consists of the following znodes, which are persistent except for
+// the last one:
+//
+//   - PATH/ID holds the request.
+//   - PATH/ID/SITE holds the site's vote. It is empty at first, and then
+//     "commit" or "abort".
+//   - PATH/ID/decision holds the number of sites at first, and then "commit" or
+//     "abort".
+//   - PATH/ID/SITE/alive is ephemeral, and exists for as long as the site's
+//     session does.
+//
+// Propose creates its znodes in one transaction, so they share a zxid. A znode
+// that is created later in place of one of them is not treated as part of the
+// proposal. Any program that speaks ZooKeeper's protocol can vote, by setting
+// the data of its site's znode with an expected version of 0.
 type TwoPhase struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
 
-	// Timeout is the time for votes, by the ensemble's time since Propose; 0
-	// means a minute. Each user follows its own, so the shortest one among
-	// those who wait decides.
+	// Timeout is how long the sites have to vote, measured from Propose in the
+	// ensemble's time. Zero means one minute. Each caller applies its own
+	// Timeout, so the shortest one among the callers that wait for the decision
+	// takes effect.
 	Timeout time.Duration
 }
 
-// NewTwoPhase returns a two-phase commit for proposals under path.
+// NewTwoPhase returns a TwoPhase that keeps its proposals under the given path.
 func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{Session: s, Path: path} }
 
 var (
-	// ErrDecided means that a vote came too late: the proposal was decided without
-	// it. Decision tells how.
+	// ErrDecided means that a vote came too late, because the proposal had
+	// already been decided without it. Call [Proposal.Decision] to learn the
+	// decision.
 	ErrDecided = errors.New("recipes: already decided")
 
-	// ErrVoted means that the site has voted otherwise; a vote is never changed.
+	// ErrVoted means that the site has already cast the opposite vote. A vote
+	// cannot be changed.
 	ErrVoted = errors.New("recipes: already voted differently")
 
-	// ErrUndecided means that a proposal cannot be forgotten, because it was not decided yet.
+	// ErrUndecided is returned by [Proposal.Forget] if the proposal has not
+	// been decided yet.
 	ErrUndecided = errors.New("recipes: not decided yet")
 )
 
@@ -80,32 +118,33 @@ const (
 	commitVote         = "commit"
 	abortVote          = "abort"
 	defaultVoteTimeout = time.Minute
-	maxSites           = 500 // a decision is one transaction, with two guards for each of them
+	maxSites           = 500 // limited because a decision is one transaction, with two guards for each site
 )
 
 var errVote = errors.New("neither commit nor abort")
 
-// Proposal is one thing to agree on. Its methods are safe for concurrent use,
-// and do not need the session on which it was found.
+// Proposal is one request on which the sites of a [TwoPhase] vote. Its methods
+// are safe for concurrent use, and do not depend on the session through which
+// the Proposal was obtained.
 type Proposal struct {
 	_ noCopy
 
 	of      *TwoPhase
 	id      string
 	path    string
-	site    string // "" for an observer that does not vote
+	site    string // "" if the caller is not a site, and so cannot vote
 	token   zk.Token
 	request string
-	made    time.Time // by the ensemble's time
+	made    time.Time // when the proposal was made, in the ensemble's time
 }
 
-// Site is what is known of one participant of a Proposal.
+// Site describes the state of one participant of a [Proposal].
 type Site struct {
 	Name  string
 	Voted bool
-	Vote  bool  // to commit
-	Alive bool  // the session on which it has found the proposal still lives
-	Err   error // a *DecodeError: what it has voted cannot be read, and counts as a vote against
+	Vote  bool  // true if the site has voted to commit
+	Alive bool  // the session on which the site received the proposal is still alive
+	Err   error // a *DecodeError if the vote cannot be decoded, which counts as a vote to abort
 }
 
 // find returns the session for a call, and checks Timeout.
@@ -117,7 +156,8 @@ func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 	return s, err
 }
 
-// named checks the name of a proposal or a site.
+// named returns an error unless name is valid as a proposal's ID or a site's
+// name.
 func (t *TwoPhase) named(op, name string) error {
 	if name == "" || name == decisionName || strings.Contains(name, "/") {
 		return badArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
@@ -125,10 +165,13 @@ func (t *TwoPhase) named(op, name string) error {
 	return zk.ValidPath(zkpath.Join(t.Path, name))
 }
 
-// Propose puts a request to at least one site and at most 500, under an id that
-// is new below Path. Errors: [zk.ErrNodeExists] if there is such a proposal,
-// which Find returns, and those of every write. A call that failed can only
-// have proposed something if [zk.MaybeApplied] is true.
+// Propose creates a proposal that asks the named sites to vote on request.
+// There must be between 1 and 500 sites, and id must not be in use below Path.
+//
+// If a proposal with this ID exists, Propose returns [zk.ErrNodeExists], and
+// you can get that proposal from [TwoPhase.Find]. Propose can also return the
+// usual write errors. A call that fails can have created the proposal only if
+// [zk.MaybeApplied] is true for its error.
 func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites ...string) (*Proposal, error) {
 	if _, err := t.find(ctx, "propose"); err != nil {
 		return nil, err
@@ -144,8 +187,9 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		zk.OpCreate(path, request, zk.Persistent|zk.Parents),
 		zk.OpCreate(zkpath.Join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent),
 	}
-	// The checks only pad the transaction to the size of a decision, so that a
-	// proposal too large to decide is rejected now.
+	// The OpCheck operations only pad this transaction to the size of the one
+	// that will write the decision, so that a proposal that is too large to
+	// decide is rejected now.
 	steps = append(steps, zk.OpCheck(zkpath.Join(path, decisionName), 0))
 	for i, site := range sites {
 		if err := t.named("propose", site); err != nil {
@@ -183,8 +227,9 @@ func (t *TwoPhase) proposal(id, site string, z zk.Znode) *Proposal {
 	}
 }
 
-// Find returns a proposal for a caller that does not vote, such as a
-// coordinator that was restarted. The error is [zk.ErrNoNode] if there is none.
+// Find returns an existing proposal for a caller that does not vote, such as a
+// coordinator that has restarted. It returns [zk.ErrNoNode] if there is no
+// proposal with this ID.
 func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	s, err := t.find(ctx, "find proposal")
 	if err == nil {
@@ -200,15 +245,22 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	return t.proposal(id, "", z), nil
 }
 
-// Proposals yields every proposal that names the site, once and in the order in
-// which they were made. It begins with those that are there, even if they are
-// decided, because this site may have stopped before it could carry them out.
-// Then it yields each new one. Before it yields an undecided one, the site's
-// alive is there. It stops when ctx is done, or on a read or write error. A full
-// tree, a quota or a session's limit only makes it wait. It stops with the session
-// only if that is a [*zk.Session]; a [*zk.Member] opens another one.
+// Proposals yields each proposal that names the given site, once and in the
+// order in which the proposals were made. It begins with the existing
+// proposals, and then waits for new ones. Existing proposals are yielded even
+// if they are already decided, because the site may have stopped before it
+// could carry them out. Before an undecided proposal is yielded, the site is
+// marked as alive in it (see [Site]).
 //
-// If an ACL locks the session out while it waits, it warns and keeps waiting.
+// The iteration ends when ctx is done, or when a read or a write fails, with
+// these exceptions:
+//
+//   - If the tree is full, or a quota or a session's limit is reached,
+//     Proposals waits and tries again.
+//   - If the session ends and Session is a [*zk.Member], Proposals continues on
+//     a new session. With a [*zk.Session], the iteration ends.
+//   - If an ACL denies the session access while Proposals is waiting, it logs a
+//     warning and keeps waiting.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
 		_, err := t.find(ctx, "proposals")
@@ -258,8 +310,8 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 	}
 }
 
-// list lists the proposals that name the site and are not known, and forgets
-// those that are gone.
+// list returns the proposals that name the site and are not in known, oldest
+// first. It also removes the proposals that have been deleted from known.
 func (t *TwoPhase) list(
 	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
 ) (list []*Proposal, err error) {
@@ -268,7 +320,7 @@ func (t *TwoPhase) list(
 		list = nil
 		clear(there)
 		return subtree.EachChild(v, t.Path, func(id string) error {
-			there[id] = true // also if it is closed, or it would be yielded again once it is opened
+			there[id] = true // even if an ACL hides the proposal, or it would be yielded again once it is readable
 			z, err := v.Get(zkpath.Join(t.Path, id))
 			if err == nil {
 				if known[id] == zk.Token(z.Stat.Czxid) {
@@ -295,9 +347,9 @@ func (t *TwoPhase) list(
 	return list, err
 }
 
-// markAlive creates the site's alive znode on this session, unless the proposal
-// is decided or gone. It replaces that of an earlier session, which is about to
-// be deleted.
+// markAlive creates the site's ephemeral alive znode on the session s, unless
+// the proposal has been decided or deleted. It replaces an alive znode of an
+// earlier session, because that znode is about to be deleted.
 func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 	alive := zkpath.Join(p.at(p.site), aliveName)
 	for {
@@ -325,14 +377,14 @@ func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 
 func (p *Proposal) at(name string) string { return zkpath.Join(p.path, name) }
 
-// ID returns the proposal's id.
+// ID returns the ID that was passed to Propose.
 func (p *Proposal) ID() string { return p.id }
 
-// Request returns a copy of what was proposed.
+// Request returns a copy of the request that was passed to Propose.
 func (p *Proposal) Request() []byte { return []byte(p.request) }
 
-// Deadline returns when the time for votes is over, by the ensemble's time: see
-// [zk.Session.Now].
+// Deadline returns the time at which voting ends. It is in the ensemble's time,
+// so compare it with [zk.Session.Now].
 func (p *Proposal) Deadline() time.Time {
 	d := p.of.Timeout
 	if d == 0 {
@@ -341,16 +393,16 @@ func (p *Proposal) Deadline() time.Time {
 	return p.made.Add(d)
 }
 
-// poll is the votes and the decision of a proposal, as of one zxid.
+// poll is a consistent snapshot of a proposal's votes and its decision.
 type poll struct {
 	decision zk.Znode
 	sites    []Site
-	guards   []zk.Op // fail a transaction if a vote has changed since
+	guards   []zk.Op // make a transaction fail if a vote has changed since the snapshot
 	expected int     // how many sites must vote; 0 once there is a decision
 }
 
-// read reads the poll. It returns ErrBroken if the decision's znode is gone,
-// which means that the proposal was deleted.
+// read returns the proposal's votes and decision. It returns ErrBroken if the
+// decision's znode is gone, which means that the proposal was deleted.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
 	err = inView(ctx, s, func(v *zk.View) error {
 		l = poll{}
@@ -371,8 +423,8 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			if err != nil && !noAuth(err) {
 				return err
 			}
-			// Only a znode that Propose has created is a site, and those all
-			// have the proposal's czxid.
+			// Ignore children that Propose did not create as sites. Every znode
+			// that Propose created has the same czxid as the proposal.
 			if name == decisionName || zk.Token(z.Stat.Czxid) != p.token {
 				return nil
 			}
@@ -391,7 +443,7 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 	return l, err
 }
 
-// ballot reads a vote, or a decision.
+// ballot decodes the znode of a vote or of a decision.
 func ballot(z zk.Znode) (voted, commit bool, err error) {
 	switch {
 	case z.Stat.Version == 0:
@@ -411,14 +463,16 @@ func ballotOf(commit bool) []byte {
 	return []byte(abortVote)
 }
 
-// outcome returns the decision that follows from the votes. known is false
-// while votes are missing and it is not late. The guards keep the votes as they
-// were read.
+// outcome returns the decision that follows from the votes. late says that the
+// time for voting is over, in which case a missing vote aborts the proposal.
+// known is false if the decision still depends on missing votes. Write the
+// decision together with the returned guards, which fail if a vote has changed
+// since it was read.
 func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	voted := 0
 	for _, site := range l.sites {
 		if site.Voted && !site.Vote {
-			return true, false, nil // one vote against decides
+			return true, false, nil // a single vote to abort decides the proposal
 		}
 		if site.Voted {
 			voted++
@@ -428,22 +482,30 @@ func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	return commit || late, commit, l.guards
 }
 
-// undecided returns guards that fail once there is a decision.
+// undecided returns operations that make a transaction fail if the proposal has
+// been decided.
 func (p *Proposal) undecided() []zk.Op {
 	return unchangedOps(p.at(decisionName), p.token, 0)
 }
 
-// Vote says whether this site can do what is proposed. If it votes to commit,
-// it promises to do it if all others do too. It returns nil once the vote
-// counts, or if it did before. A vote never changes. Errors: [ErrVoted] if the
-// site has voted otherwise before; [ErrDecided] if the vote comes too late;
-// [ErrBroken] if another client has deleted the proposal, or the site's part of
-// it; [*DecodeError] for a vote that cannot be read; and those of every write.
-// The vote of a call that failed can only count if [zk.MaybeApplied] is true:
-// vote again to find out.
+// Vote casts this site's vote. By voting to commit, the site promises to carry
+// out the request if all other sites vote to commit too. Vote returns nil once
+// the vote has been recorded, or if the same vote was recorded earlier. A vote
+// cannot be changed.
 //
-// After ErrVoted or ErrDecided, go on to [Proposal.Decision]. Both are usual after
-// a restart, when Proposals yields old proposals again.
+// Besides the usual write errors, Vote can return:
+//
+//   - [ErrVoted] if the site has already cast the opposite vote.
+//   - [ErrDecided] if the proposal was decided before the site voted.
+//   - [ErrBroken] if another client has deleted the proposal, or the site's
+//     znode in it.
+//   - A [*DecodeError] if the site's stored vote cannot be decoded.
+//
+// After ErrVoted or ErrDecided, continue with [Proposal.Decision]. Both errors
+// are normal after a restart, when Proposals yields old proposals again.
+//
+// A call that fails can have recorded the vote only if [zk.MaybeApplied] is
+// true for its error. In that case, vote again to find out.
 func (p *Proposal) Vote(ctx context.Context, commit bool) error {
 	_, err := p.of.find(ctx, "vote")
 	if err == nil && p.site == "" {
@@ -478,7 +540,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 		l.guards = slices.Delete(l.guards, 2*i, 2*i+2) // this site's znode gets its guards below
 		known, committed, guards := l.outcome(false)
 		steps := p.undecided()
-		if known { // it is the last vote, or decides by itself
+		if known { // this is the last vote or a vote to abort, so the decision is written with it
 			steps = append(steps, guards...)
 		}
 		steps = append(steps, zk.OpCheckCreated(p.at(p.site), p.token), zk.OpSet(p.at(p.site), ballotOf(commit), 0))
@@ -487,11 +549,13 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 		}
 		_, err = s.Txn(ctx, steps...)
 		if isConflict(err) || noNode(err) {
-			continue // this member has applied the conflicting write
+			continue // read again; this member has already applied the conflicting write
 		}
 		if err == nil && !known {
-			// Another site may have voted at the same moment. If this fails, a
-			// caller of Decision decides.
+			// Another site may have cast the last missing vote at the same
+			// moment, so that neither transaction wrote the decision. Try to
+			// write it now. An error can be ignored, because a caller of
+			// Decision then decides.
 			p.decide(ctx, s, false)
 		}
 		return err
@@ -517,16 +581,22 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 	}
 }
 
-// decideJitter spreads the waiters' attempts to decide after the deadline,
-// because one is enough.
+// decideJitter is the range of the random delay that each waiter adds to a
+// proposal's deadline. It spreads out the waiters' attempts to write the
+// decision, because one attempt is enough.
 const decideJitter = 100 * time.Millisecond
 
-// Decision waits until the proposal is decided, and returns the decision, which
-// is the same for all, forever. When the time for votes is over, it decides
-// itself: unless all have voted for the proposal, it is aborted. Errors: ctx's;
-// [ErrBroken] if another client has deleted the proposal or the decision;
-// [*DecodeError] for a decision that cannot be read; those of a write; and that
-// of the session if it ends, but only with a [*zk.Session].
+// Decision blocks until the proposal is decided, and reports whether it was
+// committed. Every caller gets the same decision, and it never changes. If the
+// time for voting runs out first, Decision writes the decision itself, and
+// aborts the proposal unless all sites have voted to commit.
+//
+// Besides the context's error and the usual write errors, Decision can return:
+//
+//   - [ErrBroken] if another client has deleted the proposal or its decision.
+//   - A [*DecodeError] if the stored decision cannot be decoded.
+//   - The session's error if the session ends, but only if the TwoPhase was
+//     created with a [*zk.Session].
 func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
@@ -549,8 +619,9 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	return committed, err
 }
 
-// awaitDecision reads the decision. If there is none, it waits for a change or
-// for the deadline.
+// awaitDecision reads the decision into committed. If there is no decision yet,
+// it waits until the decision's znode changes or the duration left has passed,
+// and returns false so that the caller checks again.
 func (p *Proposal) awaitDecision(
 	ctx context.Context, s *zk.Session, left time.Duration, committed *bool,
 ) (decided bool, err error) {
@@ -578,9 +649,10 @@ func (p *Proposal) awaitDecision(
 	return false, nil
 }
 
-// Sites returns what this member knows of the participants, by name. A site
-// that is not alive may come back and vote, as long as there is time. Errors:
-// [ErrBroken], and those of every read.
+// Sites returns the state of each site, sorted by name, as the session's member
+// knows it. A site that is not alive may still come back and vote before the
+// deadline. Sites can return [ErrBroken] if the proposal has been deleted, and
+// the usual read errors.
 func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	s, err := p.of.find(ctx, "sites")
 	if err != nil {
@@ -590,10 +662,14 @@ func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	return l.sites, preferContextError(ctx, err)
 }
 
-// Forget deletes a proposal that was decided, or that another client has
-// broken. Call it once all sites have carried out the decision, because
-// afterwards no site can look it up. It returns nil if the proposal is gone.
-// Errors: [ErrUndecided], and those of every write.
+// Forget deletes a proposal that has been decided, or that another client has
+// damaged by deleting its decision znode. Call it only once all sites have
+// carried out the decision, because no site can look up the decision
+// afterwards.
+//
+// Forget returns nil if the proposal has already been deleted, and
+// [ErrUndecided] if it has not been decided yet. It can also return the usual
+// write errors.
 func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {
 		return err

@@ -125,7 +125,7 @@ func (c *contender) removeWith(ctx context.Context, extra []zk.Op) (done bool, e
 	own := c.deleteOps()
 	_, err = c.s.Txn(ctx, append(own, extra...)...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
-	// The operations in extra made the transaction fail, so the caller must
+	// If the operations in extra made the transaction fail, the caller must
 	// delete the znodes without them.
 	if ok && txn.Index >= len(own) || errors.Is(err, zk.ErrRolledBack) || overLimit(err) {
 		return false, nil

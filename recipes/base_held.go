@@ -118,8 +118,8 @@ func watchContender(waiting context.Context, c contender) (*grant, error) {
 		free()
 		return nil, checkContext(waiting, "grant", c.path)
 	}
-	// The session may have a new lease by now, but Held.Valid would check the
-	// lease that was read above, which has ended.
+	// Fail if the lease that was read above has ended. The session may have a
+	// new lease by now, but Held.Valid would check the old one.
 	if lease.Err() != nil {
 		free()
 		return nil, opError("grant", c.path, zk.ErrSuspended)

@@ -297,8 +297,8 @@ type Leader struct {
 }
 
 func leaderOf(z zk.Znode) Leader {
-	// Either there is no candidate, or the first candidate is a znode that no
-	// session owns, which blocks all the others.
+	// There is no leader if there is no candidate, or if the first candidate is
+	// a znode that no session owns, which blocks all the others.
 	if z.Stat.EphemeralOwner == 0 {
 		return Leader{}
 	}

@@ -84,7 +84,7 @@ func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
 			var releaseOps []zk.Op // stays empty, because these locks do not set Grace
 			err := z.awaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
 			first <- err
-			// This znode is now first in its queue. Keep watching it while the
+			// Once this znode is first in its queue, keep watching it while the
 			// other znodes wait, in case it is deleted.
 			if err == nil {
 				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) {

@@ -13,11 +13,16 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Backup writes the whole state as of one zxid to w, in the format of
-// snapshots, and returns that zxid. Writes continue meanwhile. It leaves out
-// the passwords and identities of sessions, so that a backup cannot be used to
-// take over a session. Errors: [ErrStream] with the error of w, [ErrUnavailable]
-// with ctx's.
+// Backup writes a consistent copy of the whole state to w, and returns the zxid
+// at which the copy was taken. The ensemble keeps accepting writes in the
+// meantime. The backup is in the same format as a snapshot, and
+// [Member.Restore] and [Recover] can read it.
+//
+// The passwords and identities of sessions are left out, so that a backup
+// cannot be used to take over a session.
+//
+// If w fails, Backup returns [ErrStream], which wraps the error of w. If ctx is
+// done first, it returns [ErrUnavailable], which wraps the context's error.
 func (m *Member) Backup(ctx context.Context, w io.Writer) (Zxid, error) {
 	var zxid Zxid
 	err := m.adminCall(ctx, "backup", unless(w != nil, "nil writer"), func() (err error) {
@@ -47,7 +52,8 @@ func (m *Member) writeBackup(ctx context.Context, w io.Writer) (Zxid, error) {
 	return frozen.Zxid, nil
 }
 
-// stream is a caller's reader or writer until ctx is done.
+// stream wraps the caller's reader or writer, so that reads and writes fail
+// once ctx is done.
 type stream struct {
 	ctx context.Context
 	w   io.Writer
@@ -79,44 +85,66 @@ func streamError(ctx context.Context, op string, err error) error {
 	return &Error{Op: op, Code: ErrStream, Err: err}
 }
 
-// Restore replaces all znodes by those of a backup, on every member at once or
-// on none. You can call it on any member, with a backup of this ensemble or of
-// another. The ensemble keeps its id, its members and their configuration.
+// Restore replaces all znodes with those of a backup. The change is atomic:
+// either every member applies it, or none does. You can call Restore on any
+// member, with a backup of this ensemble or of another one. The ensemble keeps
+// its own ID, its members and their configuration.
 //
-// Every session ends with [ErrSessionExpired]. The backup's own sessions and
-// ephemerals do not come back. Watchers first get the differences as events.
-// Znodes keep the zxids and versions of the backup. But new zxids, and so
-// fencing tokens, are above all that either ensemble has given out, provided
-// that the clocks are right.
+// Restore reads and checks the whole backup before it changes anything. Other
+// writes then wait while the members load the backup. Only one restore can be
+// in progress at a time.
 //
-// No lock gets a second holder: new sessions wait until the leases of the old
-// ones are over. Members and their connected Remotes confirm that at once. For
-// an owner that is partitioned, or a client of ZooKeeper or HTTP, it takes up
-// to its session's timeout. Restore waits for that too. If ctx ends only then,
-// it returns nil: the backup is restored, and the ensemble waits by itself.
+// # Kinds of backup
 //
-// Until all members are upgraded, Restore kills all sessions first, as [Member.KillSession]
-// does, and waits until they have expired. If it fails after that, its error says
-// so. No other failure changes anything.
+// The backup can come from [Member.Backup] or from the command zkctl backup,
+// and may be compressed with gzip. With a backup from Member.Backup, znodes
+// keep the zxids and versions that they had. A backup from zkctl contains no
+// versions and no quotas, so its znodes are restored as if newly created, and
+// the ensemble keeps its current quotas.
 //
-// The backup is one of [Member.Backup] or of zkctl backup, compressed with gzip
-// or not. zkctl's has no versions and no quotas: its znodes start anew, and the
-// ensemble keeps its quotas. If it has only a subtree, or no ACLs, Restore
-// fails with [ErrBadArguments], because the rest would be lost.
+// # Sessions and locks
 //
-// Restore reads and checks the whole backup, of at most 8 GiB, before it changes
-// anything. Every member then holds it in memory beside the present tree. A backup
-// fails with [ErrNoSpace] if it exceeds both that tree and a limit of
-// [Config.MaxDataBytes], by more than an eighth of the limit or 32 MiB. It also does if
-// the two trees do not fit into a voter's container or machine: then purge the present
-// one first.
+// A restore ends every session with [ErrSessionExpired]. Before that, watchers
+// receive the differences between the old tree and the new one as events. The
+// sessions and ephemeral znodes in the backup are not restored.
 //
-// Writes wait while members take the backup over. Only one restore can be in
-// progress at a time, and others are refused with [ErrThrottled]. Errors:
-// [ErrDataInconsistency] if the backup is damaged, or is no backup,
-// [ErrUnimplemented] if its format is newer, [ErrStream] with the error of r,
-// [ErrTooLarge], and those of every write. If MaybeApplied is true, it may still
-// take effect.
+// Zxids issued after the restore, and therefore fencing tokens, are higher than
+// any that this ensemble or the backup's ensemble has issued, provided that the
+// clocks are correct.
+//
+// A restore never gives a lock a second holder, because new sessions cannot
+// open until the leases of the old sessions have ended. Members and their
+// connected Remotes confirm immediately that their leases have ended. If a
+// session's owner is partitioned, or is a ZooKeeper or HTTP client, the wait
+// can last up to that session's timeout. Restore waits for the old leases too.
+// If ctx is done during this last wait, Restore returns nil, because the backup
+// is already restored and the ensemble finishes the wait by itself.
+//
+// # Errors
+//
+// Besides the usual write errors, Restore can return:
+//
+//   - [ErrBadArguments] if the backup contains only a subtree, or has no ACLs,
+//     because the rest would be lost.
+//   - [ErrDataInconsistency] if the backup is damaged, or the input is not a
+//     backup.
+//   - [ErrUnimplemented] if the backup's format is too new.
+//   - [ErrStream], which wraps the error of r.
+//   - [ErrTooLarge] if the backup is larger than 8 GiB.
+//   - [ErrNoSpace] if the backup is larger than the current tree, and also
+//     exceeds one of the limits described at [Config.MaxDataBytes] by more than
+//     an eighth of that limit or by more than 32 MiB.
+//   - [ErrNoSpace] if a voter's container or machine has too little memory for
+//     both the backup and the current tree, which every member holds side by
+//     side during a restore. In that case, delete znodes from the current tree
+//     first.
+//   - [ErrThrottled] if another restore is in progress.
+//
+// If [MaybeApplied] reports true for the error, the restore may still take
+// effect. Otherwise a failed restore changes nothing, with one exception. Until
+// all members are upgraded, Restore begins by killing all sessions, as
+// [Member.KillSession] does, and waiting for them to expire. If it fails after
+// that step, its error says so.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	return m.adminCall(ctx, "restore", unless(r != nil, "nil reader"), func() error {
 		parts, err := m.readBackup(ctx, r, m.ensemble.Space.BackupGate(ctx))
@@ -127,14 +155,15 @@ func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	})
 }
 
-// readBackup reads a backup to its end and returns it in parts, if it is whole and fits.
-// One of a newer format than this ensemble has yet is put into the one that all
-// its members know.
+// readBackup reads a whole backup, checks that it is intact and within the
+// limits, and returns it split into parts for the log. If the backup's data
+// format is newer than the one that the ensemble currently uses, readBackup
+// converts it to the ensemble's format, which all members can read.
 func (m *Member) readBackup(ctx context.Context, r io.Reader, limits *ensemble.BackupGate) ([][]byte, error) {
 	src := &source{r: &stream{ctx, nil, r}}
 	b, err := backup.ReadWithin(src, limits)
 	if errors.Is(err, ErrNoSpace) && src.err == nil {
-		io.Copy(io.Discard, src) // the refusal says how large the whole backup is
+		io.Copy(io.Discard, src) // read the rest, so that the error can report the backup's full size
 	}
 	switch {
 	case src.err != nil:
@@ -154,7 +183,9 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader, limits *ensemble.B
 	if err != nil {
 		return nil, public(zkerr.Unreadable("restore", err))
 	}
-	if err := limits.Tree(st.Cost()); err != nil { // zkctl's backup has only now become a tree
+	// A backup from zkctl is turned into a tree only by Replacement, so the
+	// cost of that tree could not be checked earlier.
+	if err := limits.Tree(st.Cost()); err != nil {
 		return nil, public(limits.Refuse(src.size, err))
 	}
 	if path := st.LongPath(); path != "" && format < state.FormatLarge {
@@ -170,10 +201,12 @@ func (m *Member) readBackup(ctx context.Context, r io.Reader, limits *ensemble.B
 	return parts, nil
 }
 
-// Messages in this file spell out this limit, so a change of it must not compile.
+// The messages in this file spell out state.RestoreMax as "8 GiB". This line
+// stops compiling if the constant changes, as a reminder to update them.
 var _ = [1]struct{}{}[state.RestoreMax^8<<30]
 
-// source counts what is read from it.
+// source wraps the reader of a backup. It counts the bytes read, and fails with
+// ErrTooLarge once they exceed state.RestoreMax.
 type source struct {
 	r    io.Reader
 	size int64

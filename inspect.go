@@ -17,67 +17,90 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Inspection is what Inspect has found. Fields that its Kind does not have are
+// Inspection describes the data that [Inspect] found in a directory or a file.
+// Kind says what was inspected, and fields that do not apply to that kind are
 // zero.
 type Inspection struct {
-	Kind    string // "member", "log", "snapshot" or "backup"
-	Running bool   // a member runs on the directory: it may have written more since
-	Layout  int    // of a member's directory: 1 has the log in one file with the votes, 2 in segments
-	Format  int    // the version of the data format
-	Member  string // whose directory it is
+	Kind string // "member", "log", "snapshot" or "backup"
 
-	Ensemble    string // its id, as Member.ClusterID has it
-	Peers       []Peer // the ensemble's configuration
-	First, Last uint64 // the entries that the log has; 0 for none
-	Term, Index uint64 // of the last log entry that the fields below include
-	Zxid        Zxid   // of the last write
+	// Running reports whether a member is running on the directory. If so, the
+	// member may have written more since the inspection.
+	Running bool
+
+	// Layout says how a member's directory is organized. In layout 1, the log
+	// shares one file with the member's Raft term and vote. In layout 2, the
+	// log is in separate segment files.
+	Layout int
+
+	Format int    // the version of the data format
+	Member string // the ID of the member that owns the directory
+
+	Ensemble    string // the ensemble's ID, as returned by Member.ClusterID
+	Peers       []Peer // the ensemble's members
+	First, Last uint64 // the indexes of the first and last log entries; 0 if there are none
+	Term, Index uint64 // identify the last log entry that the fields below reflect
+	Zxid        Zxid   // the zxid of the last write
 	Time        time.Time
 	Znodes      int
 	Ephemerals  int
-	Bytes       int64 // of paths and data
+	Bytes       int64 // the total size of paths and data
 	Sessions    []SessionInfo
 
-	Snapshots []StoredSnapshot // of a member, the newest first
+	Snapshots []StoredSnapshot // the snapshots in a member's directory, newest first
 }
 
-// StoredSnapshot is a snapshot in a member's directory.
+// StoredSnapshot describes a snapshot file in a member's directory.
 type StoredSnapshot struct {
-	Name        string // of the file
-	Term, Index uint64 // of the last entry in it
+	Name        string // the file's name
+	Term, Index uint64 // identify the last log entry that the snapshot includes
 	Bytes       int64
-	Err         error // why it cannot be used
+	Err         error // why the snapshot cannot be used, or nil
 }
 
-// LoggedRequest is a request in a log. If an entry has no request, it says what
-// the entry is.
+// LoggedRequest describes one request that [Inspect] found in a log. Log
+// entries that hold no request, such as a change of leader or of members, are
+// also reported as a LoggedRequest, whose What field names the kind of entry.
 type LoggedRequest struct {
-	Index, Term uint64    // of the entry; several requests may share one
-	Time        time.Time // by the leader's clock; zero where the entry has none
-	Member      string    // the id of the member that proposed the request
+	Index, Term uint64    // identify the log entry, which several requests may share
+	Time        time.Time // by the leader's clock; zero if the entry has no timestamp
+	Member      string    // the ID of the member that proposed the request
 	Session     SessionID
 	What        string // "txn", "open session", "leadership begins" and so on
-	Ops         []Op   // of a transaction
+	Ops         []Op   // the operations of a transaction
 
-	// Zxid, Code and Paths say what became of it. They are zero where the state
-	// before it is not known, since the snapshot that the log followed is gone.
+	// Zxid, Code and Paths describe the request's outcome, which Inspect
+	// computes by replaying the log. They are zero if the state before the
+	// request is unknown, because the snapshot that preceded this part of the
+	// log no longer exists.
 	Zxid  Zxid
 	Code  Code
-	Paths []string // of the steps, with the numbers of sequential znodes
+	Paths []string // the path of each operation, including the suffix of a sequential znode
 }
 
-// Inspect shows what is stored in a member's directory, in its log or one
-// segment of it, in a snapshot, or in a backup of [Member.Backup] or zkctl. It
-// reads and checks everything. It writes nothing there and does not take the
-// directory's lock, so the member may be running, and the directory may be
-// read-only. It calls each, unless that is nil, for the requests in the log, in
-// order. An error of each ends Inspect. You see what users have stored,
-// whatever access control lists say. A pipe must have a backup, or the error
-// is [ErrBadArguments].
+// Inspect reads and checks all the data stored at path, and returns a summary
+// of it. The path can name:
 //
-// If something is damaged, the error says what, and the Inspection has whatever
-// could be read. Errors: [ErrNoNode] if there is nothing to inspect,
-// [ErrDataInconsistency], [ErrUnimplemented] if a newer release has written it, and
-// [ErrUnavailable] with ctx's error.
+//   - a member's directory
+//   - a member's log, or one segment of the log
+//   - a snapshot
+//   - a backup from [Member.Backup] or zkctl, which may also be read from a
+//     pipe
+//
+// If each is not nil, Inspect calls it for every request in the log, in order,
+// and stops if it returns an error. Inspect ignores ACLs, so it shows whatever
+// users have stored.
+//
+// Inspect writes nothing to path and does not lock the directory. It therefore
+// works while the member is running, and on a read-only directory.
+//
+// If some of the data is damaged, the error says which part, and the Inspection
+// contains whatever could be read. Inspect can return:
+//
+//   - [ErrNoNode] if there is nothing to inspect at path.
+//   - [ErrDataInconsistency] if the data is damaged.
+//   - [ErrUnimplemented] if a newer release wrote the data.
+//   - [ErrBadArguments] if path is a pipe that does not contain a backup.
+//   - [ErrUnavailable], which wraps the context's error, if ctx is done.
 func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (in Inspection, err error) {
 	if ctx == nil {
 		return in, badContext("inspect")
@@ -109,7 +132,8 @@ func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (
 	for try := 0; ; try++ {
 		in = Inspection{Kind: "member", Running: raftstore.InUse(path)}
 		err = in.member(ctx, path, visit)
-		// A file can look damaged while a running member writes it.
+		// A file can look damaged while a running member is writing it, so try
+		// again, unless the caller has already been given log entries.
 		if err == nil || !in.Running || began || ctx.Err() != nil || try == 9 {
 			return in, inspectError(path, err)
 		}
@@ -130,7 +154,8 @@ func inspectError(path string, err error) error {
 	return &Error{Op: "inspect", Path: path, Code: code, Err: zkerr.UnlessCode(err)}
 }
 
-// member reads a member's directory, each part of it whatever is wrong with the
+// member inspects a member's directory. It reads the snapshots, the stable
+// store and the log separately, so that damage to one of them does not hide the
 // others.
 func (in *Inspection) member(ctx context.Context, dir string, visit func(*ensemble.Entry) error) error {
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
@@ -159,7 +184,7 @@ func (in *Inspection) member(ctx context.Context, dir string, visit func(*ensemb
 	return errors.Join(append(errs, lost)...)
 }
 
-// list checks the snapshots.
+// list checks every snapshot file, and records the results in in.Snapshots.
 func (in *Inspection) list(files *raftstore.Files) error {
 	list, err := files.List()
 	errs := []error{err}
@@ -174,8 +199,8 @@ func (in *Inspection) list(files *raftstore.Files) error {
 	return errors.Join(errs...)
 }
 
-// newest takes what the newest whole snapshot has, where there is nothing
-// better.
+// newest describes the state in the newest undamaged snapshot. It is the
+// fallback for when the log cannot be replayed. Call list first.
 func (in *Inspection) newest(files *raftstore.Files) error {
 	for _, s := range in.Snapshots {
 		if s.Err != nil {
@@ -196,8 +221,10 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 	return nil
 }
 
-// replay reads the log and applies it. Without the votes it cannot identify the
-// member, nor the snapshot that the log follows.
+// replay applies the log, and describes the resulting state. The votes argument
+// says whether parts.Stable is the member's real stable store. Without that
+// store, replay can identify neither the member nor the snapshot that the log
+// continues.
 func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {
@@ -224,8 +251,9 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, vis
 	return err
 }
 
-// log reads a log that has come alone. Unless it has everything there is no
-// state for it.
+// log inspects a log, or one segment, without the rest of the member's
+// directory. With no snapshot to start from, the state can be rebuilt only if
+// the log begins at the first entry. Otherwise log just visits the entries.
 func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble.Entry) error) error {
 	log, err := raftstore.CopySegments(path)
 	if err != nil {
@@ -246,7 +274,7 @@ func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble
 	return err
 }
 
-// file reads a snapshot or a backup.
+// file inspects a single file, which is either a snapshot or a backup.
 func (in *Inspection) file(ctx context.Context, path string) error {
 	m, data, err := raftstore.ReadFile(path)
 	if errors.Is(err, raftstore.ErrNoSnapshot) {
@@ -274,7 +302,7 @@ func (in *Inspection) backup(ctx context.Context, path string) error {
 	return err
 }
 
-// describe notes what a state has.
+// describe fills in the fields that summarize the state st.
 func (in *Inspection) describe(st *state.State) {
 	size := st.Size()
 	in.Ensemble, in.Format, in.Zxid, in.Time = st.Cluster, int(max(1, st.Format)), st.Zxid, time.UnixMilli(st.Now)
@@ -288,7 +316,8 @@ func (in *Inspection) describe(st *state.State) {
 	}
 }
 
-// eachRequest calls fn for what an entry has.
+// eachRequest calls fn for each request in a log entry, or once for an entry
+// that records a change of members or a new leader.
 func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 	r := LoggedRequest{Index: e.Index, Term: e.Term, Member: e.Batch.Origin}
 	if e.Now > 0 {
@@ -308,7 +337,7 @@ func eachRequest(e *ensemble.Entry, fn func(LoggedRequest) error) error {
 		r.What = "leadership begins"
 		return fn(r)
 	case e.Known && len(e.Outcomes) < len(e.Batch.Requests):
-		return nil // a repeat, which was not applied
+		return nil // a duplicate batch, which was not applied
 	}
 	for i, raw := range e.Batch.Requests {
 		one := r

@@ -26,52 +26,73 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Recovered is what Recover has found. If there are several survivors, take the
-// one with the highest Term, and of those the one with the highest Index. It
-// has every acknowledged write if more than half of the voters are among the
-// survivors. Otherwise it misses the fewest.
+// Recovered describes the data that [Recover] found in a surviving member's
+// directory or in a backup.
+//
+// If several members have survived, recover from the one with the highest Term,
+// and break a tie by the highest Index. If the survivors include more than half
+// of the voters, that member has every acknowledged write. Otherwise it is the
+// survivor that lacks the fewest writes.
 type Recovered struct {
-	Member      string // whose directory it is; "" of a backup
-	Term, Index uint64 // of the last entry of its log; 0 of a backup
-	Zxid        Zxid   // of the last write
+	Member      string // the ID of the member that owns the directory; "" for a backup
+	Term, Index uint64 // identify the last entry of that member's log; 0 for a backup
+	Zxid        Zxid   // the zxid of the last write
 	Time        time.Time
 	Znodes      int
 }
 
-// Recover makes an ensemble of one member, with all znodes, from what is left
-// of an ensemble that has permanently lost more than half of its voters. from
-// is the directory of a member that has stopped, or a backup of [Member.Backup]
-// or zkctl. Recover only reads it. If the member kept its data in a [Storage],
-// use a backup.
+// Recover rebuilds an ensemble that has permanently lost more than half of its
+// voters. It reads the znodes from a surviving member or a backup, and writes
+// them to cfg.Dir as a new ensemble of one member, which you then start with
+// [Open]. If some members are still running, [Member.RecoverQuorum] can recover
+// the ensemble without restarting them.
 //
-// cfg is what you will open the member with afterwards.
-// Dir is a new directory, or one that has no member yet. ID is that of the
-// survivor, unless you give another. Logger and Now are used too, and nothing
-// else. The new member's log and votes are in Dir, so Storage may have nothing but
-// an empty store of snapshots.
+// The argument from names the directory of a stopped member, or a backup from
+// [Member.Backup] or zkctl. Recover only reads it. If the member kept its data
+// in a custom [Storage], use a backup.
 //
-// While survivors still run, [Member.RecoverQuorum] does without a restart.
+// Pass the Config with which you will open the new member. Recover uses only
+// these fields:
 //
-// The others come back with empty directories, under their old ids if you like,
-// with the same Peers or through Join. Sessions and ephemerals do not come
-// back. New fencing tokens are above all that were given out, as after
-// [Member.Restore]. This is a new ensemble: a member of the old one that comes
-// back with its old directory is refused with [ErrClusterMismatch]. But if more
-// than half of them come back, they resume as the old ensemble, so make sure
-// that they are gone.
+//   - Dir must be a new directory, or one that does not contain a member yet.
+//   - ID defaults to the ID of the surviving member.
+//   - Logger and Now have their usual meanings.
+//   - Storage may contain nothing but an empty snapshot store, because Recover
+//     writes the new member's log, term and vote to Dir.
 //
-// The tokens are higher only if the clock is past the highest zxid ever used, read
-// as microseconds. If clocks were ahead once, it may not be, and lost tokens can
-// repeat. See "If the zxid is ahead of the clock" in [Recovery].
+// # Bringing back the other members
 //
-// A holder of a lock may outlive its ensemble, and rely on its lease. So
-// Recover waits for the longest timeout of the sessions that it finds in from,
-// except those of the survivor's own program.
+// Start the other members with empty directories, either with the same Peers as
+// before or with Join. They may keep their old IDs.
 //
-// Dir has a member if Recover returns no error, and has none otherwise. Errors:
-// [ErrNoNode] if from is neither a member nor a file, [ErrNodeExists] if Dir has a
-// member, [ErrLocked] if from is in use, [ErrBadArguments] if data is or would be
-// in a Storage, and those of Open and Restore.
+// The recovered ensemble is a new one, so a member that returns with its old
+// directory is rejected with [ErrClusterMismatch]. However, if more than half
+// of the old voters return with their directories, they resume as the old
+// ensemble. Make sure that they cannot come back.
+//
+// # Sessions and locks
+//
+// Sessions and ephemeral znodes are not recovered. A lock holder may still be
+// running and relying on its lease from the old ensemble, so Recover waits for
+// the longest timeout among the sessions that it finds. It ignores the sessions
+// of the surviving member's own process, which has stopped.
+//
+// As after [Member.Restore], new fencing tokens are higher than all earlier
+// ones, but only if the current time in microseconds is greater than the
+// highest zxid ever used. If the clocks were ever ahead, that may not be the
+// case, and tokens that were issued by lost writes can be issued again. See "If
+// the zxid is ahead of the clock" in [Recovery].
+//
+// # Errors
+//
+// If Recover returns nil, Dir contains the new member. If it fails, it leaves
+// no new member in Dir. Besides the errors of Open and Restore, it can return:
+//
+//   - [ErrNoNode] if from is neither a member's directory nor a file.
+//   - [ErrNodeExists] if Dir already contains a member.
+//   - [ErrLocked] if from is in use.
+//   - [ErrBadArguments] if the old member kept its data in a Storage, or the
+//     new member would.
 //
 // [Recovery]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
@@ -89,7 +110,9 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
 		return err == nil
 	}
-	// An interrupted bootstrapFrom may have moved the log, but not the votes.
+	// An earlier bootstrapFrom may have crashed after moving the log into Dir,
+	// but before moving the stable store. Remove that log, so that Dir is not
+	// mistaken for a member's directory below.
 	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) {
 		if err := busyfile.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
 			return Recovered{}, recoverError(cfg.Dir, err)
@@ -119,7 +142,8 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 	return found, recoverError(given, bootstrapFrom(ctx, st, cfg))
 }
 
-// checkRecoverable fails if a member with p would not find what Recover puts into Dir.
+// checkRecoverable returns an error if a member that is opened with the stores
+// in p would not use the data that Recover writes to Dir.
 func (p *Storage) checkRecoverable() error {
 	if p.Log != nil || p.Stable != nil {
 		return storageError("Storage.Log and Storage.Stable cannot be filled: " +
@@ -167,8 +191,9 @@ func readSurvivor(ctx context.Context, from string, logger *slog.Logger) (found 
 	return found, st, err
 }
 
-// readBackupFile reads a backup in one pass, so path may be a pipe. It returns
-// when ctx ends, although nothing can cancel the open of a named pipe.
+// readBackupFile reads a backup in a single pass, so path may be a pipe. It
+// reads on a separate goroutine, so that it can return when ctx is done even
+// though opening a named pipe cannot be canceled.
 func readBackupFile(ctx context.Context, path string) (*state.State, error) {
 	var st *state.State
 	done := make(chan error, 1)
@@ -184,7 +209,7 @@ func readBackupFile(ctx context.Context, path string) (*state.State, error) {
 	}()
 	select {
 	case err := <-done:
-		if ctx.Err() == nil { // otherwise the closed file looks damaged
+		if ctx.Err() == nil { // after a cancellation, err would report the closed file as damaged
 			return st, err
 		}
 	case <-ctx.Done():
@@ -195,7 +220,8 @@ func readBackupFile(ctx context.Context, path string) (*state.State, error) {
 const errInStorage storageError = "its member kept data in a Config.Storage: " +
 	"recover from a backup, or open that member and call RecoverQuorum"
 
-// openSurvivor is openStore for a directory that must stay as it is.
+// openSurvivor opens the stores of a stopped member. Unlike openStore, it
+// leaves the directory unchanged.
 func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error) {
 	custom, err := raftstore.ReadMarker(dir, customName)
 	if err != nil {
@@ -218,7 +244,10 @@ func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error
 			return nil, err
 		}
 	}
-	// The user's stores do no harm if they are in the file of votes, or not needed.
+	// A member that used a custom Storage can still be recovered if its custom
+	// stores were in the default bolt file, or if the missing store is not
+	// needed. For example, snapshots are not needed if the log begins at the
+	// first entry.
 	first, _ := files.Log.FirstIndex()
 	identified, _ := raftstore.HasIdentity(files.Stable)
 	if slices.Contains(custom, "Log") && (files.Segments != nil || first == 0) ||
@@ -245,9 +274,12 @@ func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error
 // stagingName is the directory in which Recover builds the new member.
 const stagingName = "recovering"
 
-// bootstrapFrom creates an ensemble of one in cfg.Dir that has the znodes of
-// st, which it destroys. It builds the member in a staging directory, then moves the log,
-// and the votes last. So a crash before that leaves cfg.Dir without a member.
+// bootstrapFrom creates a single-member ensemble in cfg.Dir that has the znodes
+// of st. It destroys st in the process.
+//
+// The member is built in a staging directory. Its log is then moved to cfg.Dir,
+// and its stable store is moved last, so that a crash at any earlier point
+// leaves cfg.Dir without a member.
 func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error) {
 	staging := filepath.Join(cfg.Dir, stagingName)
 	if err := busyfile.RemoveAll(staging); err != nil {
@@ -260,13 +292,15 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	if err != nil {
 		return err
 	}
-	if err := m.Ready(ctx); err != nil { // until the member is ready, it accepts only the first format
+	if err := m.Ready(ctx); err != nil { // until it is ready, a member accepts only data format 1
 		return errors.Join(err, m.Close())
 	}
 	parts, err := st.IntoParts()
 	if err == nil {
-		// Like a restart, it takes a tree that is above its limit. The old directory may still
-		// take much of the disk. This reader frees what it has read.
+		// Like a restart, a recovery accepts a tree that is above its size
+		// limit, hence the open gate. The limit may be low because the old
+		// directory still takes up much of the disk. Reading through
+		// net.Buffers frees each part once it has been read.
 		parts, err = m.readBackup(ctx, (*net.Buffers)(&parts), m.ensemble.Space.OpenGate())
 	}
 	if err == nil {
@@ -278,7 +312,8 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	if err := busyfile.Rename(filepath.Join(staging, logName), filepath.Join(cfg.Dir, logName)); err != nil {
 		return err
 	}
-	// The log must be durable before the votes, which must never exist without it.
+	// Make the log's move durable first, because the stable store must never
+	// exist in Dir without the log.
 	if err := raftstore.SyncDir(cfg.Dir); err != nil {
 		return err
 	}

@@ -11,86 +11,120 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 )
 
-// QuorumOptions are those of [Member.RecoverQuorum].
+// QuorumOptions configures a call to [Member.RecoverQuorum].
 type QuorumOptions struct {
-	// Lost has the ids of exactly those members that do not answer, observers too.
-	// With it you confirm that they have stopped, and are not just partitioned. A
-	// dry run may leave it empty.
+	// Lost must list the IDs of exactly those members that do not respond,
+	// including observers. By listing them, you confirm that they have stopped
+	// and are not merely partitioned. Lost may be empty in a dry run.
 	Lost []string
 
-	// MaxTimeout is the longest timeout that a session of the ensemble may have
-	// had. Zero means the largest Config.MaxTimeout of the survivors. A lower value
-	// shortens the wait for new sessions. If it is too low, a lock may get a second
-	// holder.
+	// MaxTimeout is the longest timeout that any session of the ensemble may
+	// have had. After the recovery, new sessions wait this long for the old
+	// leases to end. Zero means the largest Config.MaxTimeout among the
+	// surviving members. A lower value shortens the wait, but if it is too low,
+	// a lock may get a second holder.
 	MaxTimeout time.Duration
 
-	// DryRun changes nothing, and only returns what would be done.
+	// DryRun makes RecoverQuorum report what it would do, without changing
+	// anything.
 	DryRun bool
 }
 
-// RecoveredQuorum is what [Member.RecoverQuorum] has done, or would do. Its lists
-// have ids, and are sorted.
+// RecoveredQuorum describes what [Member.RecoverQuorum] did or, in a dry run,
+// would do. Its lists contain member IDs, and are sorted.
 type RecoveredQuorum struct {
-	Source    string   // the survivor with the newest log, which all continue from
-	Survivors []string // the members from now on
-	Voters    []string // those of them that vote
-	Lost      []string // the members that are left out
+	Source    string   // the survivor with the newest log, from which all survivors continue
+	Survivors []string // the members of the recovered ensemble
+	Voters    []string // the survivors that are voters
+	Lost      []string // the members that the recovery leaves out
 
-	// Every write up to Zxid is kept. Later ones may be lost, although they were
-	// acknowledged. Time is that of the last entry of Source's log. A dry run may
-	// name an earlier Zxid than the recovery then keeps.
+	// Every write up to Zxid is kept. Later writes may be lost, even if they
+	// were acknowledged. A dry run may report an earlier Zxid than the actual
+	// recovery keeps. Time is the timestamp of the last entry in the log of
+	// Source.
 	Zxid Zxid
 	Time time.Time
 
-	// Wait is how long new sessions wait for leases that only the lost members knew
-	// of. A session that the survivors know is waited out in any case.
+	// Wait is how long new sessions are held back, so that any leases that only
+	// the lost members knew about can end. Regardless of Wait, new sessions
+	// also wait for the lease of every session that the survivors know about.
 	Wait time.Duration
 }
 
-// maxLeaseWait bounds QuorumOptions.MaxTimeout, because nothing cuts that wait
-// short.
+// maxLeaseWait is the largest allowed QuorumOptions.MaxTimeout. The limit
+// exists because the wait for old leases cannot be shortened once it has begun.
 const maxLeaseWait = 24 * time.Hour
 
-// RecoverQuorum forms a new quorum from the members that still run, after a
-// majority of the voters is permanently lost. Call it on any member that has the
-// data, first with DryRun. No survivor restarts, and the ensemble keeps its id.
-// zk never does this by itself, because it cannot tell a lost member from a
-// partitioned one.
+// RecoverQuorum forms a new quorum from the members that are still running (the
+// survivors), after a majority of the voters has been permanently lost. No
+// survivor restarts, and the ensemble keeps its ID. zk never does this
+// automatically, because it cannot tell a lost member from a partitioned one.
 //
-// All survivors continue from the newest log among them. As many as
-// [Config.Voters] vote, or without that as many as before, if there are enough.
-// Writes that only the lost members had are gone. Clients and cursors that have
-// seen such a write get [ErrOtherHistory]. New fencing tokens are above all earlier
-// ones, provided that the clocks are right.
+// Call RecoverQuorum on any member that has the data. Call it with DryRun
+// first, to learn which members do not respond and which writes may be lost.
+// Make sure that those members have stopped, and then call it again with their
+// IDs in Lost.
 //
-// Every session ends with [ErrSessionExpired], and new ones wait until the old
-// leases are over: see [RecoveredQuorum.Wait]. RecoverQuorum does not wait for that.
-// It returns once there is a leader, and gives up if the election takes 30 s. It waits
-// longer for slow disks, and for one that hangs until [Config.DiskTimeout].
+// RecoverQuorum returns once the survivors have a leader, and gives up if the
+// election takes 30 s. It waits longer for slow disks, and up to
+// [Config.DiskTimeout] for a disk that hangs.
 //
-// A lost member that returns with its data stops with [ErrWiped]. It can join again
-// with an empty directory. If a majority of the old voters is running somewhere,
-// it grants the same locks until it reaches a survivor. From then on it is not
-// ready, grants none, and fails writes with [ErrClusterMismatch], also after a
-// restart. To undo a mistaken recovery, stop the recovered members, move their
-// directories away, and call RecoverQuorum on one that was left behind, even if
-// that has a leader.
+// # After a recovery
 //
-// These errors change nothing: [ErrHasQuorum] while a survivor knows a leader or
-// enough voters answer, [ErrBadArguments] if Lost does not list exactly the members
-// that do not answer, or MaxTimeout is not between a millisecond and a day,
-// [ErrReconfigInProgress] during another recovery, [ErrNotMember] on an instance
-// without data, and [ErrUnimplemented] unless all members had been upgraded to a
-// release that has RecoverQuorum. After [ErrNoQuorumForConfig] or [ErrUnavailable],
-// call it again: the survivors may already have turned away from the old voters. A
-// recovery that none of them has seen succeed does not finish by itself later.
+// All survivors continue from the newest log among them. If there are enough
+// survivors, the number of voters is [Config.Voters] or, if that is not set,
+// the same as before.
 //
-// Survivors take up to 3 s to give up on a leader, and may refuse a second
-// attempt for 10 s. Those that took part in a failed one follow no old voter
-// and elect no leader. If the lost members return then, they go on as before:
-// once they have a leader, restart those survivors with empty directories. If
-// both sides of a partition were recovered, a random one is left behind about
-// 15 s after its end. A change of leader starts the wait of new sessions again.
+// Writes that only the lost members had are lost. Clients and cursors that have
+// seen such a write get [ErrOtherHistory]. New fencing tokens are higher than
+// all earlier ones, provided that the clocks are correct.
+//
+// Every session ends with [ErrSessionExpired], and new sessions cannot open
+// until the old leases have ended (see [RecoveredQuorum.Wait]). A change of
+// leader restarts that wait. RecoverQuorum itself returns without waiting for
+// the old leases.
+//
+// # If lost members return
+//
+// A lost member that returns with its data stops with [ErrWiped]. It can join
+// again with an empty directory.
+//
+// If a majority of the old voters is in fact still running, for example behind
+// a partition, that old group grants the same locks as the recovered ensemble
+// until it reaches a survivor. From then on, even after a restart, the old
+// group is not ready, grants no locks, and fails writes with
+// [ErrClusterMismatch].
+//
+// To undo a mistaken recovery, stop the recovered members and move their
+// directories away. Then call RecoverQuorum on a member of the old group, which
+// works even if that group has a leader.
+//
+// If both sides of a partition were recovered, one side is chosen at random
+// about 15 s after the partition ends, and is treated like the old group above.
+//
+// # Errors
+//
+// These errors mean that nothing has changed:
+//
+//   - [ErrHasQuorum] if a survivor knows a leader, or enough voters respond to
+//     form a quorum. Survivors take up to 3 s to give up on a lost leader.
+//   - [ErrBadArguments] if Lost does not list exactly the members that do not
+//     respond, or if MaxTimeout is set and is not between a millisecond and a
+//     day.
+//   - [ErrReconfigInProgress] if another recovery is in progress.
+//   - [ErrNotMember] if this instance has no data.
+//   - [ErrUnimplemented] unless all members had been upgraded to a release that
+//     has RecoverQuorum.
+//
+// After [ErrNoQuorumForConfig] or [ErrUnavailable], call RecoverQuorum again,
+// because the survivors may already have stopped following the old voters. They
+// may reject a second attempt for 10 s. If no survivor has seen a recovery
+// succeed, that recovery will not complete by itself later.
+//
+// Survivors that took part in a failed recovery neither follow an old voter nor
+// elect a leader. If the lost members return at that point, they carry on as
+// the old ensemble. Wait until they have a leader, and then restart those
+// survivors with empty directories.
 func (m *Member) RecoverQuorum(ctx context.Context, opts QuorumOptions) (RecoveredQuorum, error) {
 	const op = "recover quorum"
 	var problem string

@@ -17,48 +17,62 @@ import (
 	"github.com/zk/zk/internal/raftstore"
 )
 
-// Storage is where a member keeps its state, if that is not in files under
-// [Config.Dir]. All of it belongs to one member at a time. It need not check what
-// it reads, because the member puts a checksum on every entry, vote and value.
-// But whatever a call has written when it returns must still be there after a
-// crash. zktest.TestStorage checks a Storage, and [the manual] shows one.
+// Storage lets a member keep its state in stores that you provide, instead of
+// in files under [Config.Dir]. [The manual] has an example, and
+// zktest.TestStorage checks that your stores meet the requirements.
 //
-// A field that is nil gets its default in Dir. Without a Dir that is in memory,
-// and Open warns of it: a member restarts only with both Log and Stable, and
-// without Snapshots it never compacts Log.
+// Whatever a call to a store has written must survive a crash once the call
+// returns. A store need not check what it reads, because the member adds a
+// checksum to every entry, vote and value. The stores must be used by only one
+// member at a time. Close them after you have closed the member.
 //
-// A member with a Dir stays with the stores that it began with. If you set or clear a
-// field later, or Log has lost its entries, Open fails with [ErrBadArguments] and says
-// how to move the data. Close your stores after the member.
+// A nil field defaults to files in Dir. Without a Dir it defaults to memory,
+// and Open logs a warning if that limits your other stores: the member can
+// restart from its Storage only if both Log and Stable are set, and it never
+// compacts Log unless Snapshots is set.
 //
-// The first error ends the member. So does a call of Log or Stable, or of a
-// snapshot's sink, that takes longer than [Config.DiskTimeout].
+// A member that has a Dir must keep the stores with which it first started. If
+// you later set or clear a field, or if Log has lost its entries, Open fails
+// with [ErrBadArguments] and a message that explains how to move the data.
 //
-// [the manual]: https://github.com/zk/zk/blob/main/docs/plugging.md
+// The first error from a store stops the member. The member also stops if a
+// call to Log, to Stable or to a snapshot's sink takes longer than
+// [Config.DiskTimeout].
+//
+// [The manual]: https://github.com/zk/zk/blob/main/docs/plugging.md
 type Storage struct {
-	// Log keeps log entries. It may take their bytes as they are and must not
-	// change them. It must keep Index, Term, Type, Data and Extensions, which the
-	// member checks with its first entries. GetLog runs concurrently with writes.
+	// Log stores the entries of the Raft log. It may retain an entry's byte
+	// slices without copying them, and must not modify them. It must preserve
+	// the fields Index, Term, Type, Data and Extensions, which the member
+	// verifies with the first entries that it writes. GetLog is called
+	// concurrently with writes.
 	Log raft.LogStore
 
-	// Stable keeps the term, the vote and the member's identity, and so belongs to
-	// Log: the one is worth nothing without the other. Of a missing key it returns
-	// an empty value, or an error that reads "not found". Without Dir and
-	// Snapshots, one of its values may be a snapshot that a leader has sent.
+	// Stable stores the Raft term, the vote and the member's identity. It forms
+	// a pair with Log, and neither store is usable without the other. For a
+	// missing key, Stable must return an empty value, or an error whose text is
+	// "not found".
+	//
+	// If neither Dir nor Snapshots is set, one of the values in Stable may be a
+	// whole snapshot that a leader has sent.
 	Stable raft.StableStore
 
-	// Snapshots keeps whole states, the two newest at least. A snapshot counts
-	// once its sink is closed; List has the newest first. A sink gets at most one
-	// call of Close or Cancel.
+	// Snapshots stores snapshots of the whole state, and must retain at least
+	// the two newest. A snapshot is complete once its sink has been closed, and
+	// List must return the newest snapshot first. The member makes at most one
+	// call to either Close or Cancel on each sink.
 	//
-	// If the store has a method Room(bytes int64) error, that is asked before each
-	// snapshot whether there is room for one of about that size; an error puts it off.
+	// The store may also have these optional methods:
 	//
-	// If it has a method Free() (bytes int64, known bool), the member takes that
-	// for the free space of one volume with the log and the snapshots, and keeps
-	// it from filling up: see Config.MaxDataBytes. If it also has Prune() error,
-	// the member calls that to remove all snapshots but the newest when space is
-	// short.
+	//   - Room(bytes int64) error is called before each snapshot, to ask
+	//     whether there is room for a snapshot of about that size. An error
+	//     postpones the snapshot.
+	//   - Free() (bytes int64, known bool) reports free space. The member
+	//     assumes that the log and the snapshots share one volume with that
+	//     much space, and keeps the volume from filling up (see
+	//     Config.MaxDataBytes).
+	//   - Prune() error must remove all snapshots but the newest. The member
+	//     calls it when space is short, but only if the store has Free too.
 	Snapshots raft.SnapshotStore
 }
 
@@ -66,17 +80,17 @@ type storeConfig struct {
 	ID        string
 	Dir       string
 	Storage   Storage
-	Timeout   time.Duration // of one call
-	Discovers bool          // the member was given no list of the others
+	Timeout   time.Duration // the limit for one call to a store
+	Discovers bool          // the member finds the others by discovery, and has no list of them
 	Listed    bool          // Config.Peers names the member
 	Logger    *slog.Logger
-	Fail      func(error)         // called once, with the first error after openStore
-	Wrote     func(time.Duration) // called with what each write to log or stable took
+	Fail      func(error)         // called once, with the first error after openStore has returned
+	Wrote     func(time.Duration) // called with the duration of each write to the log or stable store
 	Read      func(*raft.Log)     // called with each entry of the log, in order, before openStore returns
 }
 
-// openStore locks the directory, opens what is in it, checks it and counts one
-// more start.
+// openStore locks the member's directory, opens and checks its stores, and
+// increments its incarnation, which counts the member's starts.
 func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	var opened releases
 	defer func() {
@@ -145,7 +159,7 @@ func openStore(cfg storeConfig) (_ *ensemble.Store, err error) {
 	}, nil
 }
 
-// inMemory fills in what is missing.
+// inMemory sets each nil field to an in-memory store.
 func (p *Storage) inMemory(logger *slog.Logger) {
 	both := raft.NewInmemStore()
 	if p.Log == nil {
@@ -159,7 +173,8 @@ func (p *Storage) inMemory(logger *slog.Logger) {
 	}
 }
 
-// inDir fills in what is missing, and adds to opened what is to be closed.
+// inDir sets each nil field to its default store in dir. For each store that
+// needs closing, it appends the close function to opened.
 func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err error) {
 	if p.Snapshots == nil {
 		if p.Snapshots, err = raftstore.OpenFiles(filepath.Join(dir, snapshotsName), logger); err != nil {
@@ -196,10 +211,12 @@ func (p *Storage) inDir(dir string, logger *slog.Logger, opened *releases) (err 
 	return nil
 }
 
-// storeEnd says how far a store has got. It is zero if the store is empty.
+// storeEnd is the term and index of the newest data in a store. It is zero if
+// the store is empty.
 type storeEnd struct{ term, index uint64 }
 
-// end returns the end of the store in a field.
+// end returns the position of the newest data in one of the stores of p. The
+// field is "Log", "Stable" or "Snapshots".
 func (p *Storage) end(field string) (end storeEnd, err error) {
 	err = raftstore.Protect(func() (err error) {
 		switch field {
@@ -222,8 +239,9 @@ func (p *Storage) end(field string) (end storeEnd, err error) {
 	return end, err
 }
 
-// releases is what to undo, the oldest last: the directory's lock ends when
-// nothing in it is open any more.
+// releases is a list of cleanup functions, which release calls in reverse
+// order. The directory's lock is added first, so it is released only after
+// everything in the directory has been closed.
 type releases []func() error
 
 func (r releases) release() error {
@@ -234,7 +252,7 @@ func (r releases) release() error {
 	return errors.Join(errs...)
 }
 
-// storeError gives an error of openStore its code.
+// storeError wraps an error from openStore in an Error with the matching code.
 func storeError(dir string, err error) error {
 	code := ErrSystem
 	switch {
@@ -256,14 +274,15 @@ func hasType[E error](err error) bool {
 }
 
 const (
-	boltName      = "raft.db" // votes and the member's identity
+	boltName      = "raft.db" // the stable store: term, vote and the member's identity
 	logName       = "log"
 	snapshotsName = "snapshots"
-	customName    = "custom-stores" // the fields of Storage that the member has
+	customName    = "custom-stores" // records which fields of Storage the member uses
 )
 
-// Compact takes a snapshot now, and drops the log before it, except for its
-// last entries (see [Config.SnapshotBytes]).
+// Compact takes a snapshot immediately, and then deletes the log entries that
+// the snapshot covers, except for the most recent ones (see
+// [Config.SnapshotBytes]).
 func (m *Member) Compact(ctx context.Context) error {
 	return m.adminCall(ctx, "compact", "", func() error { return m.compact(ctx) })
 }

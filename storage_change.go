@@ -14,11 +14,14 @@ import (
 	"github.com/zk/zk/internal/raftstore"
 )
 
-// An empty store looks like that of a new member, and an empty log like one that a
-// snapshot has just replaced. So a member whose Storage has changed would start without
-// a part of its data. The checks in this file refuse that before anything is written (P26).
+// The checks in this file stop a member from starting if its Storage has
+// changed since its last run (P26). Without them, the member would silently
+// start without part of its data, because an empty store looks like the store
+// of a new member, and an empty log looks like a log that a snapshot has just
+// replaced. The checks run before anything is written.
 
-// storageError says why a member's data is not where it is looked for.
+// storageError reports that a member's data is not in the stores that its
+// configuration names.
 type storageError string
 
 func (e storageError) Error() string { return string(e) }
@@ -43,7 +46,8 @@ func (p *Storage) fields() (names []string) {
 	return names
 }
 
-// recordIn notes in the member's directory which fields are set.
+// recordIn records which fields of p are set, in a marker in the member's
+// directory. checkUnchanged reads the marker at the next start.
 func (p *Storage) recordIn(s *raftstore.Store) error {
 	if had, err := s.Marker(customName); err != nil || slices.Equal(had, p.fields()) {
 		return err
@@ -51,7 +55,9 @@ func (p *Storage) recordIn(s *raftstore.Store) error {
 	return s.SetMarker(customName, p.fields())
 }
 
-// checkUnchanged fails if the member in dir has data in a store that p leaves out or replaces.
+// checkUnchanged returns an error if the member in dir has data in a store that
+// p no longer uses, because a field was removed, added or replaced since the
+// member last ran.
 func (p *Storage) checkUnchanged(dir string) error {
 	had, err := raftstore.ReadMarker(dir, customName)
 	if err == nil && had == nil && p.Log == nil {
@@ -69,7 +75,9 @@ func (p *Storage) checkUnchanged(dir string) error {
 		if slices.Contains(had, field) {
 			continue
 		}
-		// The store need not be new, because earlier releases kept no record.
+		// The marker does not list this field, but the member may have used the
+		// store all along, because earlier releases wrote no marker. Accept the
+		// store unless the default store in dir has newer data.
 		end, err := p.end(field)
 		if err != nil {
 			return err
@@ -91,14 +99,15 @@ func (p *Storage) checkUnchanged(dir string) error {
 	return changedStorage("Log", "emptied or replaced")
 }
 
-// defaultEnd returns the end of a field's default store in dir.
+// defaultEnd returns the position of the newest data in the default store for a
+// field of Storage, that is, in zk's own files in dir.
 func defaultEnd(dir, field string) (end storeEnd, err error) {
 	var files Storage
 	if field == "Snapshots" {
 		files.Snapshots, err = raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	} else {
 		votes, log, unread := raftstore.CopyBolt(dir, boltName)
-		if hasType[*raftstore.CorruptError](unread) { // a store of the user's may have that name
+		if hasType[*raftstore.CorruptError](unread) { // the file may be a custom store of the same name
 			unread = fs.ErrNotExist
 		}
 		files.Stable, files.Log, err = votes, log, unread
@@ -115,11 +124,14 @@ func defaultEnd(dir, field string) (end storeEnd, err error) {
 	return files.end(field)
 }
 
-// lastBoltFormat is the newest data format of the releases that kept the log with the votes.
+// lastBoltFormat is the newest data format of the releases that kept the log in
+// the same bolt file as the stable store.
 const lastBoltFormat = 2
 
-// unrecordedFields returns Log if a release without recordIn has run in dir with that
-// field. Its votes then have the term of a leader, but no log in or beside them.
+// unrecordedFields infers which fields of Storage a member used under a release
+// that wrote no marker (see recordIn). Only Log can be detected: if the stable
+// store's term shows that there has been a leader, but dir contains no log, the
+// log must have been in a custom store.
 func unrecordedFields(dir string) ([]string, error) {
 	votes, log, err := raftstore.CopyBolt(dir, boltName)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -132,21 +144,25 @@ func unrecordedFields(dir string) ([]string, error) {
 	if term, err := raftstore.StoredTerm(votes); last > 0 || term < 2 {
 		return nil, err
 	}
-	// A member of the first releases looks the same just after it has received a snapshot.
+	// Under the earliest releases, the default log was also empty just after
+	// the member had received a snapshot. Recognize that case by the data
+	// format of the newest snapshot.
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	if err != nil {
 		return nil, err
 	}
 	var in Inspection
-	in.list(snapshots) // a damaged one is passed over
+	in.list(snapshots) // ignore the error, because newest skips damaged snapshots
 	if err := in.newest(snapshots); err != nil || in.Format > 0 && in.Format <= lastBoltFormat {
 		return nil, err
 	}
 	return []string{"Log"}, nil
 }
 
-// checkWithoutDir warns if only some stores outlive the member. It fails if the votes
-// have outlived the log, because the member would pass for one that has lost nothing.
+// checkWithoutDir checks the Storage of a member that has no Dir. It logs a
+// warning if only some of the stores survive a restart. It returns an error if
+// the stable store has survived but the log has not, because the member would
+// then appear to have lost no data.
 func (p *Storage) checkWithoutDir(logger *slog.Logger) error {
 	if p.Log == nil && p.Stable != nil {
 		if term, err := raftstore.StoredTerm(p.Stable); err != nil || term >= 2 {

@@ -16,14 +16,22 @@ import (
 	"github.com/zk/zk/internal/hostaddr"
 )
 
-// Func returns the addresses of all instances, each as "host:port". It may
-// leave out the caller's own. A member calls it repeatedly until it belongs to
-// an ensemble, and later while it knows no leader. The leader calls it every 10
-// seconds, and any member when a new instance probes it. It should return
-// quickly: ctx is canceled after 1 to 5 seconds, or later on a busy host.
+// Func discovers instances by calling a function of your own, for example one
+// that queries a service registry. The function returns the addresses of all
+// instances, each as "host:port". It may leave out the calling instance's own
+// address.
+//
+// The function should return quickly, because ctx is canceled after 1 to 5
+// seconds, or later on a busy host. It is called:
+//
+//   - repeatedly, until the member belongs to an ensemble, and later whenever
+//     the member knows no leader
+//   - every 10 seconds on the leader
+//   - on any member, when a new instance contacts that member
 type Func func(ctx context.Context) ([]string, error)
 
-// Gathering is called by package zk.
+// Gathering lets a Func be used as zk.Config.Discover. It is called by package
+// zk, and programs do not need to call it.
 func (f Func) Gathering() (ensemble.Gathering, error) {
 	if f == nil {
 		return nil, errors.New("nil function")
@@ -31,19 +39,25 @@ func (f Func) Gathering() (ensemble.Gathering, error) {
 	return ensemble.Gathering(f), nil
 }
 
-// Names says where the instances are. It is one name, or several that are
-// separated by white space. Each is looked up again when needed.
+// Names discovers instances through DNS or from a fixed list. It holds one or
+// more names, separated by white space, which are looked up again whenever the
+// addresses are needed. A name has one of two forms:
 //
-//   - "app:7000" is port 7000 at every address that app has in the DNS: its
-//     IPv4 addresses, or those of IPv6 if there are none or this host has no
-//     route to them. It can also be the name of a single host, or an address.
-//   - "_zk._tcp.app" stands for the hosts and ports in its SRV records.
+//   - A host and a port, such as "app:7000", stands for that port at every
+//     address that the host has in DNS. The IPv4 addresses are used, unless
+//     there are none or this machine has no route to them, in which case the
+//     IPv6 addresses are used. The host can also be a single machine's name, or
+//     an IP address.
+//   - A name that begins with an underscore, such as "_zk._tcp.app", stands for
+//     the hosts and ports in its SRV records.
 //
-// A fixed list has a name for each instance: "a.example:7000 b.example:7000
-// c.example:7000".
+// For a fixed list, give one name for each instance:
+//
+//	discover.Names("a.example:7000 b.example:7000 c.example:7000")
 type Names string
 
-// Gathering is called by package zk.
+// Gathering lets Names be used as zk.Config.Discover. It is called by package
+// zk, and programs do not need to call it.
 func (n Names) Gathering() (ensemble.Gathering, error) {
 	names := strings.Fields(string(n))
 	if len(names) == 0 {
@@ -63,10 +77,10 @@ func (n Names) Gathering() (ensemble.Gathering, error) {
 
 func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid() }
 
-// resolveAll returns all addresses of all names. If a name has none, or its
-// lookup fails, it returns the name itself. No instance answers there, so the
-// members do not mistake the remaining addresses for the whole list and
-// bootstrap too early.
+// resolveAll returns the addresses of all names. If a name has no address, or
+// its lookup fails, the name itself is returned as a placeholder. No instance
+// responds at the placeholder, which keeps the members from mistaking the
+// remaining addresses for the whole list and bootstrapping too early.
 func (n Names) resolveAll(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
 	for name := range strings.FieldsSeq(string(n)) {
 		found := resolveName(ctx, name, routed)
@@ -87,10 +101,11 @@ func resolveName(ctx context.Context, name string, routed func(netip.Addr) bool)
 		return addrs
 	}
 	host, port, _ := net.SplitHostPort(name)
-	if ip, err := netip.ParseAddr(host); err == nil { // the resolver would drop its zone
+	if ip, err := netip.ParseAddr(host); err == nil { // skip the resolver, which would drop an IPv6 zone
 		return []string{net.JoinHostPort(ip.Unmap().String(), port)}
 	}
-	// An instance that has both families must count once, so only one is used.
+	// Use only one address family, so that an instance with both an IPv4 and an
+	// IPv6 address is not counted twice.
 	ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip4", host)
 	if !slices.ContainsFunc(ips, routed) {
 		six, _ := net.DefaultResolver.LookupNetIP(ctx, "ip6", host)

@@ -1,31 +1,37 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package discover lets the instances of a service find each other, so that all
-// of them can have the same zk.Config:
+// of them can use the same zk.Config:
 //
 //	m, err := zk.Open(ctx, zk.Config{Addr: "0.0.0.0:7000", Secret: secret, Discover: discover.Names("app:7000")})
 //
-// Names looks up names in the DNS, such as that of a headless service in
-// Kubernetes, or takes a list of addresses. Func is for everything else, such
-// as a registry, or the tags of machines.
+// [Names] looks up DNS names, such as the name of a headless Service in
+// Kubernetes, or takes a fixed list of addresses. For any other source, such as
+// a service registry or the tags of cloud machines, use [Func].
 //
-// # What it has to find
+// # What discovery must return
 //
-// It must return each instance at its own address, and not that of a load
-// balancer. It must also return those that are not ready, because they need each
-// other to become ready.
+// Discovery must return each instance's own address, not the address of a load
+// balancer. It must also include instances that are not ready yet, because the
+// instances need each other to become ready.
 //
-// The address of an instance that is gone may be listed for a while, and that
-// of a new one may be missing for a while. But in the end every running
-// instance has to be discovered by others, or has to discover one that is.
-// Groups that cannot discover each other bootstrap separate ensembles.
+// The result may be out of date for a while, listing an instance that has
+// stopped or lacking a new one. Eventually, though, every running instance must
+// either be discovered by the others, or itself discover an instance that the
+// others discover. Groups of instances that cannot discover each other
+// bootstrap separate ensembles.
 //
-// Prefer a name that resolves to all instances. A list may instead have only a few
-// of them, the seeds, through which the others find the ensemble. Seeds need
-// lasting disks. If all of them return empty, they may bootstrap a second ensemble,
-// and both then grant the same locks for minutes.
+// # Seeds
 //
-// An address that was looked up may be stale, and lead to another installation. So
-// if the lists differ, an instance may wait until its seed has run for a minute. IP
-// addresses that you write into Names need no wait.
+// Prefer a name that resolves to all instances. Alternatively, you can list
+// only a few instances, called seeds, through which the others find the
+// ensemble. Seeds need persistent disks. If all seeds restart with empty
+// directories, they may bootstrap a second ensemble, and both ensembles then
+// grant the same locks for minutes.
+//
+// If the instances do not all discover the same list, a new instance may delay
+// joining until its seed has been running for a minute. The delay exists
+// because an address from a lookup may be stale, and lead to a different
+// installation. It does not apply to IP addresses that you write directly into
+// Names.
 package discover

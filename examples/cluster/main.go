@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command cluster shares a job queue among three processes, and loses no job when
-// one of them is killed:
+// Command cluster shares a job queue among three processes, and shows that no
+// job is lost when one of them is killed:
 //
 //	go run ./examples/cluster
 //
-// Each process embeds a member of one ensemble, with its data on disk. Together
-// they count the lines, words and identifiers of every .go file below a directory.
-// This file is all that they do with zk to get that done.
+// Each process embeds a member of the same ensemble, and keeps its data on
+// disk. Together the processes count the lines, words and identifiers of every
+// .go file below a directory. This file contains all the zk code that they need
+// for that work.
 //
-// The rest is a harness. It starts the processes, kills the one that hosts the
-// leader, and starts that one again. At the end it counts everything once more
-// without zk, and compares.
+// The rest of the example is a harness, which starts the processes, kills the
+// one that hosts the leader, and restarts it. At the end, the harness counts
+// everything again without zk, and compares the results.
 package main
 
 import (
@@ -29,11 +30,12 @@ import (
 
 func main() { harness.Main(run) }
 
-// run is the life of one process. ctx ends when the process is told to stop.
+// run is the main function of each process. ctx is canceled when the process is
+// told to stop.
 func run(ctx context.Context, p *harness.Process) error {
 	m, err := zk.Open(ctx, zk.Config{
 		ID: p.ID, Dir: p.Dir, Transport: p.Transport, Peers: p.Peers, Logger: p.Logger,
-		SessionTimeout: 3 * time.Second, // after that, the others get a dead process's jobs and locks
+		SessionTimeout: 3 * time.Second, // after this long, the others get a dead process's jobs and locks
 	})
 	if err != nil {
 		return err
@@ -41,8 +43,9 @@ func run(ctx context.Context, p *harness.Process) error {
 	defer shutdown(m)
 	p.Observe(ctx, m) // lets the harness show the leader and the progress
 
-	// The lock lets one process at a time enqueue. Again calls the function once
-	// more if the lock is lost on the way, as it may be in a network partition.
+	// The lock lets only one process enqueue at a time. If the lock is lost
+	// part-way, for example in a network partition, recipes.Again calls the
+	// function again.
 	jobs := recipes.NewQueue[string](m, "/count/jobs")
 	lock := recipes.NewLock(m, "/count/lock")
 	err = recipes.Again(ctx, func(ctx context.Context) error {
@@ -54,18 +57,20 @@ func run(ctx context.Context, p *harness.Process) error {
 		return err
 	}
 
-	// Work runs jobs until ctx ends. It retries a job whose function fails. If this
-	// process dies, the others get the jobs that it was running.
+	// Work runs jobs until ctx is done, and retries a job if the handler fails.
+	// If this process dies, the other processes take over the jobs that it was
+	// running.
 	retry := recipes.Retry[string]{After: 100 * time.Millisecond}
 	return jobs.Work(ctx, p.Workers, retry, func(ctx context.Context, job *recipes.Message[string]) error {
 		return count(ctx, p, job)
 	})
 }
 
-// enqueue adds a job for each file. Every process does that whenever it starts.
-// The key makes the queue drop a job that was added before, even if it is done.
+// enqueue adds a job for each file. Every process calls it on every start, but
+// this creates no duplicates: the queue drops a job whose key it has seen
+// before, even if the earlier job has finished.
 func enqueue(ctx context.Context, jobs *recipes.Queue[string], files []string) error {
-	errs := make([]error, 64) // writes that are made at the same time share one fsync
+	errs := make([]error, 64) // use 64 goroutines, because concurrent writes share one fsync
 	var wg sync.WaitGroup
 	for w := range errs {
 		wg.Go(func() {
@@ -78,9 +83,9 @@ func enqueue(ctx context.Context, jobs *recipes.Queue[string], files []string) e
 	return errors.Join(errs...)
 }
 
-// count does one job. A job may run twice, because its first worker may die. But
-// AckWith stores the result and removes the job in one transaction, so each file
-// gets exactly one result.
+// count handles one job. A job may run twice, because its first worker may die.
+// Each file still gets exactly one result, because AckWith stores the result
+// and removes the job in a single transaction.
 func count(ctx context.Context, p *harness.Process, job *recipes.Message[string]) error {
 	counts, err := p.Count(job.Value)
 	if err != nil {
@@ -93,9 +98,10 @@ func count(ctx context.Context, p *harness.Process, job *recipes.Message[string]
 	return job.AckWith(ctx, zk.OpCreate(harness.ResultsPath+"/result-", result, zk.Sequential|zk.Parents))
 }
 
-// shutdown releases what the member holds, and hands its leadership to another
-// one, so that the others need not wait for a timeout. That takes a quorum. Here
-// all processes stop together, so the last one gives up after a second.
+// shutdown releases the member's locks and jobs, and hands its leadership to
+// another member, so that the others need not wait for a timeout. These steps
+// need a quorum. In this example all processes stop together, so the last one
+// has no quorum, and gives up after a second.
 func shutdown(m *zk.Member) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Counts to 100 together with others: see main.go.
+// Increments a shared counter 100 times, under a lock that the other programs use too. See main.go.
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
@@ -11,7 +11,8 @@ public class Count {
         String servers = System.getenv().getOrDefault("ZK_SERVERS", "127.0.0.1:2181");
         try (CuratorFramework client = CuratorFrameworkFactory.newClient(servers, new ExponentialBackoffRetry(100, 10))) {
             client.start();
-            // By itself Curator puts only its own names in the right order. The number at the end is right for all of them.
+            // By default, Curator sorts only the names of its own lock znodes correctly. Sorting by the
+            // sequence number at the end of each name works for the znodes of all three programs.
             InterProcessMutex lock = new InterProcessMutex(client, "/count/lock", new StandardLockInternalsDriver() {
                 @Override
                 public String fixForSorting(String name, String lockName) {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Counts to 100 together with others: see main.go.
+# Increments a shared counter 100 times, under a lock that the other programs use too. See main.go.
 import os
 
 from kazoo.client import KazooClient
@@ -7,7 +7,8 @@ from kazoo.recipe.lock import Lock
 
 zk = KazooClient(hosts=os.environ.get("ZK_SERVERS", "127.0.0.1:2181"))
 zk.start()
-lock = Lock(zk, "/count/lock", extra_lock_patterns=["-lock-"])  # so that kazoo sees the others in the line
+# extra_lock_patterns makes kazoo recognize the lock znodes of the Go and Java programs.
+lock = Lock(zk, "/count/lock", extra_lock_patterns=["-lock-"])
 for _ in range(100):
     with lock:
         number, _ = zk.get("/count")

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command languages counts together with a program in Python and one in Java.
-// Each of the three reads a number, adds one and writes it back. That is safe
-// only because they do it under one lock.
+// Command languages increments a shared counter together with a Python program
+// and a Java program. Each of the three reads the number, adds one and writes
+// it back, which is safe only because all of them use the same lock.
 //
 //	go run ./examples/languages
 //	python3 examples/languages/count.py                  # with kazoo
 //	java -cp "$CLASSPATH" examples/languages/Count.java  # with Curator
 //
-// The other two connect to the ZooKeeper port that this program opens at
-// $ZK_SERVERS, or 127.0.0.1:2181. It counts until it is interrupted.
+// The Go program serves ZooKeeper's protocol at the address in $ZK_SERVERS, or
+// at 127.0.0.1:2181 by default, and the other two programs connect to it. It
+// keeps counting until it is interrupted.
 package main
 
 import (
@@ -67,7 +68,9 @@ func run(ctx context.Context, addr string) error {
 			if sum, err = strconv.Atoi(string(text)); err != nil {
 				return err
 			}
-			time.Sleep(time.Millisecond) // long enough for two to read the same number, if there were no lock
+			// Without the lock, this pause would be long enough for two
+			// programs to read the same number.
+			time.Sleep(time.Millisecond)
 			if err := tree.Put(ctx, "/count", []byte(strconv.Itoa(sum+1))); err != nil {
 				return err
 			}

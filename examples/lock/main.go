@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command lock runs a job on exactly one of three instances, under a distributed
-// lock. Start it in three terminals:
+// Command lock runs a job on exactly one of three instances, under a
+// distributed lock. Start it in three terminals:
 //
 //	go run ./examples/lock -port 7001
 //	go run ./examples/lock -port 7002
 //	go run ./examples/lock -port 7003
 //
-// Stop the instance that runs the job, and another takes over. The last one stops
-// within 2 s too. If the others were killed, it waits about 12 s for a quorum to
-// release the lock. Each keeps its data in the directory data-PORT below the current one.
+// If you stop the instance that runs the job, another instance takes over. Each
+// instance exits within 2 s of being stopped, even the last one. However, if
+// the other two were killed, the last instance waits about 12 s for a quorum,
+// which it needs to release the lock.
+//
+// Each instance keeps its data in ./data-PORT.
 package main
 
 import (

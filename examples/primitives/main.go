@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command primitives has the code of docs/primitives.md: a list of live members, a
-// barrier and a queue, built from a session alone. Three goroutines stand for three
-// instances, and the tree is in memory:
+// Command primitives runs the code shown in docs/primitives.md: a list of live
+// members, a barrier and a queue, all built directly on a session, without
+// package recipes. Three goroutines play the part of three instances, and the
+// tree is kept in memory:
 //
 //	go run ./examples/primitives
 package main
@@ -53,7 +54,8 @@ func run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// produce waits until all workers are live, and puts an item for each.
+// produce waits until all workers are live, and then enqueues one item for each
+// worker.
 func produce(ctx context.Context, s *zk.Session) error {
 	following, stop := context.WithCancel(ctx)
 	defer stop()
@@ -73,7 +75,8 @@ func produce(ctx context.Context, s *zk.Session) error {
 	return err
 }
 
-// consume takes one item, and waits until the other workers have theirs.
+// consume takes one item from the queue, and then waits at a barrier until
+// every other worker has taken an item too.
 func consume(ctx context.Context, s *zk.Session, name string) error {
 	q, err := openQueue(ctx, s, "/items")
 	if err != nil {

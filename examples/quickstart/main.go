@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command quickstart is the first program of README.md: one durable member, one
-// session, one znode. Run it twice, and it knows how often it has run:
+// Command quickstart is the first program in README.md. It opens a single
+// member that stores its data on disk, and creates a sequential znode. Run it
+// twice, and the number in the znode's name goes up:
 //
 //	go run ./examples/quickstart
 //
-// Its data is kept in the directory data below the current one.
+// The member keeps its data in ./data.
 package main
 
 import (

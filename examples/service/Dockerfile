@@ -8,5 +8,5 @@ FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /service /service
 USER 65532:65532
-# No shell, so that the program receives SIGTERM.
+# Run the program without a shell, so that it receives SIGTERM.
 ENTRYPOINT ["/service"]

@@ -1,25 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command service is a small web service to copy from. Its instances need no
-// other server, and together they
+// Command service is a small web service that you can copy from. Its instances
+// need no other server. Together they:
 //
-//   - run a scheduled job once per tick (report.go),
-//   - share a job queue with ids, order by key and dead letters (mail.go),
-//   - route each user's requests to the owner of its shard (shards.go),
-//   - follow validated settings that change while they run (settings.go),
-//   - serve metrics, a console and a REST API below /zk/ (web.go).
+//   - run a scheduled job once per tick (report.go)
+//   - share a job queue that has job IDs, ordering by key and dead letters
+//     (mail.go)
+//   - route each user's requests to the instance that owns the user's shard
+//     (shards.go)
+//   - follow validated settings that can change at run time (settings.go)
+//   - serve metrics, a console and a REST API below /zk/ (web.go)
 //
-// Run it alone:
+// Run a single instance:
 //
 //	go run ./examples/service -standalone -dir data-alone
 //
-// Or start three, each in a terminal of its own:
+// Or start three, each in its own terminal:
 //
 //	go run ./examples/service -web 127.0.0.1:8001 -addr 127.0.0.1:7001 -dir data-1
 //	go run ./examples/service -web 127.0.0.1:8002 -addr 127.0.0.1:7002 -dir data-2
 //	go run ./examples/service -web 127.0.0.1:8003 -addr 127.0.0.1:7003 -dir data-3
 //
-// Then ask any of them, or open http://127.0.0.1:8001/zk/ in a browser:
+// Then send requests to any instance, or open http://127.0.0.1:8001/zk/ in a
+// browser:
 //
 //	curl '127.0.0.1:8001/hello?user=ada'
 //	curl -X PUT 127.0.0.1:8001/settings -d '{"Greeting": "Hi", "Shards": 64}'
@@ -29,10 +32,11 @@
 //	curl -X POST 127.0.0.1:8001/zk/api/v1/run/service/report
 //	curl 127.0.0.1:8001/zk/metrics
 //
-// Stop one with an interrupt, or kill it, and see what the others do.
+// Interrupt or kill one instance to see how the others react.
 //
-// The folder kubernetes deploys it, with the image that Dockerfile builds. Those
-// manifests configure it through the environment: see options.go.
+// The Dockerfile builds an image of the service, and the manifests in the
+// directory kubernetes deploy that image. The manifests configure the service
+// through environment variables, which options.go reads.
 package main
 
 import (
@@ -53,7 +57,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// jobs is the service's own work, which a test replaces.
+// jobs holds the service's business logic, so that tests can replace it.
 type jobs struct {
 	schedule recipes.Schedule
 	report   func(context.Context, *recipes.Tick) (text string, err error)
@@ -63,14 +67,14 @@ type jobs struct {
 func main() {
 	o, err := parseOptions()
 	if err == nil {
-		err = run(o, jobs{recipes.Every(time.Minute), makeReport, send}) // nightly: recipes.Daily(2, 30)
+		err = run(o, jobs{recipes.Every(time.Minute), makeReport, send}) // for a nightly run: recipes.Daily(2, 30)
 	}
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-// run is an instance, from its start to its graceful shutdown.
+// run runs one instance, from its start to its graceful shutdown.
 func run(o options, j jobs) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -84,8 +88,8 @@ func run(o options, j jobs) error {
 	return errors.Join(cmp.Or(m.Err(), err), within(20*time.Second, m.Shutdown))
 }
 
-// serve does all that the service does, until ctx ends, a part of it fails, or
-// the member stops by itself.
+// serve runs all parts of the service until ctx is done, one of the parts
+// fails, or the member stops by itself.
 func serve(ctx context.Context, m *zk.Member, o options, j jobs) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -95,7 +99,9 @@ func serve(ctx context.Context, m *zk.Member, o options, j jobs) error {
 		return err
 	}
 	addr := reachable(listener.Addr(), m.Addr())
-	// The shards need a quorum, and the health checks must be served before that.
+	// Opening the shards waits for a quorum, but the health checks must be
+	// served even without one. The shards are therefore opened lazily, after
+	// the web server has started.
 	users := sync.OnceValues(func() (shards, error) { return openShards(ctx, m, addr) })
 	web := &http.Server{Handler: handler(m, o, users), ReadHeaderTimeout: 10 * time.Second}
 	go func() { fail(web.Serve(listener)) }()
@@ -111,13 +117,14 @@ func serve(ctx context.Context, m *zk.Member, o options, j jobs) error {
 		parts.Go(func() { fail(s.followSettings(ctx)) })
 	}
 	parts.Wait()
-	// The web server stops last, because the others send it requests until its
-	// shards are released.
+	// The web server stops last, because other instances keep forwarding
+	// requests to this instance until it has released its shards.
 	return errors.Join(context.Cause(ctx), within(requestTimeout, web.Shutdown))
 }
 
-// reachable returns where the other instances find a server. One that listens on
-// all interfaces names no host, so it gets that of the member's address.
+// reachable returns the address at which other instances can reach a server of
+// this instance. If the server listens on all interfaces, its own address names
+// no host, so reachable uses the host from the member's address.
 func reachable(server net.Addr, member string) string {
 	bound := server.(*net.TCPAddr)
 	host, _, err := net.SplitHostPort(member)

@@ -17,12 +17,12 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// options say where an instance runs.
+// options holds the configuration of one instance.
 type options struct {
 	Web, Addr, Dir, Discover string
 	Standalone               bool
 
-	// Only the environment sets these.
+	// These fields have no flags, and come only from environment variables.
 	ID, Zone, Advertise string
 	EphemeralDir        bool
 	Secret, Password    string
@@ -42,7 +42,8 @@ func parseOptions() (o options, err error) {
 	flag.Parse()
 
 	o.ID, o.Zone, o.Advertise = os.Getenv("ZK_ID"), os.Getenv("ZK_ZONE"), os.Getenv("ZK_ADVERTISE")
-	if _, set := os.LookupEnv("ZK_ZONE"); set && o.Zone == "" { // the votes would not be spread
+	// Without a zone, the voters would not be spread over nodes or zones.
+	if _, set := os.LookupEnv("ZK_ZONE"); set && o.Zone == "" {
 		return o, errors.New("ZK_ZONE is empty: does the pod have the label that it comes from?")
 	}
 	o.Secret, o.Password = os.Getenv("ZK_SECRET"), os.Getenv("ZK_ADMIN")
@@ -56,9 +57,9 @@ func (o options) config() zk.Config {
 	cfg := zk.Config{
 		ID: o.ID, Dir: o.Dir, EphemeralDir: o.EphemeralDir, Zone: o.Zone, Addr: o.Addr, Advertise: o.Advertise,
 		Discover: discover.Names(o.Discover), Standalone: o.Standalone,
-		MaxDataBytes: 100 << 20, // a tree that fits into a pod's memory
+		MaxDataBytes: 100 << 20, // keeps the tree within a pod's memory
 	}
-	if o.Secret != "" { // members on several hosts need one, and Open warns if it is missing
+	if o.Secret != "" { // members on different machines need a secret, and Open warns if there is none
 		cfg.Secret = transport.Secret(o.Secret)
 	}
 	return cfg
@@ -67,7 +68,7 @@ func (o options) config() zk.Config {
 // auth decides who may use the console and the REST API.
 func (o options) auth(r *http.Request) (admin.Caller, error) {
 	if o.Password == "" {
-		return admin.Local(admin.Write)(r) // behind a proxy on this host, every caller looks local
+		return admin.Local(admin.Write)(r) // behind a proxy on this machine, every caller looks local
 	}
 	return admin.Password("root", o.Password, admin.Caller{Access: admin.Operate})(r)
 }

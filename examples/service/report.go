@@ -10,9 +10,11 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// runReports makes a report for each tick, on one of the instances. If that one
-// crashes, another makes the report again. The tick is the mail's key, so it is
-// queued once all the same. In the console you can pause the job, or run it now.
+// runReports makes a report on one of the instances at each scheduled time
+// (tick), and queues it as mail. If that instance crashes, another instance
+// makes the report again. The mail is still queued only once, because its
+// deduplication key is the tick's time. In the console you can pause the
+// schedule, or trigger a run.
 func runReports(ctx context.Context, m *zk.Member, j jobs) error {
 	reports := recipes.NewCron(m, "/service/report", j.schedule)
 	return reports.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {

@@ -21,8 +21,9 @@ func (s settings) validate() error {
 	return nil
 }
 
-// storedSettings are those of all instances. Set refuses invalid ones. If an
-// operator stores some directly, Live keeps the last good ones.
+// storedSettings returns the settings that all instances share. The Value's Set
+// method rejects invalid settings. If an operator writes invalid settings
+// directly to the znode, readers that use Live keep the last valid ones.
 func storedSettings(m *zk.Member) *recipes.Value[settings] {
 	v := recipes.NewValue[settings](m, "/service/settings").ValidateWith(settings.validate)
 	v.Default = settings{Greeting: "Hello", Shards: 1000}

@@ -20,16 +20,17 @@ type shards struct {
 	settings *recipes.Live[settings]
 }
 
-// openShards waits until it can read the settings.
+// openShards sets up the shards. It blocks until it can read the settings,
+// which contain the number of shards.
 func openShards(ctx context.Context, m *zk.Member, addr string) (shards, error) {
 	live, err := storedSettings(m).Live(ctx)
 	if err != nil {
 		return shards{}, err
 	}
 	p := recipes.NewPartitioner(m, "/service/shards", m.ID(), shardNames(live.Get().Shards))
-	p.Addr, p.Quiet = addr, 200*time.Millisecond // requests wait about that long for a shard that moves
-	// Without Retry, one shard that cannot be loaded would end one instance after
-	// the other.
+	p.Addr, p.Quiet = addr, 200*time.Millisecond // requests wait about this long while a shard moves
+	// Without Retry, a shard that cannot be loaded would stop its owner, move
+	// to the next instance, and stop that instance too, until none is left.
 	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
 	return shards{p, live}, nil
 }
@@ -47,7 +48,7 @@ func (s shards) run(ctx context.Context) error {
 	})
 }
 
-// followSettings changes the number of shards when the settings do.
+// followSettings updates the number of shards whenever the settings change.
 func (s shards) followSettings(ctx context.Context) error {
 	for {
 		changed := s.settings.Changed()
@@ -75,7 +76,8 @@ func (s shards) hello(r *http.Request) (answer string, err error) {
 	return answer, err
 }
 
-// owned answers a forwarded request. The shard stays here until it is answered.
+// owned handles a request that hello has forwarded. The call to Do keeps the
+// shard on this instance until the answer is ready.
 func (s shards) owned(r *http.Request) (answer string, err error) {
 	user := r.FormValue("user")
 	err = s.Do(r.Context(), user, func(_ context.Context, shard string, _ *recipes.Held) error {

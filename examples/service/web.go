@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk/admin"
 )
 
-// requestTimeout leaves time for the failover after a crash.
+// requestTimeout is long enough for a request to wait out the failover after an
+// instance crashes.
 const requestTimeout = 30 * time.Second
 
 func handler(m *zk.Member, o options, users func() (shards, error)) http.Handler {
@@ -46,7 +47,7 @@ func handler(m *zk.Member, o options, users func() (shards, error)) http.Handler
 	return http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, 1<<16))
 }
 
-// text is a handler that answers in plain text.
+// text adapts a function to an http.Handler that responds in plain text.
 type text func(*http.Request) (string, error)
 
 func (fn text) ServeHTTP(w http.ResponseWriter, r *http.Request) {

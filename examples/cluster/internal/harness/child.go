@@ -10,34 +10,35 @@ import (
 	"os/exec"
 )
 
-// child is a member's process as the director sees it. Only the director's
+// child is the director's record of one member's process. Only the director's
 // goroutine uses it.
 type child struct {
 	id          string
 	data        string
-	incarnation int // how often it was started
+	incarnation int // how many times the process has been started
 	cmd         *exec.Cmd
 	stdin       io.WriteCloser
-	running     bool // neither killed nor gone
-	gone        bool // waited for
+	running     bool // the process has not been killed and has not exited
+	gone        bool // the process has exited, and cmd.Wait has returned
 	notices     chan<- childNotice
 
 	addr    string
 	role    string
 	term    uint64
 	counted int  // files counted by this incarnation
-	before  int  // and by earlier ones
-	done    bool // it has seen a result for each file
+	before  int  // files counted by earlier incarnations
+	done    bool // the process has seen a result for every file
 }
 
-// childNotice is a notice with its sender.
+// childNotice is a notice together with the process that sent it.
 type childNotice struct {
 	notice
 	from        *child
 	incarnation int
 }
 
-// start starts the process; its notices go to c.notices, the last of which is isGone.
+// start starts the process, and forwards its notices to c.notices. When the
+// process exits, a final notice of the kind isGone follows.
 func (c *child) start(executable string) error {
 	cmd := exec.Command(executable)
 	cmd.Env = append(os.Environ(), childEnv+"=1")
@@ -76,12 +77,14 @@ func (c *child) start(executable string) error {
 	return nil
 }
 
-// sendOrder sends an order. A process that does not listen any more will soon be reported as gone.
+// sendOrder writes an order to the process's standard input. It returns no
+// error, because a process that has stopped reading will soon be reported by an
+// isGone notice.
 func (c *child) sendOrder(o order) {
 	if err := json.NewEncoder(c.stdin).Encode(o); err != nil && c.running {
 		fmt.Fprintf(os.Stderr, "cluster: no connection to %s: %v\n", c.id, err)
 	}
 }
 
-// kill is SIGKILL: the process gets no chance to say goodbye.
+// kill sends SIGKILL, so the process cannot shut down gracefully.
 func (c *child) kill() error { return c.cmd.Process.Kill() }

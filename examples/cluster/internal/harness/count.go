@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 )
 
-// Counts is what is counted in a file, or in many.
+// Counts holds the totals for one file, or for several files together.
 type Counts struct {
 	Files  int
 	Lines  int
@@ -26,7 +26,8 @@ func (c *Counts) Add(o Counts) {
 	c.Idents += o.Idents
 }
 
-// CountFile reads one file below dir.
+// CountFile counts the lines, words and identifiers of a file, whose path is
+// relative to dir.
 func CountFile(dir, file string) (Counts, error) {
 	src, err := os.ReadFile(filepath.Join(dir, filepath.FromSlash(file)))
 	if err != nil {
@@ -45,7 +46,7 @@ func countBytes(src []byte) Counts {
 	}
 	set := token.NewFileSet()
 	var s scanner.Scanner
-	s.Init(set.AddFile("", set.Base(), len(src)), src, nil, 0) // errors are skipped: some files are wrong on purpose
+	s.Init(set.AddFile("", set.Base(), len(src)), src, nil, 0) // ignore errors: some files are invalid on purpose
 	for {
 		_, tok, _ := s.Scan()
 		switch tok {

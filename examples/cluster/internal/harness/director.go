@@ -14,33 +14,34 @@ import (
 )
 
 const (
-	killAt      = 35                      // per cent of the results
-	reviveAfter = 2500 * time.Millisecond // restart the killed process after this time,
-	reviveAt    = 60                      // or at this percentage, so that it has work left
-	stopTimeout = 3 * time.Second         // for members to stop when asked to
+	killAt      = 35                      // kill the leader once this percentage of files has a result
+	reviveAfter = 2500 * time.Millisecond // restart the killed process after this time
+	reviveAt    = 60                      // or at this percentage, so that there is still work for it
+	stopTimeout = 3 * time.Second         // how long members get to shut down before they are killed
 )
 
-// director starts, kills and ends the members' processes, and collects their
-// notices. One goroutine does it all.
+// director starts, kills and stops the members' processes, and collects their
+// notices. All of its methods run on one goroutine.
 type director struct {
 	options
 	screen     *screen
 	executable string
 	children   []*child
 	notices    chan childNotice
-	revive     <-chan time.Time // when to start the victim again; nil unless it is dead
+	revive     <-chan time.Time // fires when the victim should restart; nil unless the victim is down
 
-	victim   *child // nil until one is killed
+	victim   *child // the process that was killed; nil before the kill
 	killed   time.Time
-	gap      time.Duration // from the kill to the next acknowledged write; 0 while there was none
+	gap      time.Duration // time from the kill to the next acknowledged write; 0 until there is one
 	leader   string
-	stored   int // how many results there are
+	stored   int // the number of results stored so far
 	dumping  bool
 	finished bool
 	results  []Result
 }
 
-// direct runs the whole show.
+// direct runs the whole example: it starts the processes, waits for their
+// results, and verifies them.
 func direct(ctx context.Context, opt options, out io.Writer) (err error) {
 	executable, err := os.Executable()
 	if err != nil {
@@ -88,7 +89,7 @@ func (d *director) listen(ctx context.Context) error {
 		select {
 		case t := <-d.notices:
 			if t.incarnation != t.from.incarnation || t.from == d.victim && !t.from.running && t.What != isGone {
-				continue // from an earlier incarnation
+				continue // a late notice from a process that has been killed
 			}
 			if err := d.handleNotice(t); err != nil {
 				return err
@@ -142,12 +143,13 @@ func (d *director) handleNotice(t childNotice) error {
 	return nil
 }
 
-// percent says how many of the files have a result.
+// percent returns the percentage of files that have a result.
 func (d *director) percent() int { return d.stored * 100 / len(d.files) }
 
-// open tells processes who their peers are, as soon as all addresses are known.
-// A process that was started again has a new address, which it will announce to
-// the others by itself.
+// open sends the processes their settings and the list of peers, as soon as all
+// addresses are known. After a restart, only the restarted process gets the
+// order. That process has a new address, but announces it to the other members
+// by itself.
 func (d *director) open(started *child) {
 	var peers []zk.Peer
 	for _, c := range d.children {
@@ -165,7 +167,8 @@ func (d *director) open(started *child) {
 	}
 }
 
-// maybeDump asks for the results when every process has finished, the revived one included.
+// maybeDump asks for the results once every process has finished, including the
+// one that was restarted.
 func (d *director) maybeDump() {
 	if d.dumping || d.kill && (d.victim == nil || d.gap == 0) {
 		return
@@ -179,7 +182,8 @@ func (d *director) maybeDump() {
 	d.children[0].sendOrder(order{Do: doDump})
 }
 
-// stop ends all processes: politely, then by force.
+// stop asks all processes to shut down by closing their standard input, and
+// kills any that are still running after stopTimeout.
 func (d *director) stop() {
 	for _, c := range d.children {
 		if c.stdin != nil {
@@ -204,7 +208,7 @@ func (d *director) stop() {
 		case <-force.C:
 			for _, c := range d.children {
 				if c.cmd != nil && !c.gone {
-					_ = c.kill() // it may have ended just now
+					_ = c.kill() // fails if the process has just exited
 				}
 			}
 		}

@@ -23,7 +23,8 @@ func (d *director) findLeader() {
 	d.leader = leader
 }
 
-// maybeKill kills the process that hosts the leader, once, when it is time to.
+// maybeKill kills the process that hosts the leader once killAt per cent of the
+// files have a result. It does so only once per run.
 func (d *director) maybeKill() {
 	if !d.kill || d.victim != nil || d.leader == "" || d.percent() < killAt {
 		return
@@ -50,15 +51,16 @@ func (d *director) startAgain() error {
 	return d.victim.start(d.executable)
 }
 
-// acknowledged measures the gap. A write that was begun before the kill tells
-// nothing: the old leader may have committed it.
+// acknowledged handles the notice of an acknowledged write, and updates d.gap,
+// the time from the kill to the first such write. It ignores writes that began
+// before the kill, because the old leader may have committed them.
 func (d *director) acknowledged(n notice) {
 	if d.victim == nil || n.Began < d.killed.UnixNano() {
 		return
 	}
 	gap := time.Duration(n.Acked - d.killed.UnixNano())
 	if d.gap != 0 {
-		d.gap = min(d.gap, gap) // another survivor was faster, and is heard later
+		d.gap = min(d.gap, gap) // a notice that arrives later may report an earlier write
 		return
 	}
 	d.gap = gap

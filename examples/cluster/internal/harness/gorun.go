@@ -10,9 +10,10 @@ import (
 	"time"
 )
 
-// goRunEnded is closed when the go command that runs this program has ended
-// before it. SIGTERM ends go run and is not passed on. The channel is nil where
-// the program was started in another way.
+// goRunEnded returns a channel that is closed when the "go run" command that
+// started this program exits. The program needs to watch for this because
+// SIGTERM ends "go run" without being forwarded. The channel is nil if the
+// program was started in any other way.
 func goRunEnded(ctx context.Context) <-chan struct{} {
 	if !underGoRun() {
 		return nil
@@ -33,9 +34,10 @@ func goRunEnded(ctx context.Context) <-chan struct{} {
 	return ended
 }
 
-// underGoRun looks at where go run puts what it builds,
-// go-build123/b001/exe/cluster, and where it finds it the next time: in its
-// cache, 08/0853...-d/cluster.
+// underGoRun reports whether "go run" started this program, judging by the
+// executable's path. A fresh build has a path like
+// go-build123/b001/exe/cluster, and a cached one has a path like
+// 08/0853...-d/cluster.
 func underGoRun() bool {
 	executable, err := os.Executable()
 	return err == nil && builtByGoRun(executable)

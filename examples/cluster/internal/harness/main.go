@@ -19,11 +19,12 @@ import (
 	"time"
 )
 
-// childEnv makes a process one of the members.
+// childEnv is the environment variable that tells a process to run as a member
+// instead of as the director.
 const childEnv = "ZK_EXAMPLE_CLUSTER_MEMBER"
 
-// Main runs the director, or program in a process that the director has started.
-// It does not return.
+// Main runs the director if the user started this process, and runs program if
+// the director started it. Main does not return.
 func Main(program Program) {
 	if os.Getenv(childEnv) != "" {
 		os.Exit(member(program, os.Stdin, os.Stdout))
@@ -38,16 +39,18 @@ type options struct {
 	workers int
 	keep    bool
 	timeout time.Duration
-	files   []string // below dir, in the order in which they are queued
+	files   []string // relative to dir, in the order in which they are queued
 }
 
-// errInterrupted is the cause of a context that a signal ended.
+// errInterrupted is the cancellation cause of a context that was canceled by a
+// signal.
 type errInterrupted struct{ signal syscall.Signal }
 
 func (e errInterrupted) Error() string { return "interrupted: " + e.signal.String() }
 
-// run returns the exit code: 0 if the results are right, 1 if not, 2 for bad
-// arguments, 128 and more for a signal.
+// run runs the director, and returns the exit code: 0 if the results are
+// correct, 1 if they are not, 2 for bad arguments, and 128 plus the signal's
+// number after a signal.
 func run(args []string, out, errout io.Writer) int {
 	opt, err := parse(args, errout)
 	switch {
@@ -60,7 +63,7 @@ func run(args []string, out, errout io.Writer) int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE) // SIGPIPE: the reader has left
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGPIPE) // SIGPIPE: our output was closed
 	defer signal.Stop(signals)
 	go func() {
 		select {
@@ -137,8 +140,8 @@ func parse(args []string, errout io.Writer) (opt options, err error) {
 	return opt, nil
 }
 
-// checkReadable rejects a file that cannot be opened, because the workers would
-// retry its job until the timeout.
+// checkReadable returns an error if any of the files cannot be opened.
+// Otherwise the workers would retry that file's job until the run times out.
 func checkReadable(dir string, files []string) error {
 	for _, file := range files {
 		f, err := os.Open(filepath.Join(dir, filepath.FromSlash(file)))
@@ -150,7 +153,8 @@ func checkReadable(dir string, files []string) error {
 	return nil
 }
 
-// GoSource finds the source of Go's standard library.
+// GoSource returns the directory that holds the source of Go's standard
+// library.
 func GoSource() (string, error) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
 	dir := strings.TrimSpace(string(root))

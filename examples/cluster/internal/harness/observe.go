@@ -12,19 +12,21 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// ResultsPath is the znode whose children are the results, as JSON.
+// ResultsPath is the parent znode of the results. Each child holds one Result
+// as JSON.
 const ResultsPath = "/count/results"
 
-// Result is what a worker has found in one file.
+// Result holds a worker's counts for one file.
 type Result struct {
 	File string
 	Counts
-	By         string // the process
-	Deliveries int    // of the job, including the one that succeeded
+	By         string // the ID of the process that counted the file
+	Deliveries int    // how many times the job was delivered, including the successful run
 }
 
-// Observe tells the director of m's role and of the results, and carries out the
-// director's orders. It returns at once, and goes on until ctx ends.
+// Observe starts goroutines that report m's role and the progress of the work
+// to the director, and that carry out the director's orders. It returns
+// immediately, and the goroutines run until ctx is done.
 func (p *Process) Observe(ctx context.Context, m *zk.Member) {
 	for _, task := range []func(context.Context, *zk.Member) error{p.reportRoles, p.reportProgress, p.obey} {
 		p.observers.Go(func() {
@@ -45,7 +47,8 @@ func (p *Process) reportRoles(ctx context.Context, m *zk.Member) error {
 	return nil
 }
 
-// reportProgress tells how many results there are, until each file has one.
+// reportProgress regularly sends the director the number of results, until
+// every file has a result.
 func (p *Process) reportProgress(ctx context.Context, m *zk.Member) error {
 	return recipes.Again(ctx, func(ctx context.Context) error {
 		s, err := m.Session(ctx)
@@ -65,7 +68,7 @@ func (p *Process) reportProgress(ctx context.Context, m *zk.Member) error {
 	})
 }
 
-// obey carries out the orders that follow doOpen.
+// obey carries out the orders that the director sends after the initial doOpen.
 func (p *Process) obey(ctx context.Context, m *zk.Member) error {
 	probing, rest := context.WithCancel(ctx)
 	defer rest()
@@ -86,8 +89,10 @@ func (p *Process) obey(ctx context.Context, m *zk.Member) error {
 	}
 }
 
-// probe begins a small write every few milliseconds, even if the last ones have
-// not returned. It tells the director of each that is acknowledged.
+// probe lets the director measure how soon writes succeed again after the
+// leader is killed. It starts a small write every few milliseconds, even if
+// earlier writes have not returned, and reports each write that is
+// acknowledged.
 func (p *Process) probe(ctx context.Context, m *zk.Member) {
 	const atOnce = 500
 	slots := make(chan struct{}, atOnce)
@@ -115,7 +120,7 @@ func (p *Process) dump(ctx context.Context, m *zk.Member) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Sync(ctx); err != nil { // a duplicate that another process has just stored must show
+	if err := s.Sync(ctx); err != nil { // include any duplicate that another process has just stored
 		return err
 	}
 	for z, err := range s.Walk(ctx, ResultsPath) {

@@ -18,37 +18,39 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// A Program is what each member's process runs. It must return when ctx ends, and
-// its error is then ignored.
+// A Program is the function that each member's process runs. It must return
+// when ctx is done. An error that it returns after that is ignored.
 type Program func(ctx context.Context, p *Process) error
 
-// Process has the settings of one member's process, which a real program would
-// take from its flags.
+// Process holds the settings of one member's process. A real program would take
+// them from its flags.
 type Process struct {
 	ID        string
-	Dir       string // for the member's data
+	Dir       string // the directory for the member's data
 	Transport zk.Transport
 	Peers     []zk.Peer
 	Logger    *slog.Logger
-	Files     []string // to count
+	Files     []string // the files to count
 	Workers   int
 
-	source    string // the directory of Files
+	source    string // the directory to which Files are relative
 	orders    <-chan order
 	out       *notifier
-	counted   atomic.Int64   // files, since the process started
+	counted   atomic.Int64   // files counted since the process started
 	observers sync.WaitGroup // the goroutines of Observe
 }
 
-// Count counts one of p.Files.
+// Count counts the lines, words and identifiers of a file from p.Files.
 func (p *Process) Count(file string) (Counts, error) {
 	p.counted.Add(1)
 	return CountFile(p.source, file)
 }
 
-// member is the life of a member's process. It returns the exit code.
+// member is the main function of a member's process. It returns the exit code.
 func member(program Program, in io.Reader, out io.Writer) int {
-	signal.Ignore(os.Interrupt, syscall.SIGTERM) // they may be sent to the whole group; the director decides
+	// These signals may be sent to the whole process group, but only the
+	// director decides when a member stops.
+	signal.Ignore(os.Interrupt, syscall.SIGTERM)
 	p := &Process{out: newNotifier(out)}
 	if err := p.run(program, in); err != nil {
 		p.out.notify(notice{What: isError, Text: err.Error()})
@@ -57,15 +59,16 @@ func member(program Program, in io.Reader, out io.Writer) int {
 	return 0
 }
 
-// run waits for the director's settings, and runs program until in ends.
+// run waits for the director to send the settings, and then runs program until
+// the director closes the input.
 func (p *Process) run(program Program, in io.Reader) error {
 	defer p.observers.Wait()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	p.orders = readOrders(in, cancel)
 
-	// The director needs all addresses for the list of peers, so the transport
-	// comes first.
+	// Open the transport first and report its address, because the director
+	// needs every process's address to build the list of peers.
 	network, err := transport.TCP("127.0.0.1:0")
 	if err != nil {
 		return err
@@ -91,7 +94,8 @@ func (p *Process) run(program Program, in io.Reader) error {
 	return nil
 }
 
-// readOrders passes on the orders from in, and calls ended when there are no more.
+// readOrders decodes orders from in, and sends them on the returned channel. It
+// calls ended at the end of the input.
 func readOrders(in io.Reader, ended func()) <-chan order {
 	orders := make(chan order, maxOrders)
 	go func() {

@@ -10,8 +10,9 @@ import (
 	"time"
 )
 
-// screen prints what happens: on a terminal with a last line that is rewritten
-// all the time, elsewhere with a line now and then.
+// screen prints the progress of the run. On a terminal it keeps rewriting a
+// status line below the other output. Otherwise it prints a new status line
+// every statusInterval.
 type screen struct {
 	out   io.Writer
 	live  bool
@@ -21,7 +22,7 @@ type screen struct {
 }
 
 const (
-	statusInterval = 2 * time.Second // between status lines where there is no terminal
+	statusInterval = 2 * time.Second // time between status lines if the output is not a terminal
 	columns        = 79
 )
 
@@ -34,13 +35,13 @@ func newScreen(out io.Writer) *screen {
 	return s
 }
 
-// say prints a line that stays.
+// say prints a permanent line, which the status line does not overwrite.
 func (s *screen) say(format string, args ...any) {
 	s.clear()
 	fmt.Fprintf(s.out, "%5.1fs  %s\n", time.Since(s.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// show prints how things are.
+// show displays the current status line.
 func (s *screen) show(status string) {
 	switch {
 	case s.live:
@@ -61,7 +62,8 @@ func (s *screen) clear() {
 	}
 }
 
-// status is the line that is rewritten.
+// status returns the status line, which shows the overall progress and each
+// process's count.
 func (d *director) status() string {
 	var b strings.Builder
 	if d.stored == 0 {

@@ -9,8 +9,9 @@ import (
 	"time"
 )
 
-// verify counts everything again, in this process and without zk. It prints the
-// table, and returns an error if anything differs.
+// verify counts all files again, in this process and without zk. It prints a
+// summary table, and returns an error if the members' results differ from the
+// recount.
 func (d *director) verify(ctx context.Context, took time.Duration) error {
 	began := time.Now()
 	truth, err := d.recount(ctx)
@@ -44,15 +45,17 @@ func (d *director) recount(ctx context.Context) (map[string]Counts, error) {
 	return truth, nil
 }
 
-// tally sums up the results, and says what is wrong with them.
+// tally holds the totals of the results, and a list of the faults found in
+// them.
 type tally struct {
 	sum                           Counts
-	by                            map[string]int // results of each process
+	by                            map[string]int // the number of results from each process
 	redelivered, duplicated, lost int
 	faults                        []string
 }
 
-// compare checks that each file has exactly one result, which matches its truth.
+// compare checks that each file has exactly one result, and that the result
+// matches the file's counts in truth.
 func compare(files []string, truth map[string]Counts, results []Result) tally {
 	t := tally{by: map[string]int{}}
 	fault := func(format string, args ...any) { t.faults = append(t.faults, fmt.Sprintf(format, args...)) }
@@ -121,7 +124,7 @@ func wrongResults(faults []string) error {
 	return fmt.Errorf("the results are wrong:\n  %s%s", strings.Join(faults, "\n  "), more)
 }
 
-// String names the figures.
+// String returns the counts with their labels.
 func (c Counts) String() string {
 	return fmt.Sprintf("%d files, %d lines, %d words, %d identifiers", c.Files, c.Lines, c.Words, c.Idents)
 }

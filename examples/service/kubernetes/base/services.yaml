@@ -1,10 +1,10 @@
 apiVersion: v1
 kind: Service
-metadata: {name: app-zk} # for the members alone
+metadata: {name: app-zk} # only for discovery among the members
 spec:
   clusterIP: None # headless: the name resolves to all pods
   publishNotReadyAddresses: true # the pods need each other to become ready
-  selector: {zk-member: app} # a label that pods without zk lack
+  selector: {zk-member: app} # only pods that run zk have this label
 ---
 apiVersion: v1
 kind: Service
@@ -15,5 +15,6 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: app-zk}
 spec:
-  maxUnavailable: 33% # one pod of three, or the two of four that may share a node
+  # Rounded up, this allows evicting one pod out of three, or two out of four, since two may share a node.
+  maxUnavailable: 33%
   selector: {matchLabels: {zk-member: app}}

@@ -3,16 +3,17 @@ kind: Deployment
 metadata: {name: app}
 spec:
   replicas: 4
-  minReadySeconds: 30 # a release that crashes sooner replaces no pod
+  # If the pods of a new release crash within this time, no old pod is replaced.
+  minReadySeconds: 30
   strategy:
     rollingUpdate:
-      maxSurge: 3 # the first pods with zk must be enough to bootstrap
-      maxUnavailable: 0 # a new pod has all data before an old one stops
+      maxSurge: 3 # the first rollout with zk must start enough pods to bootstrap
+      maxUnavailable: 0 # stop an old pod only after a new pod has copied all the data
   selector: {matchLabels: {app: app}}
   template:
     metadata: {labels: {app: app, zk-member: app}}
     spec:
-      terminationGracePeriodSeconds: 60 # longer than the program takes to stop
+      terminationGracePeriodSeconds: 60 # must be longer than the program takes to shut down
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -21,7 +22,7 @@ spec:
           whenUnsatisfiable: DoNotSchedule
           nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: {zk-member: app}}
-          matchLabelKeys: [pod-template-hash] # spread each revision by itself
+          matchLabelKeys: [pod-template-hash] # spread the pods of each revision separately
       containers:
         - name: app
           image: app
@@ -42,4 +43,4 @@ spec:
           readinessProbe: {httpGet: {path: /zk/readyz, port: 8080}, periodSeconds: 2}
           livenessProbe: {httpGet: {path: /zk/livez, port: 8080}}
           volumeMounts: [{name: data, mountPath: /data}]
-      volumes: [{name: data, emptyDir: {}}] # outlives a crash of the container
+      volumes: [{name: data, emptyDir: {}}] # survives a crash of the container, but not the pod's deletion

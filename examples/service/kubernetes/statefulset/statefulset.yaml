@@ -3,13 +3,15 @@ kind: StatefulSet
 metadata: {name: app}
 spec:
   serviceName: app-zk
-  replicas: 4 # an update deletes a pod even while another is down
-  podManagementPolicy: Parallel # no pod becomes ready alone
+  # Four pods, because a rolling update deletes a pod even while another pod is down.
+  replicas: 4
+  # Start all pods together, because a pod cannot become ready without a quorum.
+  podManagementPolicy: Parallel
   selector: {matchLabels: {app: app}}
   template:
     metadata: {labels: {app: app, zk-member: app}}
     spec:
-      terminationGracePeriodSeconds: 60 # longer than the program takes to stop
+      terminationGracePeriodSeconds: 60 # must be longer than the program takes to shut down
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname

@@ -12,17 +12,24 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// jobACL says which ACL a job gets when it is created anew (Q-S30). The zero value
-// leaves that to the session, which is right for a job that was open.
+// jobACL is the ACL to give a job whose znode is deleted and created again, as
+// happens when the job is delayed or moved to another queue (Q-S30). The zero
+// value means that the session's default ACL is used, which is correct for a
+// job that had the open ACL.
 type jobACL struct{ list []zk.ACL }
 
 func isOpen(acl []zk.ACL) bool { return slices.Equal(acl, zk.OpenACL()) }
 
-// readJobACL returns the ACL that the job at a path is to keep.
+// readJobACL reads the ACL of the job at the given path, so that the job can
+// keep that ACL when its znode is created again. If the session may not see the
+// ACL's password hashes, the result is a placeholder that tells the member to
+// copy the ACL from the deleted znode.
 func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) {
 	acl, _, err := s.GetACL(ctx, job)
 	switch {
-	case noNode(err), isOpen(acl): // If it is gone, the write fails too, and says why.
+	// If the job no longer exists, the caller's write will fail and report
+	// that, so no error is needed here.
+	case noNode(err), isOpen(acl):
 		return jobACL{}, nil
 	case layout.HidesHashes(acl):
 		acl = []zk.ACL{{Scheme: layout.ACLOfDeleted, ID: job}}
@@ -30,8 +37,10 @@ func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) 
 	return jobACL{list: acl}, preferContextError(ctx, err)
 }
 
-// readACL is readJobACL for a consumer, whose own list goes first. The claim shows
-// whether its session has one, as from WithACL.
+// readACL returns the ACL to use when a consumer creates m's znode again. If
+// the consumer's session has its own ACL, for example from WithACL, that ACL
+// takes precedence over the job's, and readACL returns the zero value. It
+// detects such a session by the ACL of the claim, which the session created.
 func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	job, err := readJobACL(ctx, m.grant.s, m.stored.Path)
 	if job.list == nil {
@@ -43,7 +52,9 @@ func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	return job, nil
 }
 
-// isClosed reports whether dir, or its nearest ancestor that exists, has another list than the open one.
+// isClosed reports whether dir is protected, meaning that its ACL is not the
+// open ACL. If dir does not exist, isClosed checks the nearest ancestor that
+// does.
 func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	acl, _, err := s.GetACL(ctx, dir)
 	switch {
@@ -55,8 +66,10 @@ func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	return !isOpen(acl), preferContextError(ctx, err)
 }
 
-// fallBack leaves the ACL to the session if err says that its member is too old to
-// copy a hidden one, and reports whether it did.
+// fallBack handles a write that was rejected because the member runs a release
+// that is too old to copy an ACL with hidden password hashes. If err is such a
+// rejection, fallBack switches a to the session's default ACL and returns true,
+// so that the caller can retry the write.
 func (a *jobACL) fallBack(err error) bool {
 	if len(a.list) == 0 || a.list[0].Scheme != layout.ACLOfDeleted || !errors.Is(err, zk.ErrInvalidACL) {
 		return false
@@ -65,7 +78,8 @@ func (a *jobACL) fallBack(err error) bool {
 	return true
 }
 
-// create returns the operation that creates a znode of the job in a directory that exists.
+// create returns an operation that creates one of the job's znodes with this
+// ACL. The parent directory must already exist.
 func (a jobACL) create(path string, data []byte, mode zk.CreateMode) zk.Op {
 	if a.list == nil {
 		return zk.OpCreate(path, data, mode)
@@ -73,8 +87,9 @@ func (a jobACL) create(path string, data []byte, mode zk.CreateMode) zk.Op {
 	return zk.OpCreate(path, data, mode).WithACL(a.list...)
 }
 
-// apply gives the ACL to what ops create. Missing parents do not get it, because
-// other jobs share them.
+// apply returns ops, changed so that the znodes they create get this ACL.
+// Missing parent directories are created by extra operations without the ACL,
+// because other jobs share those directories.
 func (a jobACL) apply(ops ...zk.Op) (closed []zk.Op) {
 	if a.list == nil {
 		return ops
@@ -91,8 +106,12 @@ func (a jobACL) apply(ops ...zk.Op) (closed []zk.Op) {
 	return closed
 }
 
-// makeDirOps returns operations that create dir if it is missing, with acl unless
-// that is nil. Only zk.Parents can do so, which takes a child.
+// makeDirOps returns operations that create dir if it is missing. The directory
+// gets acl, unless acl is nil.
+//
+// A plain create fails if the znode exists, and only the zk.Parents mode
+// creates a directory conditionally. The operations therefore create a
+// temporary child of dir in that mode, and then delete the child.
 func makeDirOps(dir string, acl []zk.ACL) []zk.Op {
 	child := zkpath.Join(dir, "new")
 	return []zk.Op{jobACL{list: acl}.create(child, nil, zk.Parents), zk.OpDelete(child, zk.AnyVersion)}

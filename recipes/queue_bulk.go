@@ -14,22 +14,32 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// RunNow makes delayed jobs due, and returns how many. Each keeps its attempts,
-// last error, ACL, priority, id and order key, and gets a new [Job.Name]. Like any job
-// that has just become due, it waits for those before it, and for the end of a pause.
+// RunNow ends the delay of delayed jobs, so that they are due immediately, and
+// returns how many jobs it changed. Like any job that has just become due, such
+// a job still waits for the jobs ahead of it, and does not run while the queue
+// is paused. Each job keeps its attempt count, last error, ACL, priority, ID
+// and order key, but gets a new [Job.Name].
 //
-// status is [JobRetrying], [JobScheduled], or [JobDelayed] for both. names are those of
-// Job.Name. Without names it takes every job that has the status when it starts.
-// Then it reads all jobs once, and many share a write. A named job with another
-// status stays as it is. No job is lost or duplicated, even if RunNow is called
-// twice at once.
+// status selects the jobs: [JobRetrying], [JobScheduled], or [JobDelayed] for
+// both. To change only certain jobs, pass their Job.Name values as names. A
+// named job that has a different status is left unchanged.
 //
-// An empty list counts as no names. So check the length of a selection first.
+// Without names, RunNow changes every job that has the status when the call
+// starts. It then reads all jobs once, and changes many jobs per write. An
+// empty slice is the same as no names, so if you pass a selection of jobs,
+// first check that the selection is not empty.
 //
-// Errors: [zk.ErrBadArguments] for another status, or in layout Curator, which has no
-// delays; [zk.ErrNoNode] if a named job is not in the queue, after the others were
-// made due; and those of every write, which stop it. Jobs that were made due stay so,
-// and more may be if [zk.MaybeApplied] is true.
+// No job is lost or duplicated, even if two calls to RunNow overlap.
+//
+// RunNow can return:
+//
+//   - [zk.ErrBadArguments] for any other status, or if the queue uses the
+//     Curator layout, which does not support delays.
+//   - [zk.ErrNoNode] if a named job is not in the queue. The other named jobs
+//     are made due first.
+//   - The usual write errors, which stop the call. The jobs that were already
+//     made due remain due. If [zk.MaybeApplied] is true for the error, more
+//     jobs may have been made due than the result says.
 func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string) (int, error) {
 	const op = "run now"
 	s, err := q.session(ctx, op)
@@ -46,13 +56,15 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 		return 0, err
 	}
 	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
-	// The history is not read, so it stays as it is.
+	// The job's history znode is deliberately not read here, so the write
+	// leaves it unchanged.
 	b.read = func(ctx context.Context, _ entry, z *storedEntry) (err error) {
 		z.acl, err = readJobACL(ctx, s, z.Path)
 		return err
 	}
 	b.ops = func(e entry, z storedEntry) []zk.Op {
-		// The layout has delays, and e's name has held the rest.
+		// prefix cannot fail: the layout supports delays, and the priority and
+		// the ID come from a name that is valid in this layout.
 		prefix, _ := b.q.names.prefix(placement{prio: e.prio, due: b.now, id: e.id}, b.now)
 		return b.q.delayOps(e, z, prefix, carryOver{deliveries: deliveriesOf(z.Stat), attempts: attemptsOf(z.Stat)})
 	}
@@ -61,7 +73,7 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 		if z.acl.fallBack(err) {
 			_, err = s.Txn(ctx, b.guardedOps(e, z)...)
 		}
-		if errors.Is(err, zk.ErrGuard) || noNode(err) { // it has been claimed, renamed or removed
+		if errors.Is(err, zk.ErrGuard) || noNode(err) { // the job has been claimed, renamed or removed
 			return errNoJob
 		}
 		return err
@@ -69,17 +81,22 @@ func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string
 	return b.run(ctx, named)
 }
 
-// Purge deletes every job that has a status when it starts, and returns how many.
-// The status is [JobFailed] for dead letters, [JobWaiting], [JobDelayed], [JobRetrying]
-// or [JobScheduled]. Running jobs stay, and workers may start some more meanwhile
-// unless the queue is paused. It reads all jobs once, and many share a write.
+// Purge deletes every job that has the given status when the call starts, and
+// returns how many jobs it deleted. The status must be [JobWaiting],
+// [JobDelayed], [JobRetrying], [JobScheduled] or [JobFailed]. Purge reads all
+// jobs once, and deletes many jobs per write.
 //
-// For JobFailed, call it on the dead-letter queue. The queue in which the jobs
-// have failed has none, and returns 0.
+// Running jobs are not deleted. Unless the queue is paused, workers may start
+// more jobs before Purge reaches them.
 //
-// It stops at the first error. Deleted jobs are gone, and more may be if
-// [zk.MaybeApplied] is true. Errors: [zk.ErrBadArguments] for another status, and
-// those of every write.
+// JobFailed selects dead letters, so use it on the dead-letter queue. The queue
+// in which the jobs originally failed no longer contains them, and Purge
+// returns 0 there.
+//
+// Purge returns [zk.ErrBadArguments] for any other status, and it can return
+// the usual write errors. It stops at the first error, and the jobs that it has
+// deleted by then stay deleted. If [zk.MaybeApplied] is true for the error,
+// more jobs may have been deleted than the result says.
 func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 	const op = "purge"
 	s, err := q.session(ctx, op)
@@ -99,7 +116,7 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 	}
 	b.alone = func(ctx context.Context, e entry, listed storedEntry) error {
 		return b.q.removeEntry(ctx, s, op, e, func(z storedEntry, removal []zk.Op) error {
-			if z.Stat.Czxid != listed.Stat.Czxid { // a later job has got its name
+			if z.Stat.Czxid != listed.Stat.Czxid { // a newer job has reused the name
 				return errNoJob
 			}
 			_, err := s.Txn(ctx, removal...)
@@ -109,35 +126,41 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 	return b.run(ctx, nil)
 }
 
-// A bulkChange writes once it has collected this much. That is well within the
-// default limits of a transaction.
+// A bulkChange writes its batch as soon as the batch has this many operations
+// or bytes. Both values are well within the default limits of a transaction.
 const (
 	maxBulkOps   = 512
 	maxBulkBytes = 128 << 10
 )
 
-// bulkChange changes the unclaimed jobs that have a status, many in one
-// transaction. Jobs that Curator has put into one entry change together.
+// bulkChange implements RunNow and Purge. It applies a change to the unclaimed
+// jobs that have a given status, and batches many jobs into each transaction.
+// If Curator has stored several jobs in one entry, all of those jobs are
+// changed together.
 type bulkChange struct {
 	q      queueStore
 	s      *zk.Session
 	op     string
 	status JobStatus
 
-	// read adds to an entry what ops needs.
+	// read loads any further information about an entry that the ops function
+	// needs.
 	read func(context.Context, entry, *storedEntry) error
-	// ops returns the operations that change an entry. If their transaction is
-	// refused, alone changes each of its entries. It returns errNoJob or
-	// ErrNotAcquired for one that is out of reach.
+	// ops returns the operations that change one entry as part of a batch.
+	//
+	// If the batch's transaction is rejected, alone is called for each entry of
+	// the batch, to change the entry in a separate transaction. alone returns
+	// errNoJob or ErrNotAcquired if the entry has been removed, renamed or
+	// claimed.
 	ops   func(entry, storedEntry) []zk.Op
 	alone func(context.Context, entry, storedEntry) error
 
 	now     time.Time
-	missing error         // for the first named job that is not there
-	unread  []listedEntry // they have only their Znode
+	missing error         // the error for the first named job that does not exist
+	unread  []listedEntry // entries for which only the Znode has been read so far
 	batch   []listedEntry
-	steps   []zk.Op // of batch
-	bytes   int     // of batch
+	steps   []zk.Op // the operations of batch
+	bytes   int     // the size of batch
 	changed int
 }
 
@@ -146,7 +169,8 @@ type listedEntry struct {
 	z storedEntry
 }
 
-// run changes the named jobs, or all if there are none, and returns how many.
+// run changes the named jobs, or all jobs with the status if named is empty. It
+// returns how many jobs it changed.
 func (b *bulkChange) run(ctx context.Context, named []entry) (int, error) {
 	dir, _, err := b.s.Exists(ctx, b.q.entries(), zk.Linearizable)
 	if err != nil {
@@ -189,8 +213,9 @@ func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
 	return nil
 }
 
-// addAll passes over entries that were created after newest, so that it ends
-// although jobs keep coming, or keep failing.
+// addAll calls add for every entry of the queue. It skips entries that were
+// created after the zxid newest, so that it terminates even if new jobs or
+// retries keep arriving.
 func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
 	listed := forEachSequential(ctx, b.s, b.q.entries(), func(z zk.Znode) bool {
 		if e, ok := b.q.names.parse(zkpath.Base(z.Path)); ok && z.Stat.Czxid <= newest {
@@ -201,7 +226,8 @@ func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
 	return cmp.Or(err, preferContextError(ctx, listed))
 }
 
-// add takes an entry if it may have the status.
+// add queues an entry for loading, unless its name or its attempt count shows
+// that it does not have the requested status.
 func (b *bulkChange) add(ctx context.Context, e entry, read zk.Znode) error {
 	if !b.q.mayHave(e, b.status, b.now) || !b.status.allows(attemptsOf(read.Stat)) {
 		return nil
@@ -213,7 +239,8 @@ func (b *bulkChange) add(ctx context.Context, e entry, read zk.Znode) error {
 	return b.load(ctx)
 }
 
-// load reads the unread entries, and puts those with the status into the batch.
+// load reads the rest of the information about the entries in b.unread, and
+// adds the entries that have the requested status to the batch.
 func (b *bulkChange) load(ctx context.Context) error {
 	list, errs := b.unread, make([]error, len(b.unread))
 	b.unread = nil
@@ -252,7 +279,7 @@ func (b *bulkChange) guardedOps(e entry, z storedEntry) []zk.Op {
 	return slices.Insert(b.ops(e, z), 0, zk.OpCheckAbsent(b.q.claimPath(e)))
 }
 
-// flush writes the batch.
+// flush writes the current batch, and starts a new one.
 func (b *bulkChange) flush(ctx context.Context) error {
 	batch, steps := b.batch, b.steps
 	b.batch, b.steps, b.bytes = nil, nil, 0
@@ -263,8 +290,10 @@ func (b *bulkChange) flush(ctx context.Context) error {
 	if zk.MaybeApplied(refused) {
 		return refused
 	}
-	// One claim refuses the whole batch. The single changes go out together, or
-	// they would stay behind the workers.
+	// A single claimed job is enough to make the whole batch fail, so fall back
+	// to one transaction per entry. Send these transactions concurrently,
+	// because otherwise they could not keep up with the workers that are
+	// claiming the jobs.
 	errs := make([]error, len(batch))
 	if refused != nil {
 		var all sync.WaitGroup

@@ -15,22 +15,29 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ticket is the znode that a consumer gets when it asks for a job. It is a
-// claim if a job was free, and otherwise a waiter, which holds the consumer's
-// place among the idle ones. The zero value is no ticket.
+// ticket is the znode that a consumer gets when it asks for a job. If a job was
+// available, the znode is a claim on that job. Otherwise it is a waiter, which
+// holds the consumer's place in the line of idle consumers. The zero value
+// means that the consumer has no such znode.
 type ticket struct {
 	contender
-	origin      claimOrigin
-	read        *storedEntry // what a race has read before its claim, or a prefetcher after it
-	waitedSince zk.Token     // that of the waiter which the claim has replaced; 0 if the job was ready
+	origin claimOrigin
+
+	// read is the job's entry, if it has already been read. A racing consumer
+	// reads the entry before claiming it, and a prefetcher reads it afterwards.
+	read *storedEntry
+
+	// waitedSince is the token of the waiter znode that this claim replaced. It
+	// is 0 if the consumer did not have to wait for the job.
+	waitedSince zk.Token
 }
 
-// claimOrigin says how a consumer has got its claim.
+// claimOrigin says how a consumer obtained its claim.
 type claimOrigin uint8
 
 const (
 	originClaimed    claimOrigin = iota // The ensemble chose the job.
-	originPrefetched                    // It chose a run of jobs, which share a token (zk.OpClaimRun).
+	originPrefetched                    // The ensemble chose a batch of jobs with one token (zk.OpClaimRun).
 	originRaced                         // The consumer chose the job, and won the race for it.
 )
 
@@ -39,7 +46,8 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 	return ticket{contender: contender{s: s, path: r.Path, token: zk.Token(r.Stat.Czxid)}}
 }
 
-// runOf returns the claims of a transaction that ends with zk.OpClaimRun.
+// runOf returns a ticket for each job that a transaction has claimed. The
+// transaction's last operation must be zk.OpClaimRun.
 func (q queueStore) runOf(s *zk.Session, results []zk.Result) []ticket {
 	t, dir := ticketOf(s, results), q.claims()
 	t.origin = originPrefetched
@@ -56,21 +64,24 @@ func (t *ticket) isClaim() bool {
 	return t.s != nil && !strings.HasPrefix(zkpath.Base(t.path), layout.WaiterPrefix)
 }
 
-// drop deletes a waiter in the background. t may be no ticket.
+// drop deletes t's waiter znode in the background. It does nothing if t is the
+// zero ticket.
 func (t *ticket) drop() {
-	if waiter := t.contender; waiter.s != nil { // It is a copy, because the caller may reuse t.
+	if waiter := t.contender; waiter.s != nil { // Work on a copy, because the caller may reuse t.
 		waiter.removeAsync()
 	}
 }
 
-// claims reports whether an entry with the ticket's name is the one that it has
-// claimed. That may have been canceled, and a later job may have got its name.
+// claims reports whether the entry with the given Stat is the job that t
+// claimed. Having the same name is not enough, because the claimed job may have
+// been canceled, and a newer job may have reused the name.
 func (t *ticket) claims(entry zk.Stat) bool {
 	return entry.Czxid != 0 && zk.Token(entry.Czxid) < t.token
 }
 
-// discard deletes a ticket that no caller gets. If it is a claim, the job's
-// attempt is refunded, because nobody has run the job.
+// discard deletes a ticket that will not be handed to any caller. If the ticket
+// is a claim, discard also refunds the attempt that the claim counted, because
+// the job never ran.
 func (q queueStore) discard(t ticket) {
 	var refund []zk.Op
 	if t.isClaim() {
@@ -82,9 +93,10 @@ func (q queueStore) discard(t ticket) {
 	t.removeDetached(refund...)
 }
 
-// abandon is discard for a consumer that stops. Work waits for it a little,
-// because its process may be about to exit. It does not wait for a prefetched
-// claim, which would hold up the rest of the run.
+// abandon discards the ticket of a consumer that is stopping, in the
+// background. In Work, it waits up to cleanupTimeout for the write, because the
+// process may be about to exit. It does not wait for a prefetched claim,
+// because that would delay the other claims of the same batch.
 func (q queueStore) abandon(t ticket, kind consumerKind) {
 	done := make(chan struct{})
 	go func() {
@@ -99,18 +111,19 @@ func (q queueStore) abandon(t ticket, kind consumerKind) {
 	}
 }
 
-// claimNext waits for a job that the ensemble chooses. t is the consumer's ticket,
-// if it has one already. The message is nil if the consumer should try again.
+// claimNext waits until the ensemble assigns a job to the consumer, and returns
+// the job's message. t is the ticket that the consumer already has, or the zero
+// ticket. If both results are nil, the consumer should try again.
 func (q *Queue[T]) claimNext(ctx context.Context, s *zk.Session, t ticket, by consumer) (*Message[T], error) {
 	t, err := q.claimer.awaitClaim(ctx, s, q.store(), t, by)
 	if err != nil {
 		return nil, err
 	}
 	m, err := q.deliver(ctx, t, by.kind)
-	if m == nil || by.kind.inWork() { // Work decodes the job itself, so that it can pass it on.
+	if m == nil || by.kind.inWork() { // Work decodes the job itself, so that it can pass on a bad job.
 		return m, err
 	}
-	defer func() { // This also runs after a panic of the codec.
+	defer func() { // Deferred, so that the job is also released if the codec panics.
 		if !m.decoded {
 			m.returnUndecodable(ctx)
 		}
@@ -125,9 +138,11 @@ func (q *Queue[T]) claimNext(ctx context.Context, s *zk.Session, t ticket, by co
 	return m, nil
 }
 
-// deliver turns a claim into a message that is not yet decoded. If it returns nil,
-// it has given up the claim. That is no error if the job or the claim was gone.
-// For a prefetched claim, ctx is the session's lease.
+// deliver turns a claim into a message, without decoding the job. If it returns
+// a nil message, it has released the claim. The error is nil in that case if
+// the job or the claim had already been deleted.
+//
+// For a prefetched claim, ctx must be the context of the session's lease.
 func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*Message[T], error) {
 	m := &Message[T]{queue: q, origin: t.origin}
 	m.entry, _ = q.names().parse(zkpath.Base(t.path))
@@ -147,16 +162,20 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*M
 	}
 	r.begin()
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
-	// A job that is older than the waiter has waited too, as under a limit. But it
-	// may only have waited for its due time, or for the previous job of its key.
+	// Decide whether the queue has a backlog. Although this consumer had to
+	// wait, a job that is older than the consumer's waiter znode was waiting
+	// too, for example because of the concurrency limit. That indicates a
+	// backlog, unless the job has a delay or an order key: such a job may only
+	// have been waiting for its due time, or for the previous job with its key.
 	key, _ := m.entry.keyAndID()
 	waited := zk.Token(m.stored.Stat.Czxid) < t.waitedSince && m.entry.due == 0 && key == ""
 	m.fromBacklog = m.origin != originRaced && (t.waitedSince == 0 || waited)
 	return m, nil
 }
 
-// loadAndWatch reads m's entry and watches its claim, with as few round trips as
-// a client can. It may return a grant together with an error.
+// loadAndWatch reads m's entry and starts watching m's claim. On a client it
+// does both concurrently, to save round trips. It may return a non-nil grant
+// together with an error.
 func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *grant, err error) {
 	if t.origin == originPrefetched {
 		r, m.lose = unwatchedGrant(ctx, t.contender)
@@ -178,8 +197,10 @@ func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *grant, err 
 	return r, cmp.Or(err, unread)
 }
 
-// unwatchedGrant returns the grant of a prefetched claim, and a function that ends
-// it. Most such claims are soon deleted, so only watchClaim sets their watch.
+// unwatchedGrant returns the grant that represents a prefetched claim, and a
+// function that cancels the grant. It sets no watch on the claim's znode,
+// because most prefetched claims are deleted again soon. watchClaim adds the
+// watch when one is needed.
 func unwatchedGrant(lease context.Context, c contender) (*grant, context.CancelCauseFunc) {
 	r := &grant{contender: c, fence: c.token, lease: lease, gone: make(chan struct{}), refs: 1}
 	ctx, end := context.WithCancelCause(lease)
@@ -187,10 +208,11 @@ func unwatchedGrant(lease context.Context, c contender) (*grant, context.CancelC
 	return r, end
 }
 
-// watchClaim lets a prefetched message end when its claim is deleted.
+// watchClaim starts watching the claim of a prefetched message, so that the
+// message's context is canceled if the claim is deleted.
 func (m *Message[T]) watchClaim() {
 	r := m.grant
-	held, _, err := r.s.ContextWhile(r.ctx, r.path, r.token) // The watch ends with r.ctx.
+	held, _, err := r.s.ContextWhile(r.ctx, r.path, r.token) // The watch is removed when r.ctx is done.
 	if err != nil {
 		m.lose(err)
 		return
@@ -198,7 +220,8 @@ func (m *Message[T]) watchClaim() {
 	context.AfterFunc(held, func() { m.lose(context.Cause(held)) })
 }
 
-// load reads m's entry as its claim has left it.
+// load reads m's entry in the state that it has after being claimed, so that
+// its Stat includes this delivery.
 func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 	switch {
 	case t.origin == originRaced:
@@ -218,14 +241,15 @@ func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 		return err
 	}
 	m.deadLetter, err = m.queue.store().readFailure(ctx, t.s, m.entry, m.stored)
-	if noAuth(err) { // the job matters more than its record
+	if noAuth(err) { // deliver the job even if its failure record is unreadable
 		return nil
 	}
 	return err
 }
 
-// returnUndecodable releases a job that cannot be decoded. It keeps its place if
-// this Queue can skip it.
+// returnUndecodable releases the claim on a job that cannot be decoded. If this
+// Queue's consumers are able to skip the job, the job keeps its place in the
+// queue. Otherwise it is requeued with a delay.
 func (m *Message[T]) returnUndecodable(ctx context.Context) {
 	var delay time.Duration
 	if !m.queue.claimer.mayRace() {

@@ -13,17 +13,20 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// claimer asks the ensemble for a queue's next job (D54), and decides when a
-// consumer must race for one instead. The zero value is ready for use.
+// claimer obtains jobs by asking the ensemble to choose and claim a queue's
+// next job (D54). It also keeps the state that decides when a consumer must
+// race instead, that is, find a job itself and compete with other consumers to
+// claim it. The zero value is ready for use.
 type claimer struct {
 	controlled atomic.Bool               // the queue has order keys or a limit, so its consumers never race
-	inspected  atomic.Bool               // the claimer has looked for stray claims
+	inspected  atomic.Bool               // noteStrayClaims has run
 	caughtUp   atomic.Bool               // a Sync has succeeded since Work was last called
-	refusedAt  atomic.Pointer[time.Time] // when the ensemble last refused a claim
-	lostAt     atomic.Pointer[time.Time] // when Take last lost a race
+	refusedAt  atomic.Pointer[time.Time] // when the ensemble last rejected a request for a job
+	lostAt     atomic.Pointer[time.Time] // when Take last lost a job to another consumer
 }
 
-// claimerMemory is how long a claimer remembers a refused claim or a lost race.
+// claimerMemory is how long a rejected claim or a lost race influences the
+// choice between asking the ensemble and racing.
 const claimerMemory = time.Minute
 
 func recently(t *atomic.Pointer[time.Time]) bool {
@@ -31,15 +34,19 @@ func recently(t *atomic.Pointer[time.Time]) bool {
 	return at != nil && time.Since(*at) < claimerMemory
 }
 
-// errRace means that the ensemble has not chosen, so the consumer must race.
+// errRace means that the ensemble did not choose a job for the consumer, so the
+// consumer must find a job itself and race other consumers for it.
 var errRace = errors.New("the ensemble does not choose this queue's jobs")
 
-// errControlled means that a queue has order keys or a limit, which a race would
-// not respect.
+// errControlled means that a consumer must ask the ensemble for its job,
+// because the queue has order keys or a concurrency limit. A consumer that
+// chose a job itself would not respect them.
 var errControlled = errors.New("the queue has order keys or a limit")
 
-// obtain calls claim or race, whichever suits the queue at that moment, until one
-// of them is done or fails.
+// obtain gets a job for a consumer. It calls either claim, which asks the
+// ensemble to choose the job, or race, which lets the consumer choose. It
+// repeats this, deciding between the two each time, until a call reports that
+// it is done or returns an error.
 func (q *Queue[T]) obtain(
 	ctx context.Context, s *zk.Session, kind consumerKind, claim, race func() (done bool, err error),
 ) error {
@@ -63,9 +70,12 @@ func (q *Queue[T]) obtain(
 	}
 }
 
-// catchUp precedes a race, which chooses from what s's member has, and so could
-// miss a more urgent job. Work catches up once when it starts. After that each of
-// its acknowledgements has the same effect.
+// catchUp brings s's member up to date before a consumer races for a job. A
+// racing consumer chooses from the member's local copy of the queue, so on a
+// lagging member it could miss a more urgent job.
+//
+// Work needs to sync only once, when it starts, because each acknowledgement
+// that it writes afterwards brings the member up to date too.
 func (c *claimer) catchUp(ctx context.Context, s *zk.Session, kind consumerKind) error {
 	if kind.inWork() && c.caughtUp.Load() {
 		return nil
@@ -75,7 +85,8 @@ func (c *claimer) catchUp(ctx context.Context, s *zk.Session, kind consumerKind)
 	return preferContextError(ctx, err)
 }
 
-// prefersClaim reports whether a call should ask the ensemble for its job.
+// prefersClaim reports whether a consumer should ask the ensemble for its next
+// job, rather than choose a job itself and race for it.
 func (q *Queue[T]) prefersClaim(ctx context.Context, s *zk.Session, kind consumerKind) bool {
 	c, bad := &q.claimer, &q.scanner.bad
 	switch {
@@ -84,23 +95,26 @@ func (q *Queue[T]) prefersClaim(ctx context.Context, s *zk.Session, kind consume
 	case c.controlled.Load():
 		return true
 	case kind == forTryTake, kind == forTake && !recently(&c.lostAt):
-		// A race takes a job in one write, and a claim needs two. So a claim
-		// pays only if other consumers would win the race.
+		// Take can remove a job in one write if it chooses the job itself,
+		// whereas claiming the job first needs two writes. Claiming is
+		// therefore only worthwhile if other consumers are likely to win the
+		// race.
 		return false
 	}
 	if !c.inspected.Load() {
 		noteStrayClaims(ctx, s, q.store(), bad)
 		c.inspected.Store(true)
 	}
-	return !recently(&c.refusedAt) && !bad.remain(ctx, s) // only a race can skip a bad znode
+	return !recently(&c.refusedAt) && !bad.remain(ctx, s) // only a racing consumer can skip a bad znode
 }
 
-// maxInspected is how many of the oldest claims noteStrayClaims looks at. A few
-// are enough, because a stray claim never goes, and so is soon among the
-// oldest.
+// maxInspected is how many of the oldest claims noteStrayClaims checks. A few
+// are enough, because a claim that no session owns is never deleted
+// automatically, and so it soon becomes one of the oldest.
 const maxInspected = 8
 
-// noteStrayClaims adds to bad the oldest claims that no session owns.
+// noteStrayClaims checks the queue's oldest claims, and adds any claim that no
+// session owns to bad.
 func noteStrayClaims(ctx context.Context, s *zk.Session, q queueStore, bad *badZnodes) {
 	seen := 0
 	forEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
@@ -112,30 +126,38 @@ func noteStrayClaims(ctx context.Context, s *zk.Session, q queueStore, bad *badZ
 	})
 }
 
-// mayRace reports whether the consumers can fall back on a race, and so skip a
-// bad entry.
+// mayRace reports whether consumers are allowed to choose jobs themselves,
+// which is the only way in which they can skip a bad entry.
 func (c *claimer) mayRace() bool { return !c.controlled.Load() }
 
 // lostRace records that another consumer has taken an entry first.
 func (c *claimer) lostRace() { c.lostAt.Store(new(time.Now())) }
 
-// refusal returns errRace in place of a claim's error if a race may succeed. A
-// race works in every format, and needs no permission or quota for a waiter.
+// refusal decides what to do after a request for a job has failed with err. It
+// returns errRace if the consumer might still succeed by racing for a job, and
+// otherwise the error to report. Racing can succeed where asking fails, because
+// it works with members of every release, and needs neither the permission nor
+// the quota to create a waiter znode.
 func (c *claimer) refusal(ctx context.Context, err error) error {
 	if ctx.Err() != nil || sessionOver(err) || zk.MaybeApplied(err) || c.controlled.Load() {
 		return preferContextError(ctx, err)
 	}
-	// ErrUnimplemented is not remembered: asking again costs no write, and
-	// succeeds as soon as all members are upgraded.
+	// Do not remember ErrUnimplemented as a rejection. Asking the ensemble
+	// again costs no write in that case, and succeeds as soon as all members
+	// have been upgraded.
 	if !errors.Is(err, zk.ErrUnimplemented) {
 		c.refusedAt.Store(new(time.Now()))
 	}
 	return errRace
 }
 
-// ask asks the ensemble for a job, and gets a claim or a waiter. The same write
-// deletes the old waiter, if there is one. With renew, a claim comes with a new
-// waiter, next. After an error none of these znodes remains.
+// ask asks the ensemble for a job. The returned ticket t is a claim if a job
+// was available, and otherwise a waiter znode. If the consumer already has a
+// waiter, the same write deletes it.
+//
+// If renew is true and t is a claim, ask also returns a new waiter, next, for
+// the next idle worker to use. If ask returns an error, none of these znodes
+// remains.
 func (c *claimer) ask(
 	ctx context.Context, s *zk.Session, q queueStore, waiter ticket, renew bool, kind consumerKind,
 ) (t, next ticket, err error) {
@@ -154,7 +176,7 @@ func (c *claimer) ask(
 		return ticketOf(s, results), next
 	}
 	writing := ctx
-	if kind.inWork() && ctx.Err() == nil { // a worker that stops must learn of its claim, to refund it
+	if kind.inWork() && ctx.Err() == nil { // a stopping worker must see its claim, to refund the attempt
 		var cancel context.CancelFunc
 		writing, cancel = outlastContext(ctx, cleanupTimeout)
 		defer cancel()
@@ -180,23 +202,27 @@ func (c *claimer) ask(
 	case waiter.s != nil:
 		q.abandon(waiter, kind)
 	}
-	// The error leaves out MaybeApplied, because the callback above discards a late ticket.
+	// Return an error without MaybeApplied. Even if the write is applied later,
+	// the callback above discards the resulting ticket.
 	if ctx.Err() != nil && !sessionOver(err) {
 		return t, next, checkContext(ctx, "receive", q.path)
 	}
 	return t, next, repeatable(c.refusal(ctx, err))
 }
 
-// require fails with zk.ErrUnimplemented unless the ensemble chooses jobs. It
-// asks for the turn of a waiter that does not exist, which costs no write. Once
-// it has succeeded, the consumers never race.
+// require checks that the ensemble is able to choose jobs, and fails with
+// zk.ErrUnimplemented if it is not. Once require has succeeded, this queue's
+// consumers always ask the ensemble and never race.
+//
+// The check calls AwaitTurn for a waiter znode that does not exist, which costs
+// no write.
 func (c *claimer) require(ctx context.Context, s *zk.Session, op, queue string) error {
 	if c.controlled.Load() {
 		return nil
 	}
 	nobody := zkpath.Join(queue, layout.QueueWaiters+"/none-"+firstSequence)
 	err := s.AwaitTurn(ctx, nobody)
-	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may be behind
+	if errors.Is(err, zk.ErrUnimplemented) && s.Sync(ctx) == nil { // this member may have been lagging
 		err = s.AwaitTurn(ctx, nobody)
 	}
 	if e, ok := errors.AsType[*zk.Error](err); ok && e.Code == zk.ErrUnimplemented {

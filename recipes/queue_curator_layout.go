@@ -15,21 +15,31 @@ import (
 	"github.com/zk/zk/internal/layout"
 )
 
-// CuratorDelay writes the names of Curator's DistributedDelayQueue. It is for
-// queues only. The text between two bars is the time when an item is due. With
-// layout Curator it is an id, as in DistributedIdQueue. A name does not show
-// which of the two it is, so Curator keeps them in different queues too.
+// CuratorDelay is the layout of Curator's DistributedDelayQueue. It applies
+// only to queues.
+//
+// Curator puts text between two vertical bars in the name of a job's znode. In
+// this layout the text is the job's due time, whereas in the Curator layout it
+// is an ID, as in DistributedIdQueue. The name does not show which of the two
+// is meant, which is why there are two layouts. Curator also keeps the two
+// kinds of job in different queues.
 const CuratorDelay Layout = 64
 
-// Curator's names are queue-SEQ; queue-1PPPPPPPPSEQ with a priority of eight
-// hex digits, or queue-0PPPPPPPPSEQ if it is negative; queue-|ID|SEQ;
-// queue-|MILLIS|SEQ with the moment, in hex. Its consumers sort them as
-// strings, but those with an id by number and those with a moment by that.
+// Curator's entries have these names, where SEQ is the sequence number:
+//
+//   - queue-SEQ for a plain job.
+//   - queue-1PPPPPPPPSEQ for a job with a priority of eight hex digits, or
+//     queue-0PPPPPPPPSEQ if the priority is negative.
+//   - queue-|ID|SEQ for a job with an ID.
+//   - queue-|MILLIS|SEQ for a delayed job, with its due time in hex.
+//
+// Curator's consumers sort the names as strings, except that they sort jobs
+// with an ID by sequence number, and delayed jobs by due time.
 const (
 	curatorPrefix   = "queue-"
 	curatorBar      = "|"
 	priorityDigits  = 1 + 8
-	shortestOrdinal = 10 // digits of a number
+	shortestOrdinal = 10 // the fewest digits in a sequence number
 )
 
 // curatorNames is the layout of Curator's queues.
@@ -39,16 +49,17 @@ func (curatorNames) dirs(path string) (entries, claims string) {
 	return path, path + layout.CuratorClaimsSuffix
 }
 
-// sideDir is beside the queue, because Curator's consumers expect only entries
-// below it.
+// sideDir returns a sibling of the queue's znode rather than a child, because
+// Curator's consumers expect every child to be an entry.
 func (curatorNames) sideDir(path, name string) string { return path + "-" + name }
 
 func (curatorNames) hasClaims() bool     { return false }
 func (curatorNames) hasJobOptions() bool { return false }
 func (n curatorNames) hasDelays() bool   { return n.delays }
 
-// missing is 0 because Curator creates both directories once, when it starts,
-// and counts on them from then on.
+// missing returns 0, so that the directories of entries and claims are created
+// as persistent znodes. Curator creates both directories once, at startup, and
+// expects them to exist from then on.
 func (curatorNames) missing() zk.CreateMode { return 0 }
 
 func (n curatorNames) prefix(p placement, now time.Time) (string, error) {
@@ -69,8 +80,10 @@ func (n curatorNames) prefix(p placement, now time.Time) (string, error) {
 	return curatorPrefix, nil
 }
 
-// hexMillis clamps due to as many hex digits as now has, because other lengths
-// would sort wrongly. All times from 2004 to 2527 have the same length.
+// hexMillis returns due in Unix milliseconds, clamped so that it has as many
+// hex digits as now. Names are sorted as strings, so a due time of a different
+// length would sort incorrectly. All times from 2004 to 2527 have the same
+// number of digits.
 func hexMillis(due, now time.Time) int64 {
 	low := int64(1)
 	for ; low <= now.UnixMilli()/16; low *= 16 {
@@ -82,7 +95,8 @@ func hexMillis(due, now time.Time) int64 {
 	return max(ceilMillis(due), low)
 }
 
-// id replaces bars and slashes, as Curator does. So two ids may become the same.
+// id replaces vertical bars and slashes with underscores, as Curator does. Two
+// different IDs can therefore give the same result.
 func (curatorNames) id(id string) string { return strings.NewReplacer("/", "_", "|", "_").Replace(id) }
 
 func (n curatorNames) parse(name string) (e entry, ok bool) {
@@ -118,9 +132,12 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 	return e, ok && layout.AllDigits(rest)
 }
 
-// first orders entries as Curator does. Those without an id or a delay go by
-// name. Those with an id go by number, together with those that have neither id
-// nor priority. Delayed ones come last, by their due time.
+// first finds the next job in the order that Curator uses:
+//
+//   - Entries with neither an ID nor a delay are ordered by name.
+//   - Entries with an ID are ordered by sequence number, together with the
+//     entries that have neither an ID nor a priority.
+//   - Delayed entries come last, ordered by due time.
 func (n curatorNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -166,7 +183,7 @@ func (n curatorNames) first(
 		best, err = h.firstWithID(ctx, curatorPrefix+curatorBar, noPriority, best, free)
 		return best, 0, err
 	}
-	// An entry with an id goes before all priorities.
+	// An entry with an ID comes before every entry that has a priority.
 	first, err := h.firstWithID(ctx, curatorPrefix+curatorBar, noPriority, entry{}, free)
 	if first.name != "" || err != nil {
 		return first, 0, err
@@ -192,15 +209,16 @@ func (n curatorNames) placeDeadLetter(id string, due time.Time) placement {
 	return placement{prio: noPriority, id: id}
 }
 
-// minDueDigits is the least length of a due time in hex.
+// minDueDigits is the minimum number of hex digits in a due time.
 const minDueDigits = 10
 
 func (n curatorNames) deadLetterMark(e entry) string {
 	if n.delays && e.due != 0 {
 		return fmt.Sprintf("%08X", e.due)
 	}
-	// A tool may have opened a CuratorDelay queue as Curator. A due time then
-	// looks like an id.
+	// A tool may have opened a CuratorDelay queue with the Curator layout. The
+	// due time in a name is then parsed as an ID, so also accept IDs that look
+	// like due times.
 	if strings.HasPrefix(e.id, deadLetterID) || layout.IsHex(e.id, max(len(e.id), minDueDigits)) {
 		return e.id
 	}
@@ -208,12 +226,15 @@ func (n curatorNames) deadLetterMark(e entry) string {
 }
 
 func (curatorNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
-	h.names = curatorNames{} // without delays, the layout reads a due time as an id, so withID finds both
+	// A dead letter's mark is either an ID or a due time. The layout without
+	// delays parses a due time as an ID, so withID finds both kinds.
+	h.names = curatorNames{}
 	return h.names.withID(ctx, h, mark)
 }
 
-// Curator frames the items of an entry: a version, for each item a mark, its
-// length and its bytes, and an end mark. Numbers are big-endian.
+// Curator stores one or more jobs (items) in an entry's data. The data begins
+// with a version number. Each item follows as itemMark, the item's length and
+// the item's bytes, and the data ends with itemsEnd. Numbers are big-endian.
 const (
 	itemsVersion = 0x00010001
 	itemMark     = 0x01
@@ -229,7 +250,8 @@ func (curatorNames) pack(items ...[]byte) []byte {
 	return append(b, itemsEnd)
 }
 
-// unpack accepts what Curator accepts: it ignores what follows the end mark.
+// unpack splits an entry's data into its items. Like Curator, it ignores any
+// bytes after the end marker.
 func (curatorNames) unpack(data string) (items []string, err error) {
 	rest := data
 	number := func() uint32 {

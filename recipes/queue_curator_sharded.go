@@ -15,43 +15,63 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ShardedQueue spreads jobs over several queues, its shards. It is needed only to
-// share PATH with Curator's QueueSharder. A Queue does not get slower with its
-// backlog, so there is no other reason for shards.
+// ShardedQueue is a job queue that spreads its jobs over several queues, called
+// shards. You need it only to share a path with Curator's QueueSharder.
+// Otherwise use a [Queue], which does not slow down as its backlog grows.
 //
-// Jobs of one shard are received in the order in which they were put, and those
-// of different shards in any order. As with Queue, one consumer receives a
-// message, [Message.Ack] removes it, and a consumer that dies loses its claims.
-// [Message.Nack] with a delay is refused with [zk.ErrBadArguments].
+//	mail := recipes.NewShardedQueue[string](m, "/app/mail")
+//	err := mail.Put(ctx, "ada@example.com")
+//	...
+//	err = mail.Work(ctx, 8, recipes.Retry[string]{}, send)
 //
-// Layout: PATH/queue-UUID for each shard, persistent, with the entries of a
-// Queue of layout Curator. Their claims are in PATH-locks/queue-UUID, because
-// QueueSharder takes every child of PATH for a shard. Its QueueAllocator has to
-// use that as lockPath. Other children of PATH are ignored.
+// Jobs in the same shard are received in the order in which they were added,
+// but there is no order between shards. As with Queue, each job is delivered to
+// one consumer at a time, [Message.Ack] removes it, and a consumer that crashes
+// loses its claims. Delays are not supported, so [Message.Nack] with a delay
+// fails with [zk.ErrBadArguments].
 //
-// Put looks at two shards and takes the one with fewer entries. If that one has
-// Threshold entries, it takes the shard with the fewest of all. If that is full
-// too, it adds a shard, until there are MaxShards. It does so in a transaction
-// with a guard that no other producer has added one meanwhile, so no leader is
-// needed. If a QueueSharder shares PATH, its leader adds shards too, and may go
-// beyond MaxShards. Shards stay when they are empty.
+// # Choosing a shard
 //
-// Cost: one write to put, and one more to add a shard; two to receive and
-// acknowledge, and two more for the first claim in a shard, which is refused
-// before the directory for it is made. Receiving looks at the shards one after
-// another, on this member. Share one ShardedQueue among the consumers of a
-// process: while they are idle, one of them has two watches for all, and a new
-// job wakes one goroutine on each member.
+// Put compares two shards, and adds the job to the one with fewer entries. If
+// that shard already has Threshold entries, Put uses the smallest of all
+// shards. If the smallest shard is full too, Put creates a new shard, unless
+// there are already MaxShards. Empty shards are not deleted.
+//
+// Producers need no leader to create shards, because the transaction that
+// creates a shard checks that no other producer has just created one. If a
+// QueueSharder shares the path, its leader also creates shards, and may exceed
+// MaxShards.
+//
+// # Cost
+//
+// Adding a job takes one write, plus one if a shard has to be created.
+// Receiving and acknowledging a job take two writes. The first claim in a shard
+// takes two more, because it fails until the shard's directory of claims has
+// been created. To find a job, a consumer checks the shards one after another
+// on this member.
+//
+// Share one ShardedQueue among the consumers in a process. While they are idle,
+// one of them then keeps two watches on behalf of all, and a new job wakes only
+// one goroutine on each member.
+//
+// # Sharing a queue with Curator
+//
+// Each shard is a persistent znode PATH/queue-UUID, which holds the entries of
+// a Queue in the Curator layout. ShardedQueue ignores other children of PATH.
+//
+// A shard's claims are in PATH-locks/queue-UUID, because QueueSharder treats
+// every child of PATH as a shard. QueueSharder's QueueAllocator must use that
+// path as the shard's lockPath.
 type ShardedQueue[T any] struct {
 	_ noCopy
 
 	Session   zk.SessionSource
 	Path      string
-	Codec     Codec[T] // default JSON
-	Threshold int      // entries in a shard before another is added; default 10,000
-	MaxShards int      // default 10
+	Codec     Codec[T] // defaults to JSON
+	Threshold int      // how many entries make a shard count as full; defaults to 10,000
+	MaxShards int      // the most shards that Put creates; defaults to 10
 
-	idle idleConsumers // the consumers that wait
+	idle idleConsumers // the consumers that are waiting for a job
 
 	mu     sync.Mutex           // guards the field below
 	shards map[string]*Queue[T] // by name
@@ -62,12 +82,13 @@ const (
 	defaultShards    = 10
 )
 
-// NewShardedQueue returns a sharded queue at path.
+// NewShardedQueue returns a ShardedQueue at the given path.
 func NewShardedQueue[T any](s zk.SessionSource, path string) *ShardedQueue[T] {
 	return &ShardedQueue[T]{Session: s, Path: path}
 }
 
-// onSession checks the options, and calls fn with a live session.
+// onSession validates the queue's fields, and then calls fn with a live
+// session.
 func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if min(q.Threshold, q.MaxShards) < 0 {
 		return badArgument(op, q.Path, "a negative Threshold or MaxShards")
@@ -77,15 +98,18 @@ func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *z
 
 func (q *ShardedQueue[T]) locks() string { return q.Path + layout.CuratorClaimsSuffix }
 
-// Put puts a job at the end of a shard. Errors: the codec's, ctx's, and those
-// of every write. [zk.MaybeApplied] tells you whether the job may be in the
-// queue.
+// Put adds a job to the end of one of the shards.
+//
+// It can return the codec's error, the context's error and the usual write
+// errors. If [zk.MaybeApplied] is true for the error, the job may have been
+// added anyway.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {
 	return q.onShard(ctx, func(shard *Queue[T]) error { return shard.Put(ctx, item) })
 }
 
-// Enqueue is [Queue.Enqueue] for one of the shards. A key deduplicates across all
-// shards. The options other than Key and Window are [zk.ErrBadArguments].
+// Enqueue adds a job to one of the shards, like [Queue.Enqueue]. A
+// deduplication key applies across all shards. Only the Key and Window options
+// are supported, and any other option fails with [zk.ErrBadArguments].
 func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
 	if opt.Delay > 0 {
 		return false, badArgument("enqueue", q.Path, "a sharded queue has no delays")
@@ -100,7 +124,7 @@ func (q *ShardedQueue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOption
 	return added, err
 }
 
-// onShard calls put with the shard that is to get a new job.
+// onShard chooses the shard for a new job, and calls put with that shard.
 func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T]) error) error {
 	return q.onSession(ctx, "put", func(s *zk.Session) error {
 		for {
@@ -111,13 +135,15 @@ func (q *ShardedQueue[T]) onShard(ctx context.Context, put func(shard *Queue[T])
 			if !noNode(err) && !errors.Is(err, zk.ErrGuard) {
 				return err
 			}
-			// A shard was removed or added. This member has now applied that, so choose again.
+			// Another client has removed or added a shard. This member has
+			// applied that change by now, so choose again.
 		}
 	})
 }
 
-// choose returns the shard to put a job into. The error is zk.ErrGuard if
-// another client has changed the shards.
+// choose returns the shard that a new job should be added to, and creates a
+// shard if necessary. It fails with zk.ErrGuard if another client has changed
+// the set of shards in the meantime.
 func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T], error) {
 	shards, children, err := q.list(ctx, s)
 	if err != nil {
@@ -158,8 +184,8 @@ func (q *ShardedQueue[T]) choose(ctx context.Context, s *zk.Session) (*Queue[T],
 	return q.named(name), nil
 }
 
-// list returns the shards as this member has them, and how many children the
-// directory has.
+// list returns the shards that this member knows of. It also returns the number
+// of children of the queue's znode, including children that are not shards.
 func (q *ShardedQueue[T]) list(ctx context.Context, s *zk.Session) (shards []*Queue[T], children int, err error) {
 	names, _, err := s.Children(ctx, q.Path)
 	if err != nil && !noNode(err) {
@@ -178,8 +204,9 @@ func isShardName(name string) bool {
 	return ok && layout.IsUUID(id)
 }
 
-// named returns the shard with a name. It returns the same Queue each time,
-// because that knows what its consumers are about to claim.
+// named returns the Queue for the shard with the given name. It returns the
+// same Queue each time, because a Queue tracks which entries its consumers are
+// about to claim.
 func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -200,16 +227,21 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 	return one
 }
 
-// Receive waits for a job in any of the shards, and claims it. Errors: ctx's;
-// that of a [*zk.Session] if it ends; [*DecodeError] for an entry that cannot be
-// decoded, which is reported once and then skipped; and those of every write.
-// After an error no claim is left.
+// Receive blocks until a job is available in any shard, and claims that job. If
+// Receive fails, it leaves no claim behind.
+//
+// Besides the usual write errors, it can return:
+//
+//   - The context's error.
+//   - The session's error, if Session is a [*zk.Session] and that session ends.
+//   - [*DecodeError] for an entry that cannot be decoded. Such an entry is
+//     reported once, and skipped from then on.
 func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, loneConsumer(forReceive))
 }
 
-// Work is [Queue.Work] for all shards. [Queue.Redrive] returns a dead letter to the
-// shard that it came from.
+// Work processes the jobs of all shards, like [Queue.Work]. If a job becomes a
+// dead letter, [Queue.Redrive] moves it back to the shard that it came from.
 func (q *ShardedQueue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {
@@ -236,7 +268,9 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 				m, err = shard.claimMarked(ctx, s, e, by, &q.idle)
 			}
 			if err != nil {
-				return repeatable(endOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
+				// Retrying on a new session is safe, because a claim is deleted
+				// with its session.
+				return repeatable(endOfWait(ctx, s, err))
 			}
 		}
 		return nil
@@ -244,8 +278,9 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 	return m, err
 }
 
-// pick finds and marks an entry that is free in one of the shards, beginning
-// with any. The shard is nil if there is none.
+// pick searches the shards for an available entry, starting at a random shard.
+// It marks the entry so that this process's other consumers skip it. The
+// returned shard is nil if no entry is available.
 func (q *ShardedQueue[T]) pick(ctx context.Context, s *zk.Session, kind consumerKind) (*Queue[T], entry, error) {
 	shards, _, err := q.list(ctx, s)
 	if err != nil || len(shards) == 0 {

@@ -13,19 +13,20 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// entry is what an entry's name says.
+// entry is the parsed name of an entry, which is the znode that stores a job.
 type entry struct {
 	name string
-	prio int // noPriority where its name has none
+	prio int // noPriority if the name has no priority
 	seq  int64
-	due  int64  // ms of the ensemble's time; 0: at once
+	due  int64  // the due time, in Unix milliseconds of the ensemble's time; 0 means no delay
 	id   string // escaped, as in the name
 }
 
-// keyAndID returns the order key and the id that Enqueue has given a job, still
-// escaped. In a name they are KEY,ID. An id of PutID has no comma.
+// keyAndID returns the order key and the ID that the job was given by Enqueue.
+// Both are still escaped. An entry's name stores them as KEY,ID. An ID from
+// PutID is not mistaken for them, because its escaped form has no comma.
 func (e entry) keyAndID() (key, id string) {
-	if !strings.HasPrefix(e.name, layout.EntryPrefix) { // in Curator's ids a comma means nothing
+	if !strings.HasPrefix(e.name, layout.EntryPrefix) { // a comma has no special meaning in Curator's IDs
 		return "", ""
 	}
 	return layout.SplitID(e.id)
@@ -39,24 +40,27 @@ func unescape(id string) string {
 	return id
 }
 
-// noPriority stands for the priority of a job that was put without one.
+// noPriority is the priority value of a job that was added without a priority.
 const noPriority = math.MinInt
 
-// entryDir is the directory of entries as a session sees it.
+// entryDir lists and searches a queue's directory of entries through one
+// session.
 type entryDir struct {
 	s     *zk.Session
 	path  string
 	names queueLayout
-	skip  *skipCache // entries that need not be looked at; nil: none
+	skip  *skipCache // entries that a scan can skip; may be nil
 
-	passed *int // if not nil, counts the entries that firstWithID has passed over
-	// maxScan, unless it is 0, bounds the scans of firstWithID, whose result
-	// may then not be the first. If it is set, skip must be nil.
+	passed *int // if not nil, counts the unrelated entries that firstWithID has skipped
+	// maxScan limits how many entries firstWithID scans, and 0 means no limit.
+	// With a limit, firstWithID may return an entry that is not really the
+	// first. If maxScan is set, skip must be nil.
 	maxScan int
 }
 
-// from yields the entries whose names follow after, in the order of their
-// names.
+// from calls fn for each entry whose name sorts after the given string, in name
+// order, until fn returns false. If h has a skipCache, from leaves out the
+// entries that earlier scans skipped and that have not changed since.
 func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) error {
 	begin := after
 	if h.skip != nil && h.skip.upto[begin] != "" {
@@ -89,8 +93,8 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 	return nil
 }
 
-// numbered yields the entries in the order of their sequence numbers, and not of
-// their names.
+// numbered calls fn for each entry until fn returns false. It visits the
+// entries in the order of their sequence numbers rather than their names.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	return forEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
 		e, ok := h.names.parse(zkpath.Base(z.Path))
@@ -98,12 +102,16 @@ func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 	})
 }
 
-// hasIDAt reports whether e has an id, no delay, and priority prio.
+// hasIDAt reports whether e has an ID, has priority prio, and has no delay.
 func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e.due == 0 }
 
-// firstWithID returns the first free entry with an id at priority prio, or best
-// if that is earlier. Such names sort by id, so it scans all entries by
-// sequence number. run sorts just before those names.
+// firstWithID returns the oldest entry that has an ID and priority prio, has no
+// delay, and is accepted by free. If best, the caller's candidate so far, is
+// older, it returns best instead.
+//
+// The names of entries with an ID sort by ID rather than by age, so firstWithID
+// has to scan all entries by sequence number. run is a string that sorts just
+// before those names.
 func (h entryDir) firstWithID(
 	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
 ) (entry, error) {
@@ -133,9 +141,9 @@ func (h entryDir) firstWithID(
 		}
 		name := zkpath.Base(z.Path)
 		e, ok := h.names.parse(name)
-		// In Curator's names the digits of a priority run into the sequence
-		// number, so such an entry may be listed out of order. It must not end
-		// the scan.
+		// In Curator's names, the digits of a priority are directly followed by
+		// the sequence number, so an entry with a priority may be listed out of
+		// order. Skip such an entry, so that it cannot end the scan early.
 		if prio == noPriority && e.prio != prio {
 			return true
 		}
@@ -160,7 +168,8 @@ func (h entryDir) firstWithID(
 	return best, err
 }
 
-// sampleWithID is firstWithID among the first maxScan names of the run.
+// sampleWithID is an approximation of firstWithID that considers only the first
+// h.maxScan entries whose names sort after run.
 func (h entryDir) sampleWithID(
 	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
 ) (entry, error) {
@@ -178,13 +187,16 @@ func (h entryDir) sampleWithID(
 	return best, err
 }
 
-// sooner returns the first free entry among e and those whose names differ from
-// e's only in the number. e is the first by name, and so has the lowest number
-// while all numbers have ten digits. Beyond that, an entry with fewer digits
-// sorts later but goes first. Such entries are few and soon consumed, so a
-// linear scan finds them.
+// sooner corrects the order of entries once sequence numbers have outgrown ten
+// digits. e is the first available entry by name. sooner returns the available
+// entry with the lowest sequence number, among e and the entries whose names
+// differ from e's only in that number.
+//
+// While all sequence numbers have ten digits, the result is e itself. After
+// that, an older entry with fewer digits can sort after e. There are few such
+// entries and they are soon consumed, so a linear scan is enough to find them.
 func (h entryDir) sooner(ctx context.Context, e entry, free func(entry) bool) (entry, error) {
-	shorter := int64(1e10) // the lowest number with as many digits as e's
+	shorter := int64(1e10) // the lowest number that has as many digits as e.seq
 	if e.seq < shorter {
 		return e, nil
 	}

@@ -9,21 +9,24 @@ import (
 	"github.com/zk/zk/internal/layout"
 )
 
-// storedEntry is an entry as it was read, with one of its items selected.
+// storedEntry holds an entry's znode as it was read, together with the related
+// znodes. An entry normally contains one job, but Curator can store several
+// jobs (items) in one entry, so storedEntry also records which item is
+// selected.
 type storedEntry struct {
 	zk.Znode
 	items   []string   // all items, or the whole data if its framing is invalid
 	invalid error      // why the framing is invalid, or nil
 	failure string     // the path of a dead letter's failure record, or ""
-	record  *jobRecord // of a job with an id, or nil
-	history *history   // of a job that was delayed after a delivery, or nil
-	acl     jobACL     // read only if the entry is to be created anew
+	record  *jobRecord // the record of a job that has an ID, or nil
+	history *history   // the history of a job that was delayed after a delivery, or nil
+	acl     jobACL     // loaded only if the entry will be deleted and created again
 
 	item []byte // the selected item
-	rest []byte // the other items as an entry; nil if there are none
+	rest []byte // the other items, encoded as an entry's data; nil if there are none
 }
 
-// selectItem returns the entry with item i selected.
+// selectItem returns a copy of e in which item i is selected.
 func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
 	e.item, e.rest = []byte(e.items[i]), nil
 	if len(e.items) > 1 {
@@ -38,11 +41,14 @@ func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
 	return e
 }
 
-// removal returns the operations that remove the selected item if the entry has
-// that version. They leave the job's record as it is.
+// removal returns the operations that remove the selected item from the queue.
+// They fail unless the entry has the given version. They do not touch the job's
+// jobRecord.
 func (e storedEntry) removal(version int32) []zk.Op {
 	steps := deleteOps(e.Path, zk.Token(e.Stat.Czxid), version)
-	if e.rest != nil { // the rest goes into a new znode, which wakes consumers and resets Deliveries
+	// Store the remaining items in a new znode instead of updating the entry.
+	// That wakes the consumers and resets the delivery count.
+	if e.rest != nil {
 		return append(steps, e.acl.create(e.Path, e.rest, zk.Persistent))
 	}
 	if e.failure != "" {
@@ -51,7 +57,9 @@ func (e storedEntry) removal(version int32) []zk.Op {
 	return append(steps, e.history.deleteOps()...)
 }
 
-// endOps is removal for a job that is over.
+// endOps returns the operations that remove a job permanently. In addition to
+// what removal does, they delete the job's jobRecord, and store the outcome end
+// if the job asked for it to be kept.
 func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	if e.record == nil {
 		return e.removal(version)
@@ -59,9 +67,10 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	return append(e.removal(version), e.record.endOps(end)...)
 }
 
-// cancel calls commit with the endOps of a job that an operator removes. If
-// there is no room for the outcome, it calls commit again with a smaller one,
-// and at last with none.
+// cancel removes a job on an operator's behalf, by calling commit with
+// operations that end the job as canceled. If a full tree or a quota leaves no
+// room for the job's outcome, cancel calls commit again with a smaller outcome,
+// and finally with no outcome.
 func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
 	end := outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)}
 	return writeWhatFits(e.outcomes(end), noRoom, func(end outcome, _ error) error {
@@ -69,25 +78,29 @@ func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
 	})
 }
 
-// refundOps returns the operations that keep the current delivery from counting
-// as an attempt. They raise the entry's Version and leave its data as it is,
-// which no other consumer minds.
+// refundOps returns the operations that refund the current delivery, so that it
+// does not use up one of the job's attempts. They rewrite the entry with the
+// same data, which raises its Version (see attemptsOf) and does not affect
+// other consumers.
 func (e storedEntry) refundOps() []zk.Op {
 	return []zk.Op{
 		zk.OpCheckCreated(e.Path, zk.Token(e.Stat.Czxid)), zk.OpSet(e.Path, []byte(e.Data), e.Stat.Version),
 	}
 }
 
-// attemptsOf returns how many of an entry's deliveries count as attempts. Each
-// delivery raises the entry's Cversion by two, and each refund its Version by
-// one.
+// attemptsOf returns how many attempts a job has used, given the Stat of its
+// entry. That is the number of deliveries minus the number of refunded
+// deliveries. Each delivery raises the entry's Cversion by two, and each refund
+// raises its Version by one.
 func attemptsOf(st zk.Stat) int { return max(deliveriesOf(st)-int(st.Version), 0) }
 
-// deliveriesOf returns how often an entry was delivered, also once its Cversion has
-// turned negative.
+// deliveriesOf returns how many times a job has been delivered, given the Stat
+// of its entry. The result is still correct after Cversion has overflowed and
+// become negative.
 func deliveriesOf(st zk.Stat) int { return int(uint32(st.Cversion) / 2) }
 
-// load reads an entry without decoding it, and selects its first item.
+// load reads an entry and its related znodes, and selects the entry's first
+// item. It does not decode the job.
 func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
 	if z, err = q.loadWithoutHistory(ctx, s, e); err == nil {
 		z.history, err = q.readHistory(ctx, s, e, z.Stat, 0)
@@ -103,14 +116,15 @@ func (q queueStore) loadWithoutHistory(ctx context.Context, s *zk.Session, e ent
 	return q.loadFrom(ctx, s, e, z.Znode)
 }
 
-// loadFrom is loadWithoutHistory for an entry whose znode has been read.
+// loadFrom is like loadWithoutHistory, for a caller that has already read the
+// entry's znode.
 func (q queueStore) loadFrom(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
 	z.Znode = read
 	z.items, z.invalid = q.names.unpack(z.Data)
 	if z.invalid != nil {
 		z.items = []string{z.Data}
 	}
-	if len(z.items) > 1 { // Removing one creates the entry anew.
+	if len(z.items) > 1 { // Removing one item creates the entry again, which needs the entry's ACL.
 		acl, _, err := s.GetACL(ctx, z.Path)
 		if err != nil {
 			return z, preferContextError(ctx, err)
@@ -136,8 +150,9 @@ func (q queueStore) loadFrom(ctx context.Context, s *zk.Session, e entry, read z
 	return z.selectItem(q.names, 0), nil
 }
 
-// decode decodes item i of an entry. The error is a *DecodeError. In Work, so
-// is a panic of the codec; other callers get the panic.
+// decode decodes item i of an entry. Any error that it returns is a
+// *DecodeError. If the codec panics, Work gets a *DecodeError too, whereas for
+// other callers the panic propagates.
 func (q *Queue[T]) decode(z storedEntry, i int, kind consumerKind) (item T, err error) {
 	switch {
 	case z.invalid != nil:
@@ -164,10 +179,13 @@ func (q *Queue[T]) read(
 	return q.decodeFirst(z, kind)
 }
 
-// decodeFirst returns the first item of an entry that decodes, so that a bad
-// item does not block the others that Curator has put beside it. An entry
-// without one stays in the tree (Q-S7). It is reported once, and after that it
-// is zk.ErrNoNode.
+// decodeFirst returns the first item of an entry that can be decoded, and
+// selects that item. One bad item therefore does not block other items that
+// Curator has stored in the same entry.
+//
+// If no item can be decoded, the entry stays in the queue (Q-S7). decodeFirst
+// returns the decoding error the first time that it sees such an entry, and
+// zk.ErrNoNode after that, so that the entry is reported only once.
 func (q *Queue[T]) decodeFirst(z storedEntry, kind consumerKind) (item T, _ storedEntry, err error) {
 	for i := range z.items {
 		one, failed := q.decode(z, i, kind)

@@ -15,14 +15,18 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// history is PATH/job-history/GROUP/job-SEQ, which holds what a job would lose when
-// a delay creates its entry anew (D78). Each delay replaces it, and the job's last
-// transaction deletes it. kazoo and earlier releases do neither, and a quota may
-// refuse it. So it may be missing, out of date, or an orphan.
+// history is the data of the znode PATH/job-history/GROUP/job-SEQ. Delaying a
+// job deletes its entry and creates a new one, which would lose the job's
+// enqueue time and last error, so the history znode stores them (D78).
+//
+// Each delay replaces the history, and the transaction that ends the job
+// deletes it. However, kazoo and earlier releases do neither, and a quota may
+// prevent the history from being written. A history can therefore be missing,
+// out of date, or left behind after its job has ended (an orphan).
 type history struct {
-	Entry    string `json:"entry"`           // the entry's name after that delay
-	Enqueued int64  `json:"enqueued"`        // in ms of the ensemble's time
-	Error    string `json:"error,omitempty"` // empty for a job with an id, whose record has it
+	Entry    string `json:"entry"`           // the entry's name after the latest delay
+	Enqueued int64  `json:"enqueued"`        // in Unix milliseconds of the ensemble's time
+	Error    string `json:"error,omitempty"` // empty for a job with an ID, whose jobRecord holds the error
 
 	Undecodable postponements `json:"undecodable,omitzero"`
 
@@ -30,11 +34,13 @@ type history struct {
 	created zk.Zxid
 }
 
-// maxHistoryError bounds the stored bytes of a history's error. In an outage every job
-// of a backlog has one, so long ones would fill the tree.
+// maxHistoryError limits the size in bytes of the error text in a history
+// znode. During an outage every job in the backlog stores an error, so long
+// errors would fill the tree.
 const maxHistoryError = 256
 
-// cutForHistory shortens an error until it fits, with the escapes of JSON.
+// cutForHistory truncates an error text so that it takes at most
+// maxHistoryError bytes after JSON escaping.
 func cutForHistory(text string) string {
 	const longestEscape = len(`\u003c`)
 	for keep := min(len(text), maxHistoryError); ; {
@@ -48,18 +54,19 @@ func cutForHistory(text string) string {
 	}
 }
 
-// historyGroup sorts the histories by the attempts of their jobs. Each group is a
-// directory, so counting it takes no scan, and no group can hide another.
+// historyGroup classifies history znodes by how many attempts their jobs have
+// used. Each group has its own directory, so that a group can be counted
+// without a scan, and a large group cannot crowd another group out of a sample.
 type historyGroup int
 
 const (
-	groupPostponed historyGroup = iota // no attempt
+	groupPostponed historyGroup = iota // the job has used no attempt
 	groupRetrying
 	groupFailing
 	historyGroups
 )
 
-const failingAttempts = 3 // fewer happen in a healthy queue
+const failingAttempts = 3 // fewer attempts than this are normal in a healthy queue
 
 func groupOf(attempts int) historyGroup {
 	if attempts >= failingAttempts {
@@ -76,17 +83,19 @@ func (q queueStore) historyPath(g historyGroup, e entry) string {
 	return fmt.Sprintf("%s/job-%010d", q.historyDir(g), e.seq)
 }
 
-// keepsHistory is false in Curator's layouts. A quota can refuse their claims, so
-// histories that fill it would stop the consumers.
+// keepsHistory reports whether the queue stores history znodes. It is false in
+// Curator's layouts, because a quota can reject claims there, and histories
+// that used up the quota would then stop the consumers.
 func (q queueStore) keepsHistory() bool { return q.names.hasClaims() }
 
 func parseHistory(z zk.Znode) *history {
 	h := &history{path: z.Path, created: z.Stat.Czxid}
-	_ = json.Unmarshal([]byte(z.Data), h) // One that cannot be decoded still goes with its job.
+	_ = json.Unmarshal([]byte(z.Data), h) // A history that cannot be decoded must still be deleted with its job.
 	return h
 }
 
-// deleteOps returns no operations if h is nil.
+// deleteOps returns the operations that delete the history znode, or no
+// operations if h is nil.
 func (h *history) deleteOps() []zk.Op {
 	if h == nil {
 		return nil
@@ -94,13 +103,18 @@ func (h *history) deleteOps() []zk.Op {
 	return deleteOps(h.path, zk.Token(h.created), zk.AnyVersion)
 }
 
-// readHistory returns nil if an entry has no history that s may read. own is 1 if st
-// counts the caller's own delivery, so that a first delivery costs no read.
+// readHistory returns the history of entry e, whose Stat is st. It returns nil
+// if the entry has no history that s is allowed to read.
+//
+// own must be 1 if st already counts the caller's own delivery of the job, and
+// otherwise 0. This lets readHistory recognise a job's first delivery, which
+// has no history and so needs no read.
 func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
 	if e.due == 0 || deliveriesOf(st) <= own || !q.keepsHistory() {
 		return nil, nil
 	}
-	// Attempts may have been added since it was written, as by a crash.
+	// Also look in the lower groups, because the job may have used more
+	// attempts since its history was written, for example if a worker crashed.
 	for g := groupOf(max(attemptsOf(st)-own, 0)); g >= 0; g-- {
 		z, err := peek(ctx, s, q.historyPath(g, e))
 		if err != nil && !noAuth(err) {
@@ -121,12 +135,14 @@ func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st 
 	return nil, nil
 }
 
-// predates reports whether h is older than the directory of the entries. The numbers
-// have begun anew since, so h is not about the job that has its number now.
+// predates reports whether h is older than the queue's directory of entries.
+// Sequence numbers restart when that directory is created again, so such a
+// history does not belong to the job that has the same sequence number now.
 func (h *history) predates(entries zk.Stat) bool { return h.created < entries.Czxid }
 
-// prepareHistory returns the operations that must precede the creation of a job's
-// history in a group.
+// prepareHistory returns the operations that must run before the history of
+// entry e is created in group g. They either delete a leftover znode at the
+// history's path, or create the group's directory if it is missing.
 func (q queueStore) prepareHistory(
 	ctx context.Context, s *zk.Session, g historyGroup, e entry, old *history,
 ) ([]zk.Op, error) {
@@ -140,7 +156,8 @@ func (q queueStore) prepareHistory(
 	case err != nil:
 		return nil, err
 	}
-	// Whoever may end a job must be able to delete its history, and nobody else.
+	// Give the group's directory the same ACL as the directory of entries, so
+	// that exactly those who may remove a job may also delete its history.
 	acl, _, err := s.GetACL(ctx, q.entries())
 	if layout.HidesHashes(acl) {
 		acl = nil
@@ -148,7 +165,7 @@ func (q queueStore) prepareHistory(
 	return makeDirOps(q.historyDir(g), acl), err
 }
 
-// enqueued returns when the job came into this queue.
+// enqueued returns the time at which the job was first added to this queue.
 func (e storedEntry) enqueued() time.Time {
 	if e.history == nil || e.history.Enqueued == 0 {
 		return e.Stat.Ctime

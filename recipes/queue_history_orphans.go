@@ -16,21 +16,24 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// An orphan is the history of a job that kazoo or an earlier release has ended.
+// An orphan is a history znode whose job no longer exists. Orphans are left
+// behind when kazoo or an earlier release finishes a job, because they do not
+// delete histories. These constants control the search for orphans.
 
 const (
-	maxHistorySample = 200 // histories in a sample
-	historyPage      = 20  // histories that are checked together; a page without an orphan ends a sample
+	maxHistorySample = 200 // the most histories in one sample
+	historyPage      = 20  // histories checked together; a sample ends at a page without orphans
 
-	sweepInterval = time.Minute // between the sweeps of a Work, while there are histories
-	nacksPerSweep = 16          // on average, outside Work
+	sweepInterval = time.Minute // the time between sweeps in Work, while histories exist
+	nacksPerSweep = 16          // outside Work, the average number of Nacks per sweep
 )
 
-// historySample describes some consecutive histories of a group.
+// historySample is the result of checking a range of consecutive history znodes
+// in one group for orphans.
 type historySample struct {
 	orphans []*history
 	live    int
-	next    string // the name after which the next sample begins; "" at the group's end
+	next    string // the name after which the next sample begins; "" at the end of the group
 }
 
 func (q queueStore) sampleHistories(
@@ -65,15 +68,17 @@ func (q queueStore) sampleHistories(
 	}
 }
 
-// hasJob reports false for an orphan.
+// hasJob reports whether the job that history h describes is still in the
+// queue.
 func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (found bool, err error) {
 	if e, ok := q.names.parse(h.Entry); ok {
 		if _, found, err := s.Exists(ctx, q.entryPath(e)); found || noAuth(err) {
 			return true, nil
 		}
 	}
-	// RunNow or an earlier release may have renamed it. A bare number sorts just
-	// before the entry that has it.
+	// RunNow or an earlier release may have renamed the entry, so search for it
+	// by sequence number. In this listing, the number alone sorts just before
+	// the entry that has that number.
 	seq, _ := zk.Sequence(h.path)
 	err = forEachSequentialAfter(ctx, s, q.entries(), fmt.Sprintf("%010d", seq), func(z zk.Znode) bool {
 		e, ok := q.names.parse(zkpath.Base(z.Path))
@@ -87,8 +92,10 @@ func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (foun
 	return !h.predates(dir), err
 }
 
-// countHistories returns the size of a group, without the orphans among its oldest.
-// If those are all orphans, it assumes that the others are too.
+// countHistories estimates how many histories in group g belong to existing
+// jobs. It checks a sample of the oldest histories, and subtracts the orphans
+// that it finds from the size of the group. If the whole sample consists of
+// orphans, it assumes that the rest of the group does too.
 func (q queueStore) countHistories(ctx context.Context, s *zk.Session, g historyGroup) (int, error) {
 	dir, _, err := s.Exists(ctx, q.historyDir(g))
 	if noAuth(err) {
@@ -104,14 +111,16 @@ func (q queueStore) countHistories(ctx context.Context, s *zk.Session, g history
 	return max(dir.NumChildren-len(found.orphans), 0), err
 }
 
-// historySweeper deletes orphans. The zero value is ready for use.
+// historySweeper deletes history znodes whose jobs no longer exist. The zero
+// value is ready for use.
 type historySweeper struct {
 	mu    sync.Mutex            // held during a sweep
-	after [historyGroups]string // where the last sweep has ended
+	after [historyGroups]string // for each group, the name at which the last sweep stopped
 }
 
-// sweep deletes the orphans in the next sample of each group, and reports whether
-// there were any. It ignores errors, because there will be another sweep.
+// sweep checks the next sample of histories in each group, and deletes those
+// whose jobs no longer exist. It reports whether it deleted any. It ignores
+// errors, because a later sweep will try again.
 func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q queueStore) (deleted bool) {
 	if !q.keepsHistory() || !w.mu.TryLock() {
 		return false
@@ -120,7 +129,9 @@ func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q queueStore)
 	for g := range historyGroups {
 		found, _ := q.sampleHistories(ctx, s, g, w.after[g])
 		w.after[g] = found.next
-		// One write each, because other processes may delete some of them first.
+		// Delete each history in a separate write, because other processes may
+		// delete some of them first, which would make a combined transaction
+		// fail.
 		errs := make([]error, len(found.orphans))
 		together(found.orphans, func(i int, h *history) { _, errs[i] = s.Txn(ctx, h.deleteOps()...) })
 		for _, err := range errs {
@@ -130,8 +141,9 @@ func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q queueStore)
 	return deleted
 }
 
-// keepSweeping sweeps until ctx is done. In a queue without histories it reads
-// nothing until delayed signals that there may be one.
+// keepSweeping periodically deletes orphaned history znodes until ctx is done.
+// If the queue has no histories, it stops reading until the delayed channel
+// signals that a job was delayed, and so may have a history now.
 func (q *Queue[T]) keepSweeping(ctx context.Context, delayed <-chan struct{}) error {
 	for {
 		var found bool

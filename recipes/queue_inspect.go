@@ -16,64 +16,89 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Job describes a job of a queue, as of the moment when it was listed.
+// Job describes one job in a queue. It is a snapshot from the moment when the
+// job was read.
 type Job[T any] struct {
 	// Name is the name of the job's znode. It changes when the job is retried
-	// with a delay. Items that Curator has put into one entry share it.
+	// with a delay. If Curator has stored several jobs in one znode, they all
+	// have the same Name.
 	Name  string
 	Value T      // the zero value if Data cannot be decoded
-	Data  []byte // as stored
+	Data  []byte // the job as it is stored
 
-	// These are the job's EnqueueOptions, for a dead letter those in its source.
+	// ID, OrderKey and Priority are the EnqueueOptions that the job was added
+	// with. For a dead letter, they are the options that the job had in its
+	// original queue.
 	ID, OrderKey string
 	Priority     int
 
 	Status JobStatus
-	Result []byte // Message.Result of a job that is done
+	Result []byte // for a job that is done, the Message.Result that was stored
 
-	Created time.Time // when it was enqueued, last retried with a delay, or dead-lettered
-	Due     time.Time // when a delayed job can be received; zero without a delay
-	Claimed bool      // a consumer has it
+	Created time.Time // when the job was enqueued, last retried with a delay, or made a dead letter
+	Due     time.Time // when a delayed job can be received; zero if the job has no delay
+	Claimed bool      // whether a consumer has claimed the job
 
-	// Runner names the consumer of a running job: the id of its member, or a
-	// client's host name, then a space and the id of its session. Started is when
-	// it claimed the job, which with Retry.Prefetch is before the function starts.
+	// Runner identifies the consumer of a running job. It consists of the ID of
+	// the consumer's member (or the host name of a client), a space, and the ID
+	// of the consumer's session.
+	//
+	// Started is when that consumer claimed the job. With Retry.Prefetch, this
+	// is earlier than the start of the handler.
 	Runner  string
 	Started time.Time
 
-	// Attempts counts the attempts so far, including a running one. For a dead
-	// letter it counts those in its source queue.
+	// Attempts is the number of attempts so far, including one that is running.
+	// For a dead letter, it is the number of attempts in the job's original
+	// queue.
 	Attempts int
-	// Error says why the job has last failed or could not be decoded. It is cut to
-	// 4 KiB for a dead letter or a job with an ID, and otherwise to at most 256 bytes.
-	// In Curator's layouts only a dead letter has one. Source is the path of the
-	// queue that a dead letter came from.
+	// Error is the reason why the job last failed or could not be decoded. It
+	// is truncated to 4 KiB for a dead letter or a job with an ID, and to at
+	// most 256 bytes for other jobs. In Curator's layouts, only dead letters
+	// have an Error.
+	//
+	// Source is the path of the queue that a dead letter came from.
 	Error, Source string
 
-	// Enqueued is when the job was enqueued or redriven, for a dead letter into its
-	// source. In layout Kazoo it stays the same through retries and snoozes. RunNow
-	// resets it for a job that no worker has had yet.
+	// Enqueued is when the job was added to the queue, by a producer or by
+	// Redrive. For a dead letter, it is when the job was added to its original
+	// queue.
+	//
+	// In the Kazoo layout, Enqueued does not change when the job is retried or
+	// snoozed. RunNow resets it only for a job that has never been delivered to
+	// a worker.
 	Enqueued time.Time
 }
 
-// Jobs yields the jobs whose names sort after after, in that order; "" starts
-// with the first. That is not always the order of delivery. It claims nothing,
-// and takes a few reads a job. Jobs that come or go meanwhile may or may
-// not be listed.
+// Jobs returns an iterator over the queue's jobs, sorted by [Job.Name], which
+// is not always the order of delivery. The listing begins with the first name
+// that sorts after the argument after. Pass "" to list all jobs.
 //
-// A job that cannot be decoded is yielded together with a [*DecodeError], and the
-// listing continues. Any other error ends it: those of every read.
+// Jobs does not claim anything, and takes a few reads per job. A job that is
+// added or removed during the iteration may or may not be listed.
+//
+// If a job cannot be decoded, the iterator yields the job together with a
+// [*DecodeError], and continues. It can also yield the usual read errors, which
+// end the iteration.
 func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], error] {
 	return q.JobsByStatus(ctx, "", after)
 }
 
-// JobsByStatus is [Queue.Jobs] for those that are [JobWaiting], [JobDelayed], [JobScheduled],
-// [JobRetrying], [JobRunning] or, as dead letters, [JobFailed]; "" is for all. Finding
-// the running jobs costs the same behind any backlog. For the others it passes
-// over the names of all jobs, and to tell scheduled from retrying ones it may read
-// all jobs once, by pages. A client finds the retries among over 10,000 jobs without
-// that, but may then miss those that an earlier release has delayed, or a worker at a
-// quota. Error: [zk.ErrBadArguments] for another status.
+// JobsByStatus is like [Queue.Jobs], but lists only the jobs with the given
+// status: [JobWaiting], [JobDelayed], [JobScheduled], [JobRetrying],
+// [JobRunning], or [JobFailed] for dead letters. An empty status lists all
+// jobs. For any other status, the iterator yields [zk.ErrBadArguments].
+//
+// # Cost
+//
+// The cost of listing running jobs does not depend on the size of the backlog.
+// For the other statuses, JobsByStatus scans the names of all jobs. To tell
+// scheduled jobs from retrying jobs, it may also read every job once, a page at
+// a time.
+//
+// On a client, JobsByStatus does not read every job to find the retrying jobs
+// in a queue of more than 10,000 jobs. In such a queue it may miss retries that
+// were delayed by an earlier release, or by a worker that had reached a quota.
 func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after string) iter.Seq2[Job[T], error] {
 	return func(yield func(Job[T], error) bool) {
 		s, err := q.session(ctx, "list jobs")
@@ -105,11 +130,12 @@ func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after str
 	}
 }
 
-// maxReadTogether is how many jobs share a client's round trips.
+// maxReadTogether is how many jobs a client reads concurrently, so that the
+// reads share round trips.
 const maxReadTogether = 64
 
-// yieldJobs yields the jobs of some entries, if they have the status. It reports
-// whether the listing goes on.
+// yieldJobs reads the entries in page, and yields their jobs if they have the
+// given status. It reports whether the iteration should continue.
 func (q *Queue[T]) yieldJobs(
 	ctx context.Context, s *zk.Session, page []entry, status JobStatus, yield func(Job[T], error) bool,
 ) bool {
@@ -138,12 +164,15 @@ func (q *Queue[T]) yieldJobs(
 	return true
 }
 
-// maxListedByName is how many delayed entries candidates yields without a look at
-// their attempts. That is often enough for a page of the console.
+// maxListedByName is how many delayed entries the candidates method lists by
+// name alone, before it switches to filtering all remaining entries by attempt
+// count. This many entries are often enough to fill a page of the console.
 const maxListedByName = 4 * maxReadTogether
 
-// candidates calls fn with the entries after after that may have a status, by name,
-// until it returns false.
+// candidates calls fn for each entry that may have the given status, until fn
+// returns false. It visits the entries in name order, beginning with the first
+// name that sorts after the argument after. The caller must still check each
+// entry's actual status.
 func (q queueStore) candidates(
 	ctx context.Context, s *zk.Session, status JobStatus, after string, fn func(entry) bool,
 ) error {
@@ -182,11 +211,15 @@ func (q queueStore) candidates(
 	return err
 }
 
-// maxScannedByClient is how many entries a client reads to find the retries among them.
+// maxScannedByClient is the largest queue, in entries, that a client scans
+// completely to find the retrying jobs.
 const maxScannedByClient = 10_000
 
-// namesByAttempts calls fn with the entries whose attempts allow a status. It prefers
-// a scan to the histories, which a retry may lack.
+// namesByAttempts calls fn with the names of the entries whose attempt count is
+// consistent with the given status. It normally scans all entries. Only a
+// client that looks for retries in a very large queue lists the history znodes
+// instead. Listing histories is less reliable, because a retried job may have
+// no history.
 func (q queueStore) namesByAttempts(ctx context.Context, s *zk.Session, status JobStatus, fn func(string)) error {
 	dir, _, err := s.Exists(ctx, q.entries())
 	if status != JobRetrying || !q.keepsHistory() || s.Member() != nil || dir.NumChildren <= maxScannedByClient {
@@ -206,7 +239,8 @@ func (q queueStore) namesByAttempts(ctx context.Context, s *zk.Session, status J
 	return err
 }
 
-// has reports whether status selects the job.
+// has reports whether the job matches a status filter. The empty status matches
+// every job.
 func (j *Job[T]) has(status JobStatus) bool {
 	if status.delayed() {
 		return j.Status == JobDelayed && status.allows(j.Attempts)
@@ -214,7 +248,8 @@ func (j *Job[T]) has(status JobStatus) bool {
 	return status == "" || j.Status == status
 }
 
-// mayHave reports false if an entry's name shows that it does not have a status.
+// mayHave reports whether entry e could have the given status, judging by its
+// name alone.
 func (q queueStore) mayHave(e entry, status JobStatus, now time.Time) bool {
 	switch status {
 	case JobWaiting:
@@ -227,7 +262,9 @@ func (q queueStore) mayHave(e entry, status JobStatus, now time.Time) bool {
 	return true
 }
 
-// describe returns what the jobs of an entry have in common.
+// describe reads an entry, and returns a Job with all fields that apply to the
+// entry as a whole. It leaves Data and Value unset, because an entry can
+// contain several jobs.
 func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Job[T], z storedEntry, err error) {
 	if z, err = q.store().load(ctx, s, e); err != nil {
 		return job, z, err
@@ -245,7 +282,7 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 		return job, z, err
 	}
 	if job.Claimed {
-		claim, err := peek(ctx, s, q.store().claimPath(e)) // it may be gone by now
+		claim, err := peek(ctx, s, q.store().claimPath(e)) // the claim may have been deleted by now
 		if err != nil && !noAuth(err) {
 			return job, z, err
 		}
@@ -268,15 +305,21 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 	return job, z, err
 }
 
-// isClaimOf reports whether a claim, which may be missing, is for that entry.
-// The claim of a canceled job outlives its entry. The numbers of an empty queue
-// begin anew, so a later job with that id can get the same name.
+// isClaimOf reports whether a claim belongs to the entry with the same name,
+// given the Stats of both. It returns false if the claim does not exist.
+//
+// The name alone is not proof. When a running job is canceled, its entry is
+// deleted before its claim. Sequence numbers restart in an empty queue, so a
+// newer job with the same ID can then get the name of the old claim.
 func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
 
-// progress reports whether an entry is claimed, and its attempts. Both were
-// true at one moment after the caller read loaded, the entry's Stat. The error
-// is zk.ErrNoNode if the entry is gone. Its claim is then gone too, so the job
-// would otherwise seem to be waiting.
+// progress returns whether entry e is claimed, and how many attempts it has
+// used. loaded is the entry's Stat as the caller read it. The two results are
+// consistent: both were true at the same moment, after the caller's read.
+//
+// progress fails with zk.ErrNoNode if the entry has been deleted. Without this
+// check, a job that has just finished would appear to be waiting, because its
+// claim has been deleted too.
 func (q queueStore) progress(
 	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
 ) (claimed bool, attempts int, err error) {
@@ -290,17 +333,20 @@ func (q queueStore) progress(
 		return false, 0, err
 	case st.Czxid != loaded.Czxid:
 		return false, 0, noJob("get job", q.entryPath(e))
-	case st.Cversion != loaded.Cversion: // it was claimed between the reads
+	case st.Cversion != loaded.Cversion: // the job was claimed between the two reads
 		return true, max(attemptsOf(st), 1), nil
-	case isClaimOf(claim, st): // st may include a refund that came after the claim was read
+	case isClaimOf(claim, st): // use loaded, because st may include a refund made after the claim was read
 		return true, attemptsOf(loaded), nil
 	}
 	return false, attemptsOf(st), nil
 }
 
-// Delete removes the job with that [Job.Name] without running it. It is one
-// write. Errors: [zk.ErrNoNode] if the job is not in the queue; [ErrNotAcquired] if
-// it is claimed; and those of every write.
+// Delete removes the job with the given [Job.Name] from the queue, without
+// running it. It takes one write.
+//
+// Delete returns [zk.ErrNoNode] if the job is not in the queue, and
+// [ErrNotAcquired] if a consumer has claimed the job. It can also return the
+// usual write errors.
 func (q *Queue[T]) Delete(ctx context.Context, name string) error {
 	return q.onSession(ctx, "delete job", func(s *zk.Session) error {
 		named, err := parseJobNames(q.names(), "delete job", q.Path, []string{name})
@@ -338,11 +384,14 @@ func noJob(op, path string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrNoNode, Err: errNoJob}
 }
 
-// outOfReach reports whether err says that a job is gone, renamed or claimed.
+// outOfReach reports whether err means that a job cannot be changed because it
+// has been removed, renamed or claimed.
 func outOfReach(err error) bool { return errors.Is(err, errNoJob) || errors.Is(err, ErrNotAcquired) }
 
-// removeEntry calls commit with the operations that remove a whole entry unless
-// it is claimed, and again if the entry has changed meanwhile.
+// removeEntry removes an unclaimed entry with all of its items. It reads the
+// entry and calls commit with the operations that remove it, and commit must
+// run them in a transaction. If the entry changed in between, removeEntry
+// starts again. It fails with ErrNotAcquired if the entry is claimed.
 func (q queueStore) removeEntry(
 	ctx context.Context, s *zk.Session, op string, e entry, commit func(z storedEntry, removal []zk.Op) error,
 ) error {

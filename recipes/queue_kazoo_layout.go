@@ -17,11 +17,11 @@ const (
 	defaultPriority = 100
 	maxPriority     = 999
 	maxIDBytes      = 512
-	maxDue          = 9_999_999_999_999 // in the year 2286; more digits would sort wrongly
+	maxDue          = 9_999_999_999_999 // the latest due time, in the year 2286; more digits would sort incorrectly
 )
 
-// kazooNames is the layout of kazoo's LockingQueue, with our additions. See
-// layout.Entry for its names.
+// kazooNames is the layout of kazoo's LockingQueue, extended with due times and
+// IDs. layout.Entry describes the names of its entries.
 type kazooNames struct{}
 
 func (kazooNames) dirs(path string) (entries, claims string) {
@@ -47,7 +47,8 @@ func (kazooNames) prefix(p placement, _ time.Time) (string, error) {
 	return e.Prefix(), nil
 }
 
-// id escapes =, which marks an id's end.
+// id escapes an ID for use in an entry's name. It also escapes "=", because
+// that character marks the end of the ID in the name.
 func (kazooNames) id(id string) string { return strings.ReplaceAll(layout.Escape(id), "=", "%3D") }
 
 func dueMillis(due time.Time) int64 {
@@ -65,10 +66,13 @@ func (kazooNames) parse(name string) (entry, bool) {
 	return entry{name: name, prio: e.Priority, seq: e.Seq, due: e.Due, id: e.ID}, true
 }
 
-// first orders by priority, then by the time since which an entry has waited,
-// then by number. Its cost grows with the number of claimed entries, not with
-// the length of the queue. The exception is a priority with ids: earlier entries
-// without one are then skipped one by one, until a skipCache remembers them.
+// first finds the next job. It orders entries by priority, then by how long
+// they have been waiting, and then by sequence number.
+//
+// Its cost grows with the number of claimed entries, not with the length of the
+// queue. The exception is a priority in which some entries have an ID. Finding
+// the oldest of them means skipping the older entries without an ID one by one,
+// until a skipCache remembers those entries.
 func (n kazooNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -84,7 +88,9 @@ func (n kazooNames) first(
 	}
 }
 
-// best finds the first entry of a priority.
+// best finds the first available entry that has the priority best.prio, and
+// stores it in *best. If it meets a delayed entry that is not due yet, it
+// lowers *next to that entry's due time.
 func (kazooNames) best(
 	ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool,
 ) error {
@@ -142,9 +148,12 @@ func (kazooNames) best(
 	return err
 }
 
-// older returns the entry that has waited longer; one of them may be missing.
-// An entry waits once it exists and is due. A retry keeps its number, so by
-// number it would overtake newer jobs again and again.
+// older returns whichever of two entries has been waiting longer. One of them
+// may be the zero entry. An entry counts as waiting from the time when it both
+// exists and is due.
+//
+// Comparing sequence numbers would be unfair: a retried job keeps its number,
+// so it would overtake newer jobs on every retry.
 func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error) {
 	if plain.name == "" || delayed.name == "" {
 		return cmp.Or(plain, delayed), nil
@@ -153,7 +162,7 @@ func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error
 	for i, e := range [...]entry{plain, delayed} {
 		st, found, err := h.s.Exists(ctx, zkpath.Join(h.path, e.name))
 		if !found || err != nil {
-			return e, err // if e is gone, the attempt to claim it fails, and the next scan finds its successor
+			return e, err // if e was deleted, claiming it fails, and the next scan finds another entry
 		}
 		since[i] = max(e.due, st.Ctime.UnixMilli())
 	}
@@ -163,7 +172,9 @@ func (h entryDir) older(ctx context.Context, plain, delayed entry) (entry, error
 	return plain, nil
 }
 
-// withID scans the delayed entries one by one, because they sort by due time.
+// withID returns the entries that have the given ID. It has to check the
+// delayed entries one by one, because their names sort by due time rather than
+// by ID.
 func (kazooNames) withID(ctx context.Context, h entryDir, id string) (found []entry, err error) {
 	for after := ""; ; {
 		head := entry{}
@@ -207,7 +218,8 @@ func (n kazooNames) withMark(ctx context.Context, h entryDir, mark string) ([]en
 	return n.withID(ctx, h, mark)
 }
 
-// pack adds no framing: an entry is one item.
+// pack returns the item unchanged, because in this layout an entry holds
+// exactly one job.
 func (kazooNames) pack(items ...[]byte) []byte { return items[0] }
 
 func (kazooNames) unpack(data string) ([]string, error) { return []string{data}, nil }

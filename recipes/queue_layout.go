@@ -9,64 +9,74 @@ import (
 	"github.com/zk/zk"
 )
 
-// placement holds what determines a new entry's position in the queue.
+// placement holds the properties of a new job that are encoded in its entry's
+// name, and that determine its position in the queue.
 type placement struct {
 	prio int
-	due  time.Time // zero: at once
-	id   string    // escaped, as in a name; "": none
+	due  time.Time // zero means no delay
+	id   string    // escaped, as in a name; "" means no ID
 }
 
-// queueLayout defines the names of a queue's entries, their order, and their
-// data format.
+// queueLayout hides the differences between kazoo's and Curator's ways of
+// storing a queue. It defines how entries (the znodes that store jobs) are
+// named and ordered, and the format of their data.
 type queueLayout interface {
-	// dirs returns the directories of the entries of the queue at path, and of the claims.
+	// dirs returns the directory of entries and the directory of claims for the
+	// queue at path.
 	dirs(path string) (entries, claims string)
 
-	// sideDir returns the path of a further directory of the queue at path.
+	// sideDir returns the path of an auxiliary directory of the queue at path,
+	// such as the directory of deduplication keys.
 	sideDir(path, name string) string
 
-	// hasClaims reports whether the ensemble can choose the jobs. A limit, a
-	// pause and order keys need that.
+	// hasClaims reports whether the ensemble can choose jobs for consumers in
+	// this layout (see zk.OpClaim). Concurrency limits, pausing and order keys
+	// all depend on that.
 	hasClaims() bool
 
-	// hasJobOptions reports whether a name can hold the ID, OrderKey and Priority
-	// of EnqueueOptions.
+	// hasJobOptions reports whether an entry's name can hold the ID, OrderKey
+	// and Priority of EnqueueOptions.
 	hasJobOptions() bool
 
-	// hasDelays reports whether a name can hold a due time.
+	// hasDelays reports whether an entry's name can hold a due time.
 	hasDelays() bool
 
-	// missing returns the create mode for a missing directory: zk.Parents to
-	// create it with its first child, or 0 if it must be created beforehand as
-	// a persistent znode.
+	// missing returns the create mode that deals with a missing directory when
+	// an entry or a claim is created. It is zk.Parents if the directory can be
+	// created together with its first child, and 0 if the directory must be
+	// created beforehand as a persistent znode.
 	missing() zk.CreateMode
 
 	// prefix returns the name of a new entry, without its sequence number. It
 	// fails if the layout cannot express p.
 	prefix(p placement, now time.Time) (string, error)
 
-	// id escapes an id for use in a name.
+	// id escapes an ID for use in an entry's name.
 	id(id string) string
 
-	// parse reports false for a name that is not an entry. Consumers skip
-	// those.
+	// parse parses the name of an entry. It returns false if the name is not
+	// that of an entry, and consumers skip such znodes.
 	parse(name string) (entry, bool)
 
-	// first returns the first entry that is due now and free, and otherwise when
-	// the next one is due.
+	// first returns the first entry, in delivery order, that is due and for
+	// which free returns true. If there is no such entry, best has an empty
+	// name, and next is the time in Unix milliseconds when the next delayed
+	// entry becomes due, or 0.
 	first(ctx context.Context, h entryDir, now time.Time, free func(entry) bool) (best entry, next int64, err error)
 
-	// withID returns the entries that have an id.
+	// withID returns the entries that have the given escaped ID.
 	withID(ctx context.Context, h entryDir, id string) ([]entry, error)
 
-	// placeDeadLetter returns the placement of a dead letter. Its name gets a
-	// mark, which is id or else due.
+	// placeDeadLetter returns the placement for a new dead letter. A dead
+	// letter's name contains a mark that links it to the znode with its error.
+	// The mark is id, or due in a layout that does not support IDs.
 	placeDeadLetter(id string, due time.Time) placement
 
-	// deadLetterMark returns that mark, or "" if e is no dead letter.
+	// deadLetterMark returns the mark that placeDeadLetter put in e's name, or
+	// "" if e is not a dead letter.
 	deadLetterMark(e entry) string
 
-	// withMark returns the dead letters that have a mark.
+	// withMark returns the dead letters whose names contain the given mark.
 	withMark(ctx context.Context, h entryDir, mark string) ([]entry, error)
 
 	// pack encodes items as an entry's data, and unpack decodes it.

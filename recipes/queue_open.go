@@ -11,17 +11,20 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// OpenQueue returns the queue at path for a tool that does not know the type of
-// its jobs. Jobs are the stored bytes. path may also be a shard of a
-// [ShardedQueue].
+// OpenQueue returns the queue at path, for tools that do not know the type of
+// its jobs. Each job is represented by its stored bytes. path may also be one
+// shard of a [ShardedQueue]. OpenQueue writes nothing.
 //
-// A layout of 0 means the one that the queue's znodes show, or Kazoo if there
-// are none. Znodes do not tell Curator from [CuratorDelay], so name the latter.
-// The queue has no MaxItems, because that is not stored.
+// If layout is 0, OpenQueue detects the layout from the queue's znodes, and
+// uses Kazoo if there are no znodes. It cannot distinguish Curator from
+// [CuratorDelay], so pass CuratorDelay explicitly for such a queue.
 //
-// It only reads. Errors: [ErrMismatch] if the znodes show another layout, or if
-// path is a ShardedQueue or the entries directory of a queue; and those of
-// every read.
+// The returned Queue has no MaxItems, because that limit is not stored in the
+// tree.
+//
+// OpenQueue returns [ErrMismatch] if the queue's znodes are in a different
+// layout than the one given, or if path is a whole ShardedQueue or a queue's
+// directory of entries. It can also return the usual read errors.
 func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout Layout) (*Queue[[]byte], error) {
 	q := &Queue[[]byte]{Session: src, Path: path, Codec: Raw{}, Layout: layout}
 	s, err := q.session(ctx, "open queue")
@@ -45,7 +48,8 @@ func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout La
 	return q, nil
 }
 
-// storedLayout returns Kazoo or Curator, or 0 if no znode shows which.
+// storedLayout detects a queue's layout from its znodes. It returns Kazoo or
+// Curator, or 0 if no znode reveals the layout.
 func storedLayout(ctx context.Context, s *zk.Session, queue string) (Layout, error) {
 	if isShardName(zkpath.Base(queue)) {
 		return Curator, nil

@@ -13,22 +13,26 @@ import (
 	"github.com/zk/zk"
 )
 
-// Put adds a job at the end of the queue, as [Queue.Enqueue] does without options. In
-// layout Kazoo the job has priority 100. If the queue is full, it waits for room
-// until ctx is done. Errors: the codec's, ctx's, and those of every write;
-// [ErrMismatch] if the queue is full of znodes that are not jobs. [zk.MaybeApplied]
-// tells you whether the job may be in the queue.
+// Put adds a job to the end of the queue, like [Queue.Enqueue] without options.
+// In the Kazoo layout, the job is stored with priority 100. If the queue is
+// full, Put blocks until there is room or ctx is done.
+//
+// Put returns [ErrMismatch] if the queue is filled by znodes that are not jobs.
+// It can also return the codec's error, the context's error and the usual write
+// errors. If [zk.MaybeApplied] is true for the error, the job may have been
+// added anyway.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
 }
 
-// PutPriority adds a job with a priority from 0 to 999. Lower ones go first.
+// PutPriority adds a job with a priority from 0 to 999. Jobs with lower numbers
+// are delivered first.
 //
-// It is needed only for a queue that you share with Curator. Otherwise use
-// [EnqueueOptions.Priority].
+// You need PutPriority only for a queue that you share with Curator. Otherwise
+// use [EnqueueOptions.Priority].
 //
-// Errors: those of [Queue.Put], and [zk.ErrBadArguments] in layout [CuratorDelay], which
-// has no priorities.
+// It returns the same errors as [Queue.Put]. In the [CuratorDelay] layout,
+// which does not support priorities, it fails with [zk.ErrBadArguments].
 func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	if prio < 0 || prio > maxPriority {
 		return badArgument("put", q.Path, fmt.Sprintf("priority %d is not between 0 and %d", prio, maxPriority))
@@ -36,9 +40,9 @@ func (q *Queue[T]) PutPriority(ctx context.Context, item T, prio int) error {
 	return q.put(ctx, placement{prio: prio}, item)
 }
 
-// PutAt is [Queue.Put] for a job that cannot be received before a time, by the
-// ensemble's clock ([zk.Session.Now]). Error: [zk.ErrBadArguments] in layout
-// Curator, which has no delays.
+// PutAt is like [Queue.Put], but the job cannot be received until the
+// ensemble's time ([zk.Session.Now]) has reached notBefore. In the Curator
+// layout, which does not support delays, PutAt fails with [zk.ErrBadArguments].
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of time.Until(notBefore).
 func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error {
@@ -48,8 +52,9 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 	return q.put(ctx, placement{prio: noPriority, due: notBefore}, item)
 }
 
-// PutAfter is [Queue.PutAt] for a time d from now. With a d of 0 or less the job is due
-// at once, but still counts as one with a delay. Errors: those of PutAt.
+// PutAfter is like [Queue.PutAt] with a time that is d from now, and returns
+// the same errors. If d is zero or negative, the job is due immediately, but is
+// still treated as a job with a delay.
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of d.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
@@ -63,14 +68,15 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 	return q.PutAt(ctx, item, delayStart(s).Add(d))
 }
 
-// PutID adds a job that [Queue.Remove] can find by its id. An id has 1 to 512 bytes,
-// and need not be unique. [Queue.Cancel] and [Queue.Job] do not find such an id.
+// PutID adds a job with an ID, so that [Queue.Remove] can delete the job later.
+// The ID must be 1 to 512 bytes long, and does not have to be unique.
+// [Queue.Cancel] and [Queue.Job] cannot find jobs by this kind of ID.
 //
-// It is needed only for a queue that you share with Curator. Otherwise use
+// You need PutID only for a queue that you share with Curator. Otherwise use
 // [EnqueueOptions.ID].
 //
-// Errors: those of [Queue.Put], and [zk.ErrBadArguments] in layout [CuratorDelay], which
-// has no ids.
+// It returns the same errors as [Queue.Put]. In the [CuratorDelay] layout,
+// which does not support IDs, it fails with [zk.ErrBadArguments].
 func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	if id == "" || len(id) > maxIDBytes {
 		return badArgument("put", q.Path, fmt.Sprintf("an id has 1 to %d bytes", maxIDBytes))
@@ -82,20 +88,27 @@ func (q *Queue[T]) PutID(ctx context.Context, item T, id string) error {
 	return q.put(ctx, p, item)
 }
 
-// PutAll puts jobs in one transaction, next to each other: all or none. There
-// may be as many as a transaction has room for ([zk.Config.MaxTxnOps]). Errors:
-// those of [Queue.Put], and [zk.ErrBadArguments] for more jobs than MaxItems. Without
-// jobs it does nothing.
+// PutAll adds several jobs atomically, so that either all or none of them are
+// added, and they are adjacent in the queue. The jobs must fit in one
+// transaction (see [zk.Config.MaxTxnOps]). PutAll does nothing if there are no
+// items.
+//
+// It returns the same errors as [Queue.Put], and [zk.ErrBadArguments] if there
+// are more items than MaxItems.
 func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
 	return q.put(ctx, placement{prio: noPriority}, items...)
 }
 
-// PutOps returns the operations of [Queue.PutAll], for a transaction of your own.
-// [Queue.EnqueueOps] also takes options.
+// PutOps returns the operations that [Queue.PutAll] would run, so that you can
+// add jobs as part of your own transaction. To give the jobs options, use
+// [Queue.EnqueueOps].
 //
-// If MaxItems is set, the first operation is a guard that there is room. Then comes
-// one create for each job. In Curator's layouts it creates PATH as a container if
-// it is missing, but Curator's programs want one that stays.
+// The result contains one create operation per job. If MaxItems is set, they
+// are preceded by a guard that fails the transaction unless the queue has room.
+//
+// In Curator's layouts, the operations create a missing PATH as a container,
+// which is deleted after it has been empty for a while. Programs that use
+// Curator expect PATH to be a persistent znode.
 func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	names := q.names()
 	if names == nil {
@@ -119,12 +132,16 @@ func (q *Queue[T]) steps(log *slog.Logger, prefix string, missing zk.CreateMode,
 	return q.store().createOps(prefix, missing, encoded...), nil
 }
 
-// Encode returns what the queue's codec makes of item, with the warning of [JSON]. It is for
-// code that stores a job elsewhere first, as an outbox does, and needs no session and no
-// quorum. Errors: the codec's.
+// Encode encodes item with the queue's codec, and returns the bytes or the
+// codec's error. Use it in code that stores a job somewhere else before
+// enqueuing it, such as an outbox. It needs neither a session nor a quorum.
+//
+// Like the methods that add a job, Encode logs a warning if [JSON] drops all of
+// a struct's data.
 func (q *Queue[T]) Encode(item T) ([]byte, error) { return q.encode(q.logger(), item) }
 
-// logger is for calls that must not open a session. It is nil unless Session is one already.
+// logger returns the logger for calls that must not open a session. It returns
+// nil unless q.Session is itself a *zk.Session.
 func (q *Queue[T]) logger() *slog.Logger {
 	if s, _ := q.Session.(*zk.Session); s != nil {
 		return s.Logger()
@@ -141,7 +158,7 @@ func (q *Queue[T]) encode(log *slog.Logger, item T) ([]byte, error) {
 	switch codec := codec.(type) {
 	case JSON[T]:
 		warnIfEmptyJSON(log, q.Path, item, data)
-	case interface{ JSONArgs(job T) any }: // that of package jobs
+	case interface{ JSONArgs(job T) any }: // the codec of package jobs
 		warnIfEmptyJSON(log, q.Path, codec.JSONArgs(item), data)
 	}
 	return data, nil
@@ -164,7 +181,8 @@ func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	})
 }
 
-// placeOps returns the operations for insert that add jobs at p.
+// placeOps encodes items, and returns the operations that add them as jobs with
+// placement p. Pass the result to insert.
 func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, error) {
 	prefix, err := q.names().prefix(p, s.Now())
 	if err != nil {
@@ -173,9 +191,11 @@ func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, er
 	return q.steps(s.Logger(), prefix, q.names().missing(), items)
 }
 
-// insert runs one transaction of before and of ops, which add n entries. It
-// waits for room, and creates a missing directory. If one of before fails, it
-// returns that error.
+// insert runs the operations in before and ops as one transaction. ops must add
+// n entries to the queue. If the queue is full, insert waits for room and
+// retries, and if the queue's directory is missing, it creates the directory
+// and retries. If an operation in before fails, insert returns that error
+// without retrying.
 func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.Op, n int) error {
 	for {
 		_, err := s.Txn(ctx, slices.Concat(before, ops)...)
@@ -196,7 +216,7 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 	}
 }
 
-// waitRoom returns once there are at most limit entries.
+// waitRoom blocks until the queue has at most limit entries.
 func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error {
 	if err := q.space.Lock(ctx); err != nil {
 		return err

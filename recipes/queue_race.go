@@ -10,11 +10,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// Consumers race for a job where the ensemble cannot choose it: each scans for
-// the first free entry, and the write of one of them succeeds. That is how
-// Curator's layouts work, and all layouts before format 7.
+// This file implements racing, which is how consumers get jobs when the
+// ensemble cannot choose for them. Each consumer scans the queue for the first
+// available entry and tries to claim it, and only one of the writes succeeds.
+// Curator's layouts always work this way, and so do all layouts in an ensemble
+// whose format is older than 7.
 
-// raceGuards returns the first operations of a write that races for an entry.
+// raceGuards returns the guards that must begin a racing consumer's write for
+// entry e. They make the write fail if the queue has a concurrency limit or is
+// paused. If e has an order key, consumers must not race for it at all, and
+// raceGuards returns errControlled.
 func (q queueStore) raceGuards(e entry) ([]zk.Op, error) {
 	if key, _ := e.keyAndID(); key != "" {
 		return nil, errControlled
@@ -25,15 +30,17 @@ func (q queueStore) raceGuards(e entry) ([]zk.Op, error) {
 	return []zk.Op{zk.OpCheckAbsent(q.limitPath())}, nil
 }
 
-// failedAt reports whether one of the first n operations has failed a
-// transaction.
+// failedAt reports whether err is a transaction error that was caused by one of
+// the transaction's first n operations.
 func failedAt(err error, n int) bool {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	return ok && txn.Index < n
 }
 
-// claimMarked claims an entry that the scanner has marked, and unmarks it. If
-// that fails or the codec panics, it wakes the consumers in watching.
+// claimMarked tries to claim an entry that the scanner has marked for this
+// consumer, and then removes the mark. If claimMarked fails or the codec
+// panics, the entry may still be available, so claimMarked wakes the idle
+// consumers in watching.
 func (q *Queue[T]) claimMarked(
 	ctx context.Context, s *zk.Session, e entry, by consumer, watching *idleConsumers,
 ) (m *Message[T], err error) {
@@ -43,8 +50,9 @@ func (q *Queue[T]) claimMarked(
 		return nil, errThrottled
 	}
 	if kind == forWorkWithFailed {
-		// A worker that stops must see its claim through. A refund in the
-		// background would be lost if the process exits first.
+		// Even if the worker is stopping, wait for the result of the claim.
+		// Otherwise the attempt would be refunded in the background, and the
+		// refund would be lost if the process exited first.
 		var cancel context.CancelFunc
 		ctx, cancel = outlastContext(ctx, cleanupTimeout)
 		defer cancel()
@@ -60,10 +68,13 @@ func (q *Queue[T]) claimMarked(
 	return m, err
 }
 
-// raceToClaim claims an entry, and returns no ticket if another consumer was
-// faster. It first decodes the item, so that a bad one is never claimed, unless that
-// could become a dead letter. Each claim raises the entry's Cversion, which counts
-// the deliveries.
+// raceToClaim tries to claim entry e. It returns the zero ticket if another
+// consumer was faster. A successful claim raises the entry's Cversion, which is
+// how deliveries are counted.
+//
+// raceToClaim decodes the job before claiming it, so that an undecodable job is
+// never claimed. The exception is Work with a dead-letter queue, which must
+// claim such a job to be able to make it a dead letter.
 func (q *Queue[T]) raceToClaim(
 	ctx context.Context, s *zk.Session, e entry, kind consumerKind,
 ) (t ticket, item T, err error) {
@@ -84,7 +95,8 @@ func (q *Queue[T]) raceToClaim(
 	steps := slices.Concat(guards, unchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
 	steps = append(steps, countDeliveryOps(z.Path)...)
 	steps = append(steps, zk.OpCreate(q.store().claimPath(e), labelOf(s), zk.Ephemeral|q.names().missing()))
-	// A claim that never reaches the caller is not an attempt.
+	// If the claim succeeds but is never returned to the caller, refund the
+	// attempt.
 	c, err := createContenderUndo(ctx, s, 1, z.refundOps(), steps...)
 	switch {
 	case err == nil:
@@ -99,8 +111,9 @@ func (q *Queue[T]) raceToClaim(
 	return t, item, err
 }
 
-// raceToTake removes a marked, unclaimed entry. ok is false if another consumer
-// was faster.
+// raceToTake tries to remove and return the job in entry e, which must be
+// unclaimed and marked by the scanner. ok is false if another consumer was
+// faster.
 func (q *Queue[T]) raceToTake(ctx context.Context, s *zk.Session, e entry) (item T, ok bool, err error) {
 	left := true
 	defer func() { q.scanner.unmark(e, left, &q.scanner.idle) }()

@@ -16,29 +16,32 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// jobRecord is PATH/ids/id-ID, which exists as long as the job with that id. The
-// job's last transaction deletes it. kazoo and earlier releases leave it behind,
-// so a record without an entry counts as none.
+// jobRecord is the data of the znode PATH/ids/id-ID, which maps a job's ID to
+// its entry. The record is created with the job, and deleted by the transaction
+// that ends the job. kazoo and earlier releases do not delete it, so a record
+// whose entry no longer exists is treated as missing.
 type jobRecord struct {
-	Entry string        `json:"entry"` // the name of the job's entry, without its number
+	Entry string        `json:"entry"` // the name of the job's entry, without its sequence number
 	Keep  time.Duration `json:"keep,omitempty"`
-	Error string        `json:"error,omitempty"` // of the last attempt
+	Error string        `json:"error,omitempty"` // the error of the last attempt
 
 	path, outcomePath string
 	stat              zk.Stat
 }
 
-// outcome is PATH/outcomes/id-ID, a TTL znode that says how a job has ended.
+// outcome is the data of PATH/outcomes/id-ID, a TTL znode that records how the
+// job with that ID ended.
 type outcome struct {
 	Status   JobStatus     `json:"status"` // must come first, because layout.IsOutcome looks for it there
 	Attempts int           `json:"attempts,omitempty"`
 	Error    string        `json:"error,omitempty"`
 	Result   []byte        `json:"result,omitempty"`
-	Keep     time.Duration `json:"keep"` // readers check it, because the ensemble reaps expired znodes late
+	Keep     time.Duration `json:"keep"` // checked by readers, because the ensemble deletes expired znodes late
 }
 
-// newRecord returns a record that is not stored yet. Here and below, id is escaped
-// as in a name.
+// newRecord returns an empty record for the given ID, without storing it. In
+// this function and in the rest of this file, IDs are escaped as in an entry's
+// name.
 func (q queueStore) newRecord(id string) *jobRecord {
 	return &jobRecord{
 		path:        zkpath.Join(q.sideDir(layout.QueueIDs), layout.IDPrefix+id),
@@ -46,8 +49,9 @@ func (q queueStore) newRecord(id string) *jobRecord {
 	}
 }
 
-// readRecord returns nil if there is no record. One that cannot be decoded names
-// no entry, and still goes with its job.
+// readRecord reads the record of the job with the given ID, and returns nil if
+// there is none. A record that cannot be decoded is still returned, without an
+// entry name, so that it is deleted together with its job.
 func (q queueStore) readRecord(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (*jobRecord, error) {
@@ -72,11 +76,12 @@ func (r *jobRecord) deleteOps() []zk.Op {
 	return deleteOps(r.path, zk.Token(r.stat.Czxid), r.stat.Version)
 }
 
-// keeps reports whether end is to be stored. r is nil for a job without an id.
+// keeps reports whether the outcome end should be stored when the job ends. r
+// may be nil, as it is for a job without an ID.
 func (r *jobRecord) keeps(end outcome) bool { return r != nil && r.Keep != 0 && end.Status != "" }
 
-// endOps returns the operations that replace the record by the job's outcome, if
-// that is to be kept.
+// endOps returns the operations that delete the record of a job that has ended.
+// If the job's outcome should be kept, they also store the outcome.
 func (r *jobRecord) endOps(end outcome) []zk.Op {
 	if !r.keeps(end) {
 		return r.deleteOps()
@@ -86,8 +91,9 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 	return append(r.deleteOps(), zk.OpCreate(r.outcomePath, data, zk.Parents).WithTTL(r.Keep))
 }
 
-// findJob returns the record of an id, and the entry of its job. The entry has no
-// name if there is no such job, whether or not there is a record.
+// findJob looks up a job by ID, and returns its record and its entry. If the
+// queue has no such job, the entry's name is empty. The record may be non-nil
+// even then, because it may have been left behind.
 func (q queueStore) findJob(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (r *jobRecord, e entry, err error) {
@@ -100,9 +106,10 @@ func (q queueStore) findJob(
 		if !ok {
 			return r, e, nil
 		}
-		// The record is unchanged, but the entry that it names is missing. An
-		// earlier release may have retried the job without updating the record,
-		// so search by id.
+		// This is the second pass: the entry that the record names is missing,
+		// and the record has not changed. An earlier release may have retried
+		// the job, and so renamed its entry, without updating the record.
+		// Search the entries by ID instead.
 		if r.stat.Mzxid == last {
 			found, err := h.names.withID(ctx, h, named.id)
 			if len(found) > 0 {
@@ -123,9 +130,13 @@ func (q queueStore) findJob(
 	}
 }
 
-// reserveIDOps returns the operations that store the record of a new job, and
-// that conflict if the id is in use. The first try reads nothing. Later ones read
-// locally, so a duplicate is certain only after such a conflict or a sync.
+// reserveIDOps returns the operations that reserve an ID for a new job by
+// creating its record. They fail with a conflict if the ID is in use.
+//
+// If first is true, reserveIDOps assumes that the ID is unused, and reads
+// nothing. Otherwise it reads the local copy of the tree, to detect a duplicate
+// job and to delete any leftover record or outcome. That copy may lag, so the
+// duplicate result is reliable only after such a conflict or a Sync.
 func (q queueStore) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {
@@ -147,8 +158,9 @@ func (q queueStore) reserveIDOps(
 			ops = append(ops, deleteOps(r.outcomePath, zk.Token(st.Czxid), zk.AnyVersion)...)
 		}
 	}
-	// This creates and deletes a trial outcome, so that the producer gets the
-	// error if the real one would be refused.
+	// Create an outcome znode and delete it again, as a test. If the ensemble
+	// would reject the job's real outcome later, the producer gets that error
+	// now.
 	if keep > 0 {
 		ops = append(ops, zk.OpCreate(r.outcomePath, nil, zk.Parents).WithTTL(keep),
 			zk.OpDelete(r.outcomePath, zk.AnyVersion))
@@ -158,12 +170,14 @@ func (q queueStore) reserveIDOps(
 	return append(ops, zk.OpCreate(r.path, r.encode(), zk.Parents)), false, nil
 }
 
-// sweepSlack is how many records may lack a job before a sweep is worth its
-// scan. One call in sweepSlack checks that, at random.
+// sweepSlack is how many leftover records are tolerated before deleting them is
+// worth a scan. It is also the sampling rate: on average, only one in
+// sweepSlack calls to sweepRecords checks the number of records.
 const sweepSlack = 64
 
-// sweepRecords deletes the records that have no job, once they outnumber the
-// others. It ignores errors, because a later job sweeps again.
+// sweepRecords occasionally deletes the records whose jobs no longer exist, but
+// only once such records outnumber the others. It ignores errors, because it is
+// called again for later jobs.
 func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 	if rand.N(sweepSlack) != 0 {
 		return
@@ -189,7 +203,8 @@ func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 	}
 }
 
-// orphanOps returns, for each record without a job, the operations that delete it.
+// orphanOps finds the records whose jobs no longer exist, and returns one list
+// of operations for deleting each of them.
 func (q queueStore) orphanOps(v *zk.View) (ops [][]zk.Op, err error) {
 	live := map[string]bool{}
 	for name, err := range v.Children(q.entries()) {

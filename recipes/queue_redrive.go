@@ -15,27 +15,46 @@ import (
 	"github.com/zk/zk/internal/layout"
 )
 
-// Redrive moves dead letters from this queue back to the queues that they came
-// from, and returns how many it has moved. Each keeps its priority, order key and
-// id, and starts again with no attempts. It loses its id if a newer job has that
-// now. If to is not nil, they go there instead, as
-// new jobs. That also works for jobs that have no Job.Source. The Path of to is
-// taken in this queue's session.
+// Redrive moves dead letters from this dead-letter queue back to the queues
+// that they came from, so that they run again. It returns how many jobs it
+// moved. Each job keeps its priority, order key and ID, and its attempt count
+// starts again at zero. If a newer job has taken the ID in the meantime, the
+// redriven job loses its ID.
 //
-// names are those of [Job.Name]. Without names it moves every job that is in the
-// queue when it starts, except claimed ones. Each job moves in one transaction,
-// so it is never lost or duplicated, even if Redrive is called twice at once.
-// Many jobs share a transaction, and they keep the order of the names. A retry or a
-// snooze in this queue renames a dead letter, which then loses its place.
-// If the destination is full, Redrive waits for room until ctx is done.
+// If to is not nil, the jobs are added to that queue instead, as new jobs. This
+// also works for jobs that have no Job.Source. to.Path is resolved in this
+// queue's session.
 //
-// It stops at a hard quota, with [zk.ErrQuotaExceeded]. But a client cannot read quotas
-// below a chroot or [zk.Session.Sub], so there its last transaction may exceed one.
+// To move only certain jobs, pass their [Job.Name] values as names. Without
+// names, Redrive moves every unclaimed job that is in this queue when the call
+// starts.
 //
-// Errors that come after all other jobs have moved: [zk.ErrNoNode] if a named job is
-// not in the queue; [ErrNotAcquired] if it is claimed; and [ErrMismatch] if a job's
-// source is unknown and to is nil. Those of every write stop it. Jobs that were moved
-// stay moved, and more may be if [zk.MaybeApplied] is true.
+// Each job is moved atomically, so no job is lost or duplicated, even if two
+// calls to Redrive overlap. Many jobs share a transaction, but their order is
+// preserved: they are moved in the order of the names argument, or sorted by
+// name if no names are given. A dead letter that was retried or snoozed in this
+// queue has a new name, and so has lost its original place.
+//
+// If the destination is full, Redrive blocks until there is room or ctx is
+// done.
+//
+// # Errors
+//
+// If a single job cannot be moved for one of the following reasons, Redrive
+// moves all other jobs first, and then returns the error:
+//
+//   - [zk.ErrNoNode] if a named job is not in the queue.
+//   - [ErrNotAcquired] if a named job is claimed.
+//   - [ErrMismatch] if to is nil and a job's original queue is unknown.
+//
+// The usual write errors stop Redrive, and the jobs that it has moved by then
+// stay in their destination. If [zk.MaybeApplied] is true for the error, more
+// jobs may have been moved than the result says.
+//
+// When the destination reaches a hard quota, Redrive stops with
+// [zk.ErrQuotaExceeded]. However, a client cannot read quotas if it uses a
+// chroot or [zk.Session.Sub], so on such a client the last transaction may
+// exceed the quota.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {
@@ -77,20 +96,21 @@ func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (
 
 var errNoSource = errors.New("its source queue is unknown, so it needs a destination")
 
-// move says where the jobs of one dead letter go.
+// move is the plan for redriving one dead letter. It says which queue receives
+// the dead letter's jobs, and with which name and ACL.
 type move[T any] struct {
 	letter  storedEntry
-	failure *failureRecord // nil if it has none; then prefix has no id
+	failure *failureRecord // nil if the dead letter has no failure record; prefix then has no ID
 	dest    *Queue[T]
-	prefix  string  // of the jobs' names in dest
-	record  []zk.Op // these reserve the id in prefix
+	prefix  string  // the jobs' name in dest, without a sequence number
+	record  []zk.Op // the operations that reserve the ID in prefix
 
 	acl       jobACL
-	parentACL bool // the jobs get the ACL of dest instead
+	parentACL bool // the jobs inherit the ACL of dest instead of getting acl
 }
 
-// plan reads what the move of a dead letter needs. It calls no codec, so it may run
-// on any goroutine.
+// plan reads everything that is needed to move a dead letter. It does not call
+// a codec, so it is safe to run on any goroutine.
 func (r *redriver[T]) plan(ctx context.Context, e entry, z storedEntry) (m *move[T], err error) {
 	if z.Stat.Czxid > r.newest {
 		return nil, noJob("redrive", z.Path)
@@ -106,7 +126,9 @@ func (r *redriver[T]) plan(ctx context.Context, e entry, z storedEntry) (m *move
 		return nil, badArgument("redrive", z.Path, "the entry has more jobs than the destination can hold")
 	}
 	m.acl, err = readJobACL(ctx, r.s, z.Path)
-	if m.acl.list != nil && r.to != nil { // a closed destination's list goes first, because it has other workers
+	// A protected destination has different workers, so its ACL takes
+	// precedence over the job's.
+	if m.acl.list != nil && r.to != nil {
 		if m.parentACL, err = isClosed(ctx, r.s, r.to.store().entries()); m.parentACL {
 			m.acl = jobACL{}
 		}
@@ -117,7 +139,9 @@ func (r *redriver[T]) plan(ctx context.Context, e entry, z storedEntry) (m *move
 	return m, m.reserveID(ctx, r.s)
 }
 
-// reserveID sets record. It drops the job's id if a newer job has that.
+// reserveID sets m.record to the operations that reserve the job's ID in the
+// destination. If a newer job already has the ID, reserveID removes the ID from
+// m.prefix instead.
 func (m *move[T]) reserveID(ctx context.Context, s *zk.Session) (err error) {
 	e, _ := m.dest.names().parse(m.prefix + firstSequence)
 	key, id := e.keyAndID()
@@ -136,7 +160,7 @@ func (m *move[T]) createOps(items [][]byte) []zk.Op {
 	return m.acl.apply(m.dest.store().createOps(m.prefix, m.dest.names().missing(), items...)...)
 }
 
-// encode returns the jobs of a move as their destination stores them.
+// encode returns the jobs of a dead letter, encoded for the destination queue.
 func (r *redriver[T]) encode(m *move[T]) (items [][]byte, err error) {
 	items = make([][]byte, len(m.letter.items))
 	for i, item := range m.letter.items {
@@ -161,8 +185,9 @@ func (r *redriver[T]) writer(parentACL bool) *zk.Session {
 	return r.s
 }
 
-// moveAlone reads a dead letter again, and moves it in a transaction of its own. Unlike
-// a batch it waits for room, and tries again after a conflict.
+// moveAlone reads a dead letter again, and moves it in a separate transaction.
+// Unlike a batched move, it waits if the destination is full, and retries after
+// a conflict.
 func (r *redriver[T]) moveAlone(ctx context.Context, e entry) error {
 	return r.from.store().removeEntry(ctx, r.s, "redrive", e, func(z storedEntry, removal []zk.Op) error {
 		m, err := r.plan(ctx, e, z)
@@ -185,8 +210,8 @@ func (r *redriver[T]) moveAlone(ctx context.Context, e entry) error {
 	})
 }
 
-// redriveTarget returns the queue that a dead letter is redriven to, and the
-// prefix of its name there.
+// redriveTarget returns the queue that a dead letter should be moved to, and
+// the name that the job gets in that queue, without a sequence number.
 func redriveTarget[T any](
 	deadLetters string, z storedEntry, r *failureRecord, to *Queue[T],
 ) (*Queue[T], string, error) {
@@ -194,7 +219,7 @@ func redriveTarget[T any](
 	if to == nil && r != nil {
 		to, p.id = &Queue[T]{Path: r.sourcePath(deadLetters), Layout: r.Layout, MaxItems: r.MaxItems}, r.ID
 		if r.Priority != nil {
-			p.prio = max(*r.Priority, 0) // only Curator's own producers write negative ones
+			p.prio = max(*r.Priority, 0) // only Curator's own producers write negative priorities
 		}
 	}
 	if to != nil && to.Path != "" && to.names() != nil {

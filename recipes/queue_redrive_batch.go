@@ -11,31 +11,34 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxRedriveRead bounds the bytes of the dead letters that Redrive reads together.
+// maxRedriveRead limits the total size in bytes of the dead letters that
+// Redrive reads at one time.
 const maxRedriveRead = 1 << 20
 
-// redriver is one call of Redrive. It moves many dead letters in one transaction, as
-// a bulkChange does. But its transactions follow each other, so the jobs keep their
-// order.
+// redriver holds the state of one call to Redrive. Like bulkChange, it handles
+// many jobs per transaction. Unlike bulkChange, it never runs transactions
+// concurrently, so the jobs keep their order.
 type redriver[T any] struct {
 	from, to *Queue[T]
 	s        *zk.Session
-	named    bool // the caller has named the jobs, and so learns of those that are out of reach
+	named    bool // the caller named the jobs, so missing or claimed jobs are reported as errors
 
-	// newest is the last dead letter to move. Later ones count as missing, so that a
-	// job which fails again at once is not redriven in circles.
+	// newest is the zxid of the last change to the dead-letter queue's entries
+	// when Redrive started. Dead letters that were created later are treated as
+	// missing. Otherwise a job that fails again immediately could be redriven
+	// in an endless loop.
 	newest zk.Zxid
 
 	quotas map[string]*quota // by destination
 
 	unread     []entry
-	bytesRead  int // up to maxRedriveRead
+	bytesRead  int // the bytes read so far, capped at maxRedriveRead
 	batch      []batchedMove
-	ops, bytes int  // of batch
-	parentACL  bool // of every move in batch
+	ops, bytes int  // the size of batch
+	parentACL  bool // the parentACL value that all moves in batch share
 
 	moved   int
-	skipped error // for the first job that stays, if the caller is to learn of it
+	skipped error // the error to report for the first job that could not be moved
 }
 
 type batchedMove struct {
@@ -44,7 +47,8 @@ type batchedMove struct {
 	jobs int
 }
 
-// add takes the next dead letter.
+// add queues a dead letter for moving. Once enough dead letters are queued, it
+// reads them and adds them to the batch.
 func (r *redriver[T]) add(ctx context.Context, e entry) error {
 	r.unread = append(r.unread, e)
 	if len(r.unread) < maxReadTogether {
@@ -53,7 +57,8 @@ func (r *redriver[T]) add(ctx context.Context, e entry) error {
 	return r.load(ctx)
 }
 
-// finish moves the dead letters that add has left.
+// finish moves the dead letters that are still queued or batched after the last
+// call to add.
 func (r *redriver[T]) finish(ctx context.Context) error {
 	if err := r.load(ctx); err != nil {
 		return err
@@ -61,14 +66,16 @@ func (r *redriver[T]) finish(ctx context.Context) error {
 	return r.flush(ctx)
 }
 
-// load reads the unread dead letters, a group at a time. The first group fills one batch, and
-// later ones grow. So a call on a slow link moves jobs before its time is up.
+// load reads the dead letters in r.unread in groups, and adds them to the
+// batch. The first group is only large enough to fill one batch, and later
+// groups grow. This way, a call over a slow connection moves some jobs before
+// its deadline, instead of spending all of its time reading.
 func (r *redriver[T]) load(ctx context.Context) error {
 	list := r.unread
 	r.unread = nil
 	sizes := make([]int, len(list))
 	readEach(r.s, list, func(i int, e entry) {
-		st, _, _ := r.s.Exists(ctx, r.from.store().entryPath(e)) // loadGroup meets any error again
+		st, _, _ := r.s.Exists(ctx, r.from.store().entryPath(e)) // loadGroup will run into the same error
 		sizes[i] = st.DataLength
 	})
 	first, bytes := 0, 0
@@ -86,7 +93,8 @@ func (r *redriver[T]) load(ctx context.Context) error {
 	return nil
 }
 
-// loadGroup reads dead letters together, and puts them into the batch.
+// loadGroup reads several dead letters at once, and adds their moves to the
+// batch.
 func (r *redriver[T]) loadGroup(ctx context.Context, list []entry) error {
 	moves, errs := make([]*move[T], len(list)), make([]error, len(list))
 	readEach(r.s, list, func(i int, e entry) {
@@ -104,7 +112,9 @@ func (r *redriver[T]) loadGroup(ctx context.Context, list []entry) error {
 		if err == nil {
 			err = r.addMove(ctx, e, moves[i], items)
 		} else if err = r.flush(ctx); err == nil {
-			err = r.skip(r.moveAlone(ctx, e)) // the error may not count, as for a dead letter that is claimed
+			// Try this dead letter on its own, because the error may not
+			// matter, for example if the dead letter is claimed.
+			err = r.skip(r.moveAlone(ctx, e))
 		}
 		if err != nil {
 			return err
@@ -128,8 +138,10 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	if r.quotas[dest] == nil {
 		r.quotas[dest] = findQuota(ctx, r.s, dest)
 	}
-	// A quota goes by the usage before a transaction, so it would let a whole batch pass (DM-65).
-	// The bytes count twice, for the znodes that come with an entry.
+	// The ensemble checks a quota against the usage before a transaction
+	// (DM-65), so it would accept a whole batch that exceeds the quota. Write
+	// the batch early if adding this job might not fit. Count the bytes twice,
+	// to allow for the other znodes that are created with an entry.
 	if len(r.batch) > 0 && !r.quotas[dest].hasRoom(ctx, r.ops+len(ops), 2*(r.bytes+bytes)) {
 		if err := r.flush(ctx); err != nil {
 			return err
@@ -144,7 +156,7 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	return nil
 }
 
-// flush writes the batch.
+// flush writes the current batch, and starts a new one.
 func (r *redriver[T]) flush(ctx context.Context) error {
 	for _, q := range r.quotas {
 		q.usage = ""
@@ -154,8 +166,10 @@ func (r *redriver[T]) flush(ctx context.Context) error {
 	return r.write(ctx, batch)
 }
 
-// write moves a batch in one transaction. One dead letter can have that refused, as
-// by a claim or a full destination. Then write halves the batch until that one is alone.
+// write moves a batch of dead letters in one transaction. A single dead letter
+// can cause the transaction to be rejected, for example because it is claimed
+// or does not fit in the destination. write then splits the batch in half
+// recursively, until that dead letter is handled on its own.
 func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
 	if len(batch) == 0 {
 		return nil
@@ -181,7 +195,10 @@ func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
 	return r.write(ctx, batch[len(batch)/2:])
 }
 
-// skip returns nil in place of an error that concerns only one dead letter.
+// skip filters the error from moving one dead letter. If the error affects only
+// that dead letter, skip returns nil so that Redrive continues, and saves the
+// error in r.skipped if the caller should be told. It returns any other error
+// unchanged.
 func (r *redriver[T]) skip(err error) error {
 	switch {
 	case outOfReach(err) && !r.named:

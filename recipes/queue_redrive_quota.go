@@ -11,16 +11,20 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// quota is what Redrive knows of the quota on a destination.
+// quota holds the limits and the usage of the quota that covers a destination
+// of Redrive.
 type quota struct {
 	s            *zk.Session
-	root         string // a full path
-	count, bytes int64  // the hard limits; -1 for none
-	usage        string // "" until it is read
+	root         string // the full path of the znode that has the quota
+	count, bytes int64  // the hard limits; -1 means no limit
+	usage        string // the text of the quota's usage znode; "" until it has been read
 }
 
-// findQuota returns the quota that covers path (DM-73). One that cannot be read has no room.
-// Quotas lie outside the prefix of a Sub, so there a client finds none.
+// findQuota returns the quota that covers path (DM-73), or an unlimited quota
+// if there is none. A quota whose limits cannot be read is treated as full.
+//
+// A client whose session is confined by Sub never finds a quota, because quotas
+// are stored outside the session's subtree.
 func findQuota(ctx context.Context, s *zk.Session, path string) *quota {
 	for path = s.FullPath(path); path != "/"; path = zkpath.Parent(path) {
 		q := &quota{s: s, root: path}
@@ -35,7 +39,8 @@ func findQuota(ctx context.Context, s *zk.Session, path string) *quota {
 	return &quota{count: -1, bytes: -1}
 }
 
-// hasRoom reports whether so many more znodes and bytes are known to stay within the hard limits.
+// hasRoom reports whether count more znodes and the given number of additional
+// bytes are known to fit within the quota's hard limits.
 func (q *quota) hasRoom(ctx context.Context, count, bytes int) bool {
 	fits := func(limit int64, key string, more int) bool {
 		if limit < int64(more) {
@@ -64,7 +69,8 @@ func (q *quota) read(ctx context.Context, name string) (text string, err error) 
 	return text, err
 }
 
-// quotaField returns the number of a key in a quota's limits or usage (DM-71), or -1.
+// quotaField returns the number that is stored under key in the text of a
+// quota's limits or usage (DM-71). It returns -1 if there is no such number.
 func quotaField(text, key string) (n int64) {
 	_, rest, _ := strings.Cut(text, key+"=")
 	if _, err := fmt.Sscanf(rest, "%d", &n); err != nil {

@@ -4,18 +4,25 @@ package recipes
 
 import "github.com/zk/zk"
 
-// These are stored as a job's error, in place of what a limit has refused.
+// These texts are stored as a job's error when a limit leaves no room for the
+// job's real result or error.
 const (
 	noRoomForResult = "the result was not stored"
 	noRoomForError  = "no room for details"
 )
 
-// noRoomToClaim is the warning of a consumer that waits at a limit.
+// noRoomToClaim is the warning that a consumer logs while a limit, such as a
+// quota, keeps it from claiming a job.
 const noRoomToClaim = "no room to claim a job"
 
-// writeWhatFits calls write with one choice after another, largest first, while
-// tooBig is true of its error. write also gets the error of the choice before. Only
-// consumers can make room in a queue, so no limit may stop them (Q-S18).
+// writeWhatFits makes a write that can fall back to storing less data. It calls
+// write with each choice in turn, so choices must be ordered from largest to
+// smallest. It moves on to the next choice only if tooBig is true for the error
+// and the write was certainly not applied. write also receives the error of the
+// previous choice.
+//
+// Queues need this because only consumers can free up space in a queue, so a
+// limit must never stop them from finishing a job (Q-S18).
 func writeWhatFits[C any](choices []C, tooBig func(error) bool, write func(c C, refusal error) error) (err error) {
 	for _, c := range choices {
 		if err = write(c, err); !tooBig(err) || zk.MaybeApplied(err) {
@@ -25,8 +32,9 @@ func writeWhatFits[C any](choices []C, tooBig func(error) bool, write func(c C, 
 	return err
 }
 
-// outcomes returns end, and what to store if it does not fit. The result goes
-// first, then the error, and then the whole outcome.
+// outcomes returns the choices for writeWhatFits when a job ends. The first
+// choice is end itself. The smaller fallbacks drop the result, then the error
+// text, and finally the whole outcome.
 func (e storedEntry) outcomes(end outcome) []outcome {
 	choices := []outcome{end}
 	if !e.record.keeps(end) {

@@ -12,25 +12,30 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// queueScanner finds the next free entry of a queue, for Peek and for consumers
-// that race. The consumers of one Queue share it, so that they do not race each
-// other. The zero value is ready for use.
+// queueScanner finds the next available entry by reading the queue. It is used
+// by Peek, and by consumers that choose their own jobs instead of asking the
+// ensemble. All consumers of one Queue share the scanner, so that they do not
+// compete for the same entry. The zero value is ready for use.
 type queueScanner struct {
-	idle idleConsumers // the consumers that wait for an entry
-	bad  badZnodes     // what a scan passes over
+	idle idleConsumers // the consumers that are waiting for an entry
+	bad  badZnodes     // the znodes that scans skip as bad
 
-	// One scan runs at a time. A client's scan may wait for a connection, so the
-	// other consumers must be able to give up.
+	// scanning allows only one scan at a time. It is a wait.Mutex because a
+	// scan on a client may block while reconnecting, and the other consumers
+	// must be able to stop waiting when their contexts are done.
 	scanning wait.Mutex
-	skip     atomic.Pointer[skipCache] // entries that need not be looked at; nil while there are few
+	skip     atomic.Pointer[skipCache] // entries that scans can skip; nil while there are only a few
 
 	mu     sync.Mutex      // guards marked
 	marked map[string]bool // the entries that our consumers are about to claim
 }
 
-// pick finds the next entry that is due and unclaimed. If it marks the
-// entry, the other consumers of the Queue skip it until unmark. If there is
-// none, next is when a delayed entry is due, or zero.
+// pick returns the next entry that is due and unclaimed. Unless kind is
+// forPeek, it marks the entry, so that the Queue's other consumers skip it
+// until unmark is called.
+//
+// If no entry is available, e has an empty name, and next is the time when a
+// delayed entry becomes due, or zero if there is none.
 func (sc *queueScanner) pick(
 	ctx context.Context, s *zk.Session, q queueStore, kind consumerKind,
 ) (e entry, next time.Time, err error) {
@@ -68,8 +73,8 @@ func (sc *queueScanner) pick(
 	}
 	if err != nil {
 		if h.skip != nil {
-			// This makes the next scan drop the cache, because the failed one
-			// may have skipped entries that it did not check.
+			// Make the next scan discard the cache, because this failed scan
+			// may have recorded entries as skipped without having checked them.
 			h.skip.s = nil
 		}
 		return entry{}, next, err
@@ -103,9 +108,12 @@ func (sc *queueScanner) isMarked(e entry) bool {
 	return sc.marked[e.name]
 }
 
-// unmark offers the entry to the other consumers again. left means that it may
-// still be in the queue: the watching consumer has skipped it, and no event
-// will wake that one.
+// unmark removes the mark that pick put on an entry, so that the Queue's other
+// consumers can choose the entry again.
+//
+// left must be true if the entry may still be available. unmark then wakes the
+// idle consumer that watches the queue, because that consumer skipped the
+// marked entry, and no watch event would make it look again.
 func (sc *queueScanner) unmark(e entry, left bool, watching *idleConsumers) {
 	sc.mu.Lock()
 	delete(sc.marked, e.name)
@@ -118,7 +126,8 @@ func (sc *queueScanner) unmark(e entry, left bool, watching *idleConsumers) {
 	}
 }
 
-// next waits for an entry that is free, and marks it.
+// next blocks until an entry is available, and then marks and returns the
+// entry.
 func (sc *queueScanner) next(ctx context.Context, s *zk.Session, q queueStore, kind consumerKind) (e entry, err error) {
 	err = sc.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
 		func() (found bool, next time.Time, err error) {
@@ -131,13 +140,16 @@ func (sc *queueScanner) next(ctx context.Context, s *zk.Session, q queueStore, k
 // idleConsumers lets the waiting consumers of a queue share one pair of
 // watches. The zero value is ready for use.
 type idleConsumers struct {
-	watchMu wait.Mutex // its holder watches for all
+	watchMu wait.Mutex // held by the one consumer that watches on behalf of all
 	wake    notifier   // signals a change in the tree, or an entry that was unmarked
 }
 
-// awaitEntry calls find until it succeeds: again after each change in dirs, and
-// at the time that find returns. Only the consumer that holds watchMu watches,
-// and it hands over once it has found an entry.
+// awaitEntry blocks until find reports that it has found an entry. It calls
+// find immediately, again after each change in dirs, and also at the time next
+// that find last returned.
+//
+// Only the consumer that holds watchMu sets watches, while the others wait for
+// the mutex. Once that consumer has found an entry, the next one takes over.
 func (i *idleConsumers) awaitEntry(
 	ctx context.Context,
 	s *zk.Session,
@@ -184,7 +196,8 @@ func (i *idleConsumers) awaitEntry(
 	}
 }
 
-// sleep waits for a change, or until next if that is not zero.
+// sleep blocks until the watched directories change or an entry is unmarked. If
+// next is not zero, it returns at that time at the latest.
 func (i *idleConsumers) sleep(ctx context.Context, s *zk.Session, next time.Time) error {
 	if !next.IsZero() {
 		defer newAlarm(s, next.Sub(s.Now()), i.wake.notify).stop()

@@ -12,23 +12,25 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxBad bounds the znodes that a Queue remembers as bad; beyond it they are
-// reported again.
+// maxBad limits how many bad znodes a Queue remembers. When the limit is
+// exceeded, the Queue forgets all of them, and so reports them again.
 const maxBad = 4096
 
-// badZnodes are the entries that a Queue could not decode, and the claims that no
-// session owns. The zero value is ready for use.
+// badZnodes remembers the znodes that a Queue's consumers cannot use, so that
+// each is reported once and then skipped. These are entries that could not be
+// decoded, and claims that no session owns. The zero value is ready for use.
 type badZnodes struct {
 	mu     sync.Mutex // guards the fields below
 	byPath map[string]badZnode
 	review time.Time // the earliest asideUntil; zero if there is none
 }
 
-// badZnode identifies the incarnation and the data that were found bad. created
-// is 0 until the znode has been reported.
+// badZnode identifies a bad znode by its creation zxid and its data, so that
+// the znode is tried again if it is recreated or its data changes. created is 0
+// until the znode has been reported.
 type badZnode struct {
 	created    zk.Zxid
-	sum        uint32 // the checksum of its data; the version would not do, because a refund changes it
+	sum        uint32 // a checksum of the data; the version is unsuitable, because a refund changes it
 	asideUntil time.Time
 }
 
@@ -36,7 +38,8 @@ func (b badZnode) is(z zk.Znode) bool {
 	return b.created == z.Stat.Czxid && b.sum == crc32.ChecksumIEEE([]byte(z.Data))
 }
 
-// note records that a znode is bad, and reports whether it was not known yet.
+// note records that a znode is bad. It returns true if this was not already
+// known.
 func (b *badZnodes) note(z zk.Znode) (news bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -50,8 +53,11 @@ func (b *badZnodes) note(z zk.Znode) (news bool) {
 	return true
 }
 
-// setAside hides an entry from Work for an hour. With a dead-letter queue, Work
-// skips only such entries. It reports false once that hour is over.
+// setAside makes Work skip an undecodable entry for an hour, counted from the
+// first call for that entry. It returns false once the hour has passed.
+//
+// If Work has a dead-letter queue, it skips a bad entry only during this hour,
+// and then claims the entry again so that it can become a dead letter.
 func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 	b.note(z)
 	b.mu.Lock()
@@ -64,8 +70,9 @@ func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 	return now.Before(bad.asideUntil)
 }
 
-// nextReview returns when an entry is next due that was set aside, or zero. due
-// reports whether one has become due since the last call.
+// nextReview returns the next time at which the hour of an entry that was set
+// aside runs out, or zero if there is no such entry. due reports whether the
+// hour of some entry has run out since the last call.
 func (b *badZnodes) nextReview(now time.Time) (next time.Time, due bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -81,7 +88,8 @@ func (b *badZnodes) nextReview(now time.Time) (next time.Time, due bool) {
 	return next, true
 }
 
-// hasRoom reports whether a znode can be noted without forgetting others.
+// hasRoom reports whether the znode at path can be recorded as bad without
+// exceeding maxBad, which would make b forget the others.
 func (b *badZnodes) hasRoom(path string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -89,8 +97,8 @@ func (b *badZnodes) hasRoom(path string) bool {
 	return known || len(b.byPath) < maxBad
 }
 
-// skips reports whether a scan should pass over an entry, because it is known to
-// be bad.
+// skips reports whether a scan should skip the entry at path, because the entry
+// is known to be bad and has not changed since.
 func (b *badZnodes) skips(ctx context.Context, s *zk.Session, path string, kind consumerKind) bool {
 	b.mu.Lock()
 	bad, ok := b.byPath[path]
@@ -102,8 +110,8 @@ func (b *badZnodes) skips(ctx context.Context, s *zk.Session, path string, kind 
 	return err == nil && bad.is(z)
 }
 
-// remain reports whether any bad znode may still exist. It forgets those that it
-// finds gone.
+// remain reports whether any of the recorded bad znodes may still exist. While
+// checking, it forgets the znodes that turn out to have been deleted.
 func (b *badZnodes) remain(ctx context.Context, s *zk.Session) bool {
 	for path := b.one(); path != ""; path = b.one() {
 		if _, there, err := s.Exists(ctx, path); there || err != nil {
@@ -125,5 +133,6 @@ func (b *badZnodes) one() string {
 	return ""
 }
 
-// isStray reports whether a claim that could be read has no session.
+// isStray reports whether a claim exists but is not ephemeral. No session owns
+// such a claim, so it blocks its job until someone deletes it.
 func isStray(claim zk.Znode) bool { return claim.Stat.Czxid != 0 && claim.Stat.EphemeralOwner == 0 }

@@ -12,31 +12,34 @@ import (
 )
 
 const (
-	// skipThreshold is how many entries a scan may skip before the queue starts
-	// a skipCache.
+	// skipThreshold is how many entries one scan may skip before the scanner
+	// creates a skipCache to speed up later scans.
 	skipThreshold = 64
 
 	// skipCacheTTL is how long a skipCache lives after the last scan.
 	skipCacheTTL = time.Minute
 
-	// maxDirty bounds the changed entries of a skipCache. Beyond it, a full
-	// scan costs little more.
+	// maxDirty limits how many changed entries a skipCache tracks. With more
+	// than this, the cache is discarded, because a full scan costs little more
+	// than checking them all.
 	maxDirty = 1024
 )
 
-// skipCache remembers the entries that earlier scans have skipped because they
-// were claimed. A scan checks them again only after a watch reports a change.
-// So its cost grows with the changes since the last scan, not with the number
-// of claims.
+// skipCache speeds up scans of a queue that has many claimed entries. It
+// remembers which entries earlier scans skipped because they were claimed, and
+// a scan checks such an entry again only if a watch has reported a change to it
+// (the entry is then dirty). The cost of a scan therefore depends on the number
+// of changes since the last scan, not on the number of claims.
 type skipCache struct {
 	s     *zk.Session
-	timer *time.Timer       // ends the watches
-	upto  map[string]string // by a scan's starting name: the last entry skipped
-	ids   map[int]string    // by priority: the last entry that firstWithID skipped
+	timer *time.Timer       // removes the watches when the cache expires
+	upto  map[string]string // for each name at which scans start, the last entry skipped
+	ids   map[int]string    // for each priority, the last entry that firstWithID skipped
 
-	mu sync.Mutex // guards the fields below; taken under the state's lock
-	// The next scan reaches an entry anyway if its name is after last and its
-	// number after count.
+	mu sync.Mutex // guards the fields below; watch callbacks take it while holding the state's lock
+	// last and count are the highest name and the highest sequence number that
+	// scans have skipped. An entry that is beyond both does not need to be
+	// marked as dirty, because the next scan reaches it anyway.
 	last   string
 	count  int64
 	dirty  map[string]bool // skipped entries that have changed
@@ -53,12 +56,12 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 		ids:   map[int]string{},
 		dirty: map[string]bool{},
 	}
-	keep := context.AfterFunc(ctx, end) // ctx limits only the setting of the watches, not their life
+	keep := context.AfterFunc(ctx, end) // ctx applies only while the watches are being set, not afterwards
 	defer keep()
 	for _, dir := range []string{entries, claims} {
 		if s.WatchFunc(watching, dir, zk.WatchSubtree|zk.WatchAccess, func(ev zk.Event) {
 			if ev.Type == zk.EventSession {
-				return // the next scan uses another session
+				return // the next scan will use another session
 			}
 			if ev.Type == zk.EventOverflow || ev.Type == zk.EventACL {
 				p.mu.Lock()
@@ -78,7 +81,9 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 	return p
 }
 
-// recordChange marks an entry as dirty, or forgets it if it is gone.
+// recordChange records that an entry or its claim has changed, so that the next
+// scan checks the entry again. If there is false, the entry has been deleted,
+// and the cache forgets it.
 func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Lock()
 	if !there {
@@ -89,14 +94,16 @@ func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Unlock()
 }
 
-// aheadOfScan reports whether the next scan reaches the entry anyway.
+// aheadOfScan reports whether the named entry comes after everything that scans
+// have skipped, so that the next scan will check it in any case.
 func (p *skipCache) aheadOfScan(name string) bool {
 	seq, _ := zk.Sequence(name)
 	return name > p.last && seq > p.count
 }
 
-// beginScan prepares a scan. It reports false if the cache is no longer usable,
-// or if stale is set.
+// beginScan prepares the cache for a scan on session s. It returns false if the
+// caller must discard the cache, either because the cache is no longer usable
+// or because the caller passed stale as true.
 func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	p.mu.Lock()
 	p.last = "~" // The name "~" sorts after all entries, so every change during the scan is recorded as dirty.
@@ -109,7 +116,8 @@ func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	return p.timer.Reset(skipCacheTTL)
 }
 
-// endScan records how far the scan came.
+// endScan records how far the scan got, and forgets the dirty entries beyond
+// that point.
 func (p *skipCache) endScan() {
 	last := ""
 	for _, name := range p.upto {
@@ -143,8 +151,9 @@ func (p *skipCache) popDirty(after, upto string) (next string) {
 	return next
 }
 
-// popDirtyID is popDirty for the entries of a priority that have ids, by
-// sequence number.
+// popDirtyID removes and returns the dirty entry with the lowest sequence
+// number, among the already scanned entries that have an ID and priority prio.
+// It returns the zero entry if there is none.
 func (p *skipCache) popDirtyID(names queueLayout, prio int) (next entry) {
 	upto, _ := zk.Sequence(p.ids[prio])
 	p.mu.Lock()

@@ -4,10 +4,12 @@ package recipes
 
 import "errors"
 
-// errThrottled means that a loop has given up its slot instead of claiming a job.
+// errThrottled means that a worker gave up its slot instead of claiming a job,
+// because the throttle has reduced the number of jobs that may run.
 var errThrottled = errors.New("the process is too busy for another job")
 
-// vacant returns how many slots are free. It is negative if too many are taken.
+// vacant returns how many more workers may get a slot. It is negative if more
+// slots are taken than the throttle currently allows.
 func (t *throttle) vacant() int { return t.capacity() - t.taken }
 
 func (t *throttle) offerSlots() {
@@ -16,15 +18,18 @@ func (t *throttle) offerSlots() {
 	}
 }
 
-// loopSlot is one loop's permission to claim jobs. It keeps the loop from claiming a job
-// that the throttle would not let start, so other instances get that job.
+// loopSlot is one worker's permission to claim jobs. The throttle, which limits
+// concurrent jobs when the process is short of CPU, has a limited number of
+// slots. A worker without a slot claims nothing, so a job that could not start
+// here remains available to other instances.
 type loopSlot struct {
 	throttle *throttle
 	held     bool
 }
 
-// acquire waits until the loop may claim a job. It needs no context: when Work stops,
-// each loop that ends frees its slot for the next.
+// acquire blocks until the worker holds a slot, and so may claim a job. It
+// needs no context, because when Work stops, each worker that exits releases
+// its slot and thereby unblocks the next worker.
 func (s *loopSlot) acquire() {
 	if s.keep() {
 		return
@@ -40,8 +45,10 @@ func (s *loopSlot) acquire() {
 	s.held = true
 }
 
-// keep reports whether the loop may still claim a job. If not, it has lost its slot.
-// s is nil for a consumer outside Work.
+// keep reports whether the worker still holds its slot, and so may claim a job.
+// If too many slots are taken, keep gives up the slot and returns false. It
+// always returns true if s is nil, which is the case for consumers outside
+// Work.
 func (s *loopSlot) keep() bool {
 	if s == nil {
 		return true
@@ -56,7 +63,7 @@ func (s *loopSlot) keep() bool {
 	return s.held
 }
 
-// release is for the end of the loop.
+// release gives up the slot when the worker exits.
 func (s *loopSlot) release() {
 	t := s.throttle
 	t.mu.Lock()

@@ -14,47 +14,65 @@ import (
 	"github.com/zk/zk/internal/layout"
 )
 
-// QueueStats are the depth and the age of a queue. An entry in which Curator
-// has put several jobs counts once.
+// QueueStats describes the size of a queue, and how long its jobs have been
+// waiting. If Curator has stored several jobs in one znode, they are counted as
+// one job.
 type QueueStats struct {
-	Jobs        int // all, including claimed and delayed ones
+	Jobs        int // all jobs, including claimed and delayed jobs
 	Claimed     int
 	DeadLetters int // jobs that were moved into this queue with an error
-	StrayClaims int // claims that no session owns: they hold their jobs until you delete them
+	StrayClaims int // claims that no session owns, which block their jobs until you delete them
 
-	// Failing counts those of Retrying that have had three attempts or more.
+	// Failing is the number of jobs that are counted in Retrying and have used
+	// three or more attempts.
 	Failing int
 
-	Limit  int // of SetLimit; 0: none
+	Limit  int // the concurrency limit from SetLimit; 0 means no limit
 	Paused bool
 
-	// Age is how long the oldest waiting job has been due, or 0 if none waits.
-	// It looks at the 1,000 oldest jobs, and at the next of each priority. If
-	// many delayed jobs are older than those with an id, it samples the latter.
+	// Age is how long the oldest waiting job has been due, or 0 if no job is
+	// waiting.
+	//
+	// To bound its cost, Stats examines only the 1,000 oldest jobs and the next
+	// job of each priority. If many delayed jobs are older than the jobs that
+	// have an ID, it examines only a sample of the jobs with an ID.
 	Age time.Duration
 
-	// Retrying counts the jobs that were delayed after an attempt, also once they are
-	// due or run again. It is 0 in Curator's layouts. It is an estimate while kazoo
-	// or earlier releases consume jobs, and at a quota.
+	// Retrying is the number of jobs that were requeued with a delay after an
+	// attempt. Such a job is still counted once it is due or running again.
+	//
+	// Retrying is always 0 in Curator's layouts. It is only an estimate while
+	// kazoo or earlier releases consume the queue's jobs, and while a quota is
+	// exhausted.
 	Retrying int
 
-	// Undecodable is for how long consumers have been unable to decode a job that is
-	// still postponed: from their first try to their latest. It is the longest such time
-	// among the 1,000 oldest jobs that were postponed or snoozed, and the oldest retries.
-	// A job that consumers skip instead, as in Curator's layouts, counts towards Age.
+	// Undecodable shows whether jobs are held up because consumers cannot
+	// decode them. For each job that is currently postponed for that reason,
+	// Stats takes the time from the first try to decode it to the latest try,
+	// and Undecodable is the longest of these times. Stats examines only the
+	// 1,000 oldest postponed or snoozed jobs, and the oldest retries.
+	//
+	// If consumers skip an undecodable job instead of postponing it, as they do
+	// in Curator's layouts, the job shows up in Age instead.
 	Undecodable time.Duration
 }
 
-// maxAgeScan bounds the entries that Stats looks at for the oldest waiting one.
+// maxAgeScan limits how many entries Stats examines to find the oldest waiting
+// job.
 const maxAgeScan = 1000
 
-// maxRetryScan bounds the delayed entries of a priority that Stats looks at.
+// maxRetryScan limits how many delayed entries Stats examines for each
+// priority.
 const maxRetryScan = 20
 
-// Stats returns the depth and the age of the queue, as far as this member
-// knows. Its cost grows with the claimed jobs and the priorities in use, not with
-// the backlog. The numbers are not from one instant. DeadLetters can be too high for a while if
-// kazoo or Curator consume dead letters. Errors: those of every read.
+// Stats returns the size of the queue and the age of its jobs, as far as this
+// member knows. The numbers are read one after another, so they are not a
+// consistent snapshot. If kazoo or Curator consumes dead letters, DeadLetters
+// can be too high for a while.
+//
+// The cost of Stats grows with the number of claimed jobs and the number of
+// priorities in use, but not with the backlog. It can return the usual read
+// errors.
 func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 	s, err := q.session(ctx, "queue stats")
 	if err != nil {
@@ -98,7 +116,7 @@ func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err 
 	return n, err
 }
 
-// countRetries sets Retrying, Failing and Undecodable.
+// countRetries fills in the Retrying, Failing and Undecodable fields of stats.
 func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *QueueStats) error {
 	seen, err := q.sampleDelayed(ctx, s)
 	var stored [historyGroups]int
@@ -114,8 +132,9 @@ func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *Queu
 	return err
 }
 
-// undecodableFor returns QueueStats.Undecodable. The time since the latest try does not
-// count, because a deploy may have brought a worker for the job meanwhile.
+// undecodableFor computes QueueStats.Undecodable. It measures only up to a
+// job's latest try rather than up to now, because a worker that can decode the
+// job may have been deployed since that try.
 func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
 	type postponed struct {
 		entry entry
@@ -124,7 +143,7 @@ func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Dur
 	var jobs []postponed
 	for g, left := range [historyGroups]int{maxAgeScan, maxRetryScan, maxRetryScan} {
 		err := forEachSequential(ctx, s, q.historyDir(historyGroup(g)), func(z zk.Znode) bool {
-			if strings.Contains(z.Data, `"undecodable":`) { // much cheaper than decoding each
+			if strings.Contains(z.Data, `"undecodable":`) { // much cheaper than decoding every history
 				h := parseHistory(z)
 				if e, ok := q.names.parse(h.Entry); ok && h.Undecodable.Count > 1 {
 					jobs = append(jobs, postponed{e, z.Stat.Ctime.Sub(time.UnixMilli(h.Undecodable.Since))})
@@ -149,7 +168,8 @@ func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Dur
 	return 0, nil
 }
 
-// statUnclaimed returns an entry's Stat. It is false if the entry is claimed or gone.
+// statUnclaimed returns the Stat of entry e, and whether the entry exists and
+// is unclaimed.
 func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (zk.Stat, bool, error) {
 	if _, claimed, err := s.Exists(ctx, q.claimPath(e)); claimed || err != nil {
 		return zk.Stat{}, false, err
@@ -157,8 +177,9 @@ func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (
 	return s.Exists(ctx, q.entryPath(e))
 }
 
-// sampleDelayed counts the delayed entries that are due first, by their attempts. It
-// finds retries that have no history.
+// sampleDelayed examines the delayed entries that are due soonest in each
+// priority, and counts them by historyGroup, that is, by the attempts that they
+// have used. This lets Stats notice retried jobs that have no history znode.
 func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [historyGroups]int, err error) {
 	h := q.dir(s)
 	for after := ""; ; {
@@ -183,7 +204,9 @@ func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [histor
 				return n, err
 			}
 			attempts := attemptsOf(stats[i])
-			if stats[i].Pzxid > stats[i].Mzxid { // The last attempt began after the delay, and was not refunded.
+			// The job's last attempt began after the job was delayed, and was
+			// not refunded. Count only the attempts before the delay.
+			if stats[i].Pzxid > stats[i].Mzxid {
 				attempts--
 			}
 			n[groupOf(max(attempts, 0))]++
@@ -196,8 +219,9 @@ func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, 
 	h, now := q.dir(s), s.Now()
 	h.maxScan = maxAgeScan
 	var failed error
-	// waiting raises age to e's if e is due and unclaimed. After an error it
-	// reports true, which ends the scan.
+	// waiting reports whether e is due and unclaimed, and if so raises age to
+	// the time for which e has been waiting. It also returns true after an
+	// error, so that the scan stops.
 	waiting := func(e entry) bool {
 		if e.due > now.UnixMilli() {
 			return false
@@ -213,18 +237,22 @@ func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, 
 	if _, _, err = h.names.first(ctx, h, now, waiting); err == nil {
 		err = h.numbered(ctx, func(e entry) bool {
 			left--
-			found := waiting(e) && e.due == 0 // a later job may have been due before a delayed one
+			// Keep scanning after a delayed job, because a newer job may have
+			// become due earlier.
+			found := waiting(e) && e.due == 0
 			return !found && failed == nil && left > 0
 		})
 	}
 	if err == nil && failed == nil && left == 0 && q.names.hasJobOptions() {
-		err = h.offerOldest(ctx, now, waiting) // a job may starve behind those that were seen
+		err = h.offerOldest(ctx, now, waiting) // the scan was cut short, so a starving job may have been missed
 	}
 	return age, errors.Join(err, failed)
 }
 
-// offerOldest goes through each priority's plain entries, those with an id, and the
-// delayed ones that are due. It offers the oldest of each until one is accepted.
+// offerOldest calls accept with the entries that may have been waiting longest.
+// Each priority has three kinds of entry: plain entries, entries with an ID,
+// and delayed entries that are due. For each priority and kind, offerOldest
+// offers the oldest entries until accept returns true.
 func (h entryDir) offerOldest(ctx context.Context, now time.Time, accept func(entry) bool) error {
 	for after := ""; ; {
 		var head entry

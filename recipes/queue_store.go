@@ -8,8 +8,9 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// queueStore reads and writes the znodes of a queue. It knows nothing of the jobs'
-// type and remembers nothing, so Queue.store makes one for each use.
+// queueStore reads and writes the znodes of a queue. It does not depend on the
+// type of the jobs, and it holds no mutable state, so Queue.store creates a new
+// value for each use.
 type queueStore struct {
 	path     string
 	names    queueLayout
@@ -17,7 +18,8 @@ type queueStore struct {
 	shard    *shard // nil unless the queue is part of a ShardedQueue
 }
 
-// shard holds what differs for a queue that is part of a ShardedQueue.
+// shard holds the additional settings of a Queue that is one shard of a
+// ShardedQueue.
 type shard struct {
 	root string // the ShardedQueue's path
 }
@@ -37,10 +39,10 @@ func (q queueStore) claims() string {
 	return claims
 }
 
-// sideDir returns the directory for what the queue stores besides its entries
-// and claims.
+// sideDir returns the path of one of the queue's auxiliary directories, which
+// hold everything other than entries and claims, such as deduplication keys.
 func (q queueStore) sideDir(name string) string {
-	if q.shard != nil { // the shards share it
+	if q.shard != nil { // all shards share these directories
 		return q.names.sideDir(q.shard.root, name)
 	}
 	return q.names.sideDir(q.path, name)
@@ -54,7 +56,9 @@ func (q queueStore) dir(s *zk.Session) entryDir {
 	return entryDir{s: s, path: q.entries(), names: q.names}
 }
 
-// createOps returns the operations that add encoded jobs, if there is room.
+// createOps returns the operations that add already encoded jobs to the queue.
+// If the queue has a MaxItems limit, the first operation is a guard that fails
+// unless the jobs fit.
 func (q queueStore) createOps(prefix string, missing zk.CreateMode, items ...[]byte) (ops []zk.Op) {
 	if q.maxItems > 0 {
 		ops = append(ops, zk.OpCheckChildren(q.entries(), zk.LessEq, q.maxItems-len(items)))

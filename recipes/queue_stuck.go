@@ -12,18 +12,25 @@ import (
 	"github.com/zk/zk/internal/timings"
 )
 
-// stuckAfter is how long a job's function may take to return once its context is
-// done. It leaves time to clean up, and to report the job before a process that
-// shuts down is killed.
+// stuckAfter is how long a job's handler may keep running after its context is
+// done before the job is reported as stuck. It is long enough for a handler to
+// clean up, and short enough for the report to appear before a process that is
+// shutting down is killed.
 const stuckAfter = 5 * time.Second
 
-// watchWithin is how soon the context of a running job is watched.
+// watchWithin is the longest time that a job runs before stuckWatch starts to
+// watch its context.
 const watchWithin = 100 * time.Millisecond
 
-// StuckJobs returns how many jobs are stuck on m's sessions, by the Path of their
-// Queue. A job is stuck if its function in [Queue.Work] has not returned 5 s after
-// the end of its context, as by [Retry.Timeout] or a shutdown. Queues without such
-// jobs are left out. Otherwise it is like Timings.
+// StuckJobs returns the number of stuck jobs on m's sessions, keyed by the Path
+// of their Queue. Queues without stuck jobs are omitted.
+//
+// A job is stuck if its handler in [Queue.Work] is still running 5 s after the
+// handler's context was canceled, for example by [Retry.Timeout] or by a
+// shutdown.
+//
+// As with [Timings], a nil m selects all sessions in this process that have no
+// member. StuckJobs is safe for concurrent use.
 func StuckJobs(m *zk.Member) map[string]int {
 	stuck := map[string]int{}
 	for q, n := range timings.Of(m).Stuck() {
@@ -32,16 +39,20 @@ func StuckJobs(m *zk.Member) map[string]int {
 	return stuck
 }
 
-// stuckWatch watches the running job of one loop. Quick jobs share one timer, and most
-// end before it fires, because a watch or a timer for each would slow them down.
+// stuckWatch detects when the job that one worker is running becomes stuck.
+//
+// Watching the context of every job, or starting a timer for every job, would
+// slow down short jobs. Consecutive jobs therefore share one timer, and only
+// the job that is running when the timer fires has its context watched. Most
+// jobs finish before then.
 type stuckWatch[T any] struct {
 	worker *worker[T]
 
 	mu    sync.Mutex      // guards the fields below
-	timer *time.Timer     // nil unless it is due
-	job   *Message[T]     // nil between two jobs
-	ctx   context.Context // of job
-	done  chan struct{}   // closed when job ends; nil until that is watched
+	timer *time.Timer     // nil unless the timer is pending
+	job   *Message[T]     // the running job; nil between jobs
+	ctx   context.Context // the context of job
+	done  chan struct{}   // closed when job ends; nil until job is being watched
 }
 
 func (s *stuckWatch[T]) begin(ctx context.Context, m *Message[T]) {
@@ -74,7 +85,7 @@ func (s *stuckWatch[T]) end() {
 	s.job, s.ctx, s.done = nil, nil, nil
 }
 
-// stop is for the end of the loop.
+// stop stops the timer when the worker exits.
 func (s *stuckWatch[T]) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,11 +94,13 @@ func (s *stuckWatch[T]) stop() {
 	}
 }
 
-// reportIfStuck logs and counts m, whose context has ended, unless its function is done
-// in time. Go cannot stop the function, so it keeps its worker.
+// reportIfStuck is called when the context of job m is done. If the handler
+// does not return within stuckAfter, which is signaled by done, reportIfStuck
+// logs an error and counts the job as stuck until the handler returns. Go
+// cannot stop a goroutine, so a stuck handler continues to occupy its worker.
 func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-chan struct{}) {
 	cause := context.Cause(ctx)
-	if errors.Is(cause, ErrReleased) { // The function has ended the job itself.
+	if errors.Is(cause, ErrReleased) { // The handler has acknowledged or released the job itself.
 		return
 	}
 	select {
@@ -95,7 +108,8 @@ func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-cha
 		return
 	case <-time.After(stuckAfter):
 	}
-	// The worker's own logger may block, and the count must not wait for that.
+	// Use the session's logger, because the worker's own logger may block,
+	// which would delay counting the job as stuck.
 	m.Session().Logger().With("queue", w.path).Error("job is stuck: its function ignores the end of its context",
 		m.logArgs("attempt", m.attempts, "cause", cause)...)
 	s := m.Session()

@@ -14,8 +14,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// undecodable leaves a job to workers of another release. If there is a
-// dead-letter queue, it fails the job after an hour, and at once if it is damaged.
+// undecodable handles a job that this worker cannot decode. It normally
+// requeues the job, because a worker that runs another release may be able to
+// decode it.
+//
+// If Work has a dead-letter queue, the job becomes a dead letter once it has
+// been undecodable for an hour. A job whose data is corrupt, such as invalid
+// JSON, becomes a dead letter without that wait.
 func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	m := a.m
 	_, damaged := errors.AsType[*json.SyntaxError](cause)
@@ -24,7 +29,9 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	delay, over := m.postpone()
 	bad := &m.queue.scanner.bad
 	if !m.canDelay() || m.origin == originRaced && bad.hasRoom(m.stored.Path) {
-		// A consumer that races can skip the job, so others get it without a delay.
+		// A consumer that chooses its own jobs can skip this job from now on.
+		// Requeue the job without a delay, so that other consumers can get it
+		// immediately.
 		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
 	}
 	if delay > 0 && !damaged && a.passOn() {
@@ -37,28 +44,34 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	return a.release(delay, true)
 }
 
-// passOn returns the job to the workers that are waiting, and joins them at the
-// end. It reports false if the job should be postponed instead. A delay alone
-// would offer the job to one worker each time, so to about a dozen in an hour.
+// passOn requeues an undecodable job without a delay, so that the next idle
+// worker gets it, and puts this worker at the end of the line of idle workers.
+// It returns false if the caller should postpone the job instead.
+//
+// Postponing alone would offer the job to only one worker per delay, which is
+// about a dozen workers in an hour.
 func (a *attempt[T]) passOn() bool {
 	m, s := a.m, a.m.Session()
-	// Passing a job on adds a refund. So an old job with few refunds is first
-	// postponed, or by estimatePostponements it would soon have had its hour.
+	// Passing a job on refunds a delivery, and estimatePostponements counts
+	// refunds as postponements. An old job that is passed on repeatedly would
+	// therefore soon seem to have been undecodable for an hour. To avoid that,
+	// postpone an old job with few refunds first.
 	counted := m.stored.history != nil && m.stored.history.Undecodable.Count > 0
 	old := !counted && s.Now().Sub(m.stored.Stat.Ctime) > nthPostponement(m.deliveries-m.attempts)
 	if m.origin == originRaced || old || !a.passed.add(m.stored.Znode) {
 		return false
 	}
-	m.fromBacklog = false // A loop that asked for itself would get this job again.
+	m.fromBacklog = false // If this worker asked for a job directly, it would get the same job again.
 	if !a.prefetcher.idle() {
-		a.prefetcher.coolDown() // So would the next batch.
+		a.prefetcher.coolDown() // The next prefetched batch would contain the same job again.
 		return a.release(0, true) == nil
 	}
 	if a.idlers.hasPoller() {
 		return a.release(0, true) == nil
 	}
-	// One transaction releases the job and asks for the next. Its claim cannot
-	// choose the job that it releases, so another worker gets that one.
+	// Release the job and ask for the next job in one transaction. A claim
+	// cannot choose a job that its own transaction releases, so the released
+	// job goes to another worker.
 	err := a.write(func(ctx context.Context) (err error) {
 		a.ticket, err = m.finish(ctx, m.stored.refundOps(), true)
 		return err
@@ -66,8 +79,9 @@ func (a *attempt[T]) passOn() bool {
 	return err == nil || zk.MaybeApplied(err)
 }
 
-// passedJobs are the entries that a loop of Work has last passed on, oldest first.
-// One that comes back has been offered to all idle workers.
+// passedJobs lists the undecodable jobs that one worker has most recently
+// passed on to other workers, oldest first. If one of these jobs comes back to
+// this worker, it has been offered to all idle workers.
 type passedJobs [8]passedJob
 
 type passedJob struct {
@@ -76,8 +90,10 @@ type passedJob struct {
 	at      time.Time
 }
 
-// add records an entry. It reports false if that is known, or if all were passed
-// on within a second, which bounds the writes for a flood of such jobs.
+// add records that the worker is about to pass on entry z. It returns false,
+// and records nothing, if z is already in the list, or if the whole list was
+// filled within the last second. The second rule limits the write rate when
+// there are many undecodable jobs.
 func (p *passedJobs) add(z zk.Znode) bool {
 	known := slices.ContainsFunc(p[:], func(j passedJob) bool { return j.path == z.Path && j.created == z.Stat.Czxid })
 	if known || time.Since(p[0].at) < time.Second {

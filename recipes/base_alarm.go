@@ -9,20 +9,21 @@ import (
 	"github.com/zk/zk"
 )
 
-// alarmRecheck is how often an alarm looks at the ensemble's time. That takes
-// no read and no message.
+// alarmRecheck is how often a pending alarm checks the ensemble's time. The
+// check is local, and needs neither a read nor a message.
 const alarmRecheck = 10 * time.Second
 
-// alarm is a time.AfterFunc for a wait that goes by the ensemble's time. That
-// time can step forward, which a local timer does not notice. So an alarm rings
-// once its duration has passed by either clock.
+// alarm is like time.AfterFunc, for deadlines that are measured in the
+// ensemble's time. The ensemble's time can jump forward, which a local timer
+// would not notice. An alarm therefore calls ring as soon as its duration has
+// passed on either the local clock or the ensemble's clock.
 type alarm struct {
 	s    *zk.Session
 	ring func()
 
 	mu              sync.Mutex  // guards the fields below
-	timer           *time.Timer // nil once it has rung or was stopped
-	local, ensemble time.Time   // when it is due by each clock
+	timer           *time.Timer // nil after the alarm has fired or been stopped
+	local, ensemble time.Time   // the deadline on each of the two clocks
 }
 
 func newAlarm(s *zk.Session, d time.Duration, ring func()) *alarm {
@@ -31,7 +32,8 @@ func newAlarm(s *zk.Session, d time.Duration, ring func()) *alarm {
 	return a
 }
 
-// reset makes the alarm ring after d, and reports whether it was still set.
+// reset schedules the alarm to fire after d. It reports whether the alarm was
+// still pending.
 func (a *alarm) reset(d time.Duration) (wasSet bool) {
 	now := a.s.Now()
 	a.mu.Lock()
@@ -45,7 +47,7 @@ func (a *alarm) reset(d time.Duration) (wasSet bool) {
 	return wasSet
 }
 
-// stop keeps the alarm from ringing, and reports whether it was still set.
+// stop cancels the alarm. It reports whether the alarm was still pending.
 func (a *alarm) stop() (wasSet bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -63,8 +65,8 @@ func (a *alarm) check() {
 	}
 }
 
-// expire reports whether the alarm is to ring now. If it is too early, it sets
-// the timer for the next check.
+// expire reports whether the alarm should fire, given the ensemble's time now.
+// If neither deadline has been reached, it schedules the next check.
 func (a *alarm) expire(now time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -79,7 +81,8 @@ func (a *alarm) expire(now time.Time) bool {
 	return true
 }
 
-// alarmAfter returns a channel that an alarm closes after d.
+// alarmAfter starts an alarm, and returns a channel that is closed when the
+// alarm fires after d. It also returns the function that stops the alarm.
 func alarmAfter(s *zk.Session, d time.Duration) (due <-chan struct{}, stop func() bool) {
 	rung := make(chan struct{})
 	return rung, newAlarm(s, d, func() { close(rung) }).stop

@@ -11,16 +11,19 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// lockSuffix follows a znode's path, to make the path of its writers' wait
-// queue.
+// lockSuffix is appended to a znode's path to get the directory in which
+// competing writers of that znode queue up (see casTicket).
 const lockSuffix = "-lock"
 
-// conflictBackoff spreads the retries of concurrent writers. A write takes a
-// few milliseconds.
+// conflictBackoff staggers the retries of writers whose compare-and-set has
+// conflicted. Its delays are short because a write takes only a few
+// milliseconds.
 var conflictBackoff = Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
 
-// peek reads a znode. Czxid is 0 if there is none. It rejects the znodes that
-// every tree has, whose Czxid is 0 too.
+// peek reads a znode that may not exist. For a missing znode, it returns a
+// Znode whose Stat.Czxid is 0, and no error. It rejects the built-in znodes
+// that every tree has, because their Czxid is 0 too, and so they would appear
+// to be missing.
 func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption) (zk.Znode, error) {
 	data, st, err := s.GetString(ctx, path, opt...)
 	if noNode(err) {
@@ -32,26 +35,32 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 	return zk.Znode{Path: path, Data: data, Stat: st}, err
 }
 
-// change atomically replaces a znode's data by the result of next, and creates
-// the znode if it is missing. next runs on the caller's goroutine, possibly
-// several times. If next fails or declines to write, it may have seen a stale
-// value, so change makes sure that it has seen a current one. A write needs no
-// such read, because it is guarded.
+// change atomically updates a znode with a compare-and-set loop. It reads the
+// znode, passes it to next, and writes the data that next returns, creating the
+// znode if it is missing. next runs on the caller's goroutine, and may be
+// called several times. change returns the error from next or from the write.
 //
-// It costs one write without contention, and one round trip if nothing is
-// written. After conflicts, or if others are queued, it joins the wait queue at
-// path+lockSuffix, which costs one more write. The error is next's or that of
-// the write.
+// The first read is local and may be stale. A stale read is harmless if next
+// asks for a write, because the write fails on a conflict. If next returns an
+// error or declines to write, nothing would detect a stale value, so change
+// then makes sure that next has seen a current value before it returns.
+//
+// Without contention, change costs one write, or one round trip if nothing is
+// written. After conflicts, or if other writers are already queued, it joins
+// the wait queue at path+lockSuffix, which costs one more write.
 func change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
 	return changeWith(ctx, s, path, nil, next)
 }
 
-// replacer is replace, or a function that creates a missing znode in another way.
+// replacer is the function that performs the conditional write of a
+// compare-and-set. It is normally replace, but a recipe can supply its own
+// function to create a missing znode differently.
 type replacer func(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error)
 
-// changeWith is change, and writes with store unless that is nil.
+// changeWith is like change, but writes the znode by calling store. If store is
+// nil, it uses replace.
 func changeWith(
 	ctx context.Context, s *zk.Session, path string, store replacer,
 	next func(z zk.Znode) (data []byte, write bool, err error),
@@ -89,12 +98,13 @@ func changeWith(
 		case !isConflict(err):
 			return st, err
 		}
-		current, fresh = true, nil // this member has applied the conflicting write, so it is current
+		current, fresh = true, nil // this member has applied the conflicting write, so its copy is current
 		conflicts++
 	}
 }
 
-// changeOn is change across the sessions of src.
+// changeOn calls change with a session of src. If that session ends, it retries
+// on the next session, as onSession describes.
 func changeOn(
 	ctx context.Context,
 	src zk.SessionSource,
@@ -107,11 +117,17 @@ func changeOn(
 	})
 }
 
-// replace writes data if the znode still has z's incarnation and version, and
-// applies extra in the same transaction. A new znode with empty data is also
-// set once, so that it is not mistaken for a mere parent. New data that begins
-// with + is set once too, because a Latch takes the znode's version for the
-// number of counts.
+// replace writes data to the znode z, provided that the znode has not been
+// modified or recreated since z was read. If z did not exist, replace creates
+// it. The operations in extra run in the same transaction.
+//
+// In two cases a new znode is also set once after being created, which raises
+// its version to 1:
+//
+//   - If data is empty, so that the znode is not mistaken for one that was only
+//     created as a parent (see unwritten).
+//   - If data begins with "+", because a Latch uses the znode's version as the
+//     number of counts.
 func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
@@ -127,34 +143,37 @@ func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra 
 	return results[len(steps)-1].Stat, nil
 }
 
-// deleteOps returns the operations that delete that incarnation and version of
-// a znode.
+// deleteOps returns the operations that delete a znode, provided that it still
+// has the given creation token and version. The token protects a newer znode at
+// the same path.
 func deleteOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpDelete(path, version)}
 }
 
-// unchangedOps returns guards that fail unless a znode has that incarnation and
-// version.
+// unchangedOps returns guards that fail a transaction unless the znode at path
+// still has the given creation token and version.
 func unchangedOps(path string, created zk.Token, version int32) []zk.Op {
 	return []zk.Op{zk.OpCheckCreated(path, created), zk.OpCheck(path, version)}
 }
 
-// countDeliveryOps returns operations whose only effect is to raise a znode's
-// Cversion by two. A queue counts the deliveries of an entry that way, because
-// it leaves the job's data as it is.
+// countDeliveryOps returns operations that create and delete a child of a
+// znode, so that their only effect is to raise the znode's Cversion by two. A
+// queue counts a job's deliveries in this way, because it does not require
+// changing the job's data.
 func countDeliveryOps(path string) []zk.Op {
 	mark := zkpath.Join(path, "claimed")
 	return []zk.Op{zk.OpCreate(mark, nil, zk.Persistent), zk.OpDelete(mark, zk.AnyVersion)}
 }
 
-// unwritten reports whether a znode holds no value: it is missing, or was only
-// created as a parent.
+// unwritten reports whether no value has been stored in a znode. That is the
+// case if the znode does not exist, or if it was only created as the parent of
+// another znode.
 func unwritten(st zk.Stat) bool {
 	return st.Czxid == 0 || st.Version == 0 && st.DataLength == 0 && st.Cversion != 0
 }
 
-// isConflict reports whether a guarded write failed because another writer was
-// faster.
+// isConflict reports whether a conditional write failed because another writer
+// changed or created the znode first.
 func isConflict(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
 }
@@ -180,21 +199,26 @@ func put(ctx context.Context, s *zk.Session, path string, data []byte) error {
 	}
 }
 
-// putOn is put across the sessions of src.
+// putOn calls put with a session of src. If that session ends, it retries on
+// the next session, as onSession describes.
 func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []byte) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
-// ensurePath creates a znode unless it exists. One that zk.Parents has created
-// is a container, and would be reaped with its last child unless it was written
-// to. A Stat does not show whether a znode is a container, so ensurePath writes
-// to any that looks like one.
+// ensurePath creates a znode if it does not exist, and makes sure that an
+// existing znode will not be deleted automatically.
+//
+// An existing znode may have been created implicitly by zk.Parents. Such a
+// znode is a container, which is deleted after its last child unless it has
+// been written to. A Stat does not show whether a znode is a container, so
+// ensurePath writes to any znode that looks like one.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	_, err := ensureZnode(ctx, s, path, nil, mode)
 	return err
 }
 
-// ensureZnode is ensurePath that gives data to a new znode, and returns the Stat.
+// ensureZnode is like ensurePath, but stores data in the znode if it creates or
+// writes it, and returns the znode's Stat.
 func ensureZnode(ctx context.Context, s *zk.Session, path string, data []byte, mode zk.CreateMode) (zk.Stat, error) {
 	for {
 		made, err := s.Create(ctx, path, data, mode|zk.Parents)

@@ -13,25 +13,29 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// combiner batches the concurrent updates of one znode into one write. Each
-// caller's function runs on that caller's goroutine, and gets the result of the
-// previous one. The zero value is ready for use.
+// combiner merges concurrent updates of one znode into a single write. Each
+// caller supplies a function that computes the new value. The functions run one
+// after another, each on its own caller's goroutine, and each receives the
+// result of the previous function. The zero value is ready for use.
 type combiner struct {
 	store replacer // may be nil
 
 	mu       sync.Mutex // guards the fields below
 	running  bool       // a goroutine is in runBatches
 	waiting  []*combinedCall
-	inflight int                // callers that still wait for the current write
-	cancel   context.CancelFunc // cancels that write, once no caller waits
+	inflight int                // the number of callers still waiting for the current write
+	cancel   context.CancelFunc // cancels the current write; called when no caller is waiting any more
 }
 
-// lazyCombiner is a combiner that keeps the struct around it comparable.
+// lazyCombiner holds a combiner that is allocated on first use. Unlike a
+// combiner, it can be a field of a struct without making that struct
+// incomparable.
 type lazyCombiner struct{ p atomic.Pointer[combiner] }
 
 func (l *lazyCombiner) get() *combiner { return l.with(nil) }
 
-// with is get for a combiner that writes with store.
+// with returns the combiner, like get. If the combiner does not exist yet, with
+// creates one that writes the znode by calling store.
 func (l *lazyCombiner) with(store replacer) *combiner {
 	if l.p.Load() == nil {
 		l.p.CompareAndSwap(nil, &combiner{store: store})
@@ -45,8 +49,8 @@ type combinedCall struct {
 	output      chan changeResult // the function's result
 	done        chan error        // the outcome of the call
 	canceled    <-chan struct{}
-	cancelError func() error // the error once canceled is closed
-	err         error        // from the last run of the function
+	cancelError func() error // returns the error to report after canceled is closed
+	err         error        // the error from the most recent run of the function
 	abandoned   bool         // the caller has stopped waiting; guarded by combiner.mu
 }
 
@@ -61,8 +65,8 @@ var (
 	errNoChange = errors.New("recipes: no change needed") // no call of the batch has changed the value
 )
 
-// change does what the package's function change does, but in one write with
-// concurrent calls. op names the call in errors.
+// change updates the znode at path like the package-level function change, but
+// shares one write with concurrent calls. op is the operation's name in errors.
 func (c *combiner) change(
 	ctx context.Context,
 	src zk.SessionSource,
@@ -96,7 +100,8 @@ func (c *combiner) change(
 	}
 }
 
-// apply runs fn and sends its result, even if fn panics.
+// apply runs fn, and sends the result to the goroutine that is building the
+// batch. If fn panics, apply sends errPanicked, so that the batch can continue.
 func (r *combinedCall) apply(z zk.Znode, fn func(z zk.Znode) (data []byte, write bool, err error)) {
 	result := changeResult{err: errPanicked}
 	defer func() { r.output <- result }()
@@ -104,8 +109,9 @@ func (r *combinedCall) apply(z zk.Znode, fn func(z zk.Znode) (data []byte, write
 	result = changeResult{data, write, err}
 }
 
-// abandonCall withdraws the call of a caller whose context is done. If the call
-// is already part of a write, its outcome is unknown.
+// abandonCall withdraws a call whose context is done, and returns the error for
+// its caller. If the call is already part of a batch, the write may still be
+// applied, so the error reports an unknown outcome.
 func (c *combiner) abandonCall(ctx context.Context, op, path string, r *combinedCall) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,8 +133,8 @@ func (c *combiner) abandonCall(ctx context.Context, op, path string, r *combined
 	return err
 }
 
-// runBatches writes batches until no call waits. It serves all callers, so it
-// uses none of their contexts.
+// runBatches writes one batch after another until no calls are waiting. It
+// works for all callers at once, so it does not use any one caller's context.
 func (c *combiner) runBatches(src zk.SessionSource, path string) {
 	for {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -147,11 +153,12 @@ func (c *combiner) runBatches(src zk.SessionSource, path string) {
 	}
 }
 
-// writeBatch applies the waiting calls in one write. If the ensemble rejects
-// the write, a single call may be the cause, so each is retried alone.
+// writeBatch applies all waiting calls in one write. If the ensemble rejects
+// the write, just one of the calls may be responsible, so writeBatch then
+// retries each call in a separate write.
 func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path string) {
 	var calls []*combinedCall
-	early := 0 // calls that began before the znode was read
+	early := 0 // the number of calls that began before the znode was read
 	enter := func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -170,8 +177,9 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	if len(calls) == 0 && ctx.Err() == nil {
 		enter() // the change failed before any function ran
 	}
-	// Nothing was written, so nothing proves that the value was current for the
-	// calls that came after the read. They go into the next batch.
+	// No call changed the value, so there was no write to confirm that the
+	// value was current. A call that began after the read may have seen a stale
+	// value, so move such calls to the next batch.
 	if errors.Is(err, errNoChange) {
 		c.mu.Lock()
 		retry := slices.DeleteFunc(calls[early:], func(r *combinedCall) bool { return r.abandoned })
@@ -188,8 +196,9 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 				return applyCalls([]*combinedCall{r}, z)
 			})
 		}
-		// The function's own error counts only if the batch is settled.
-		// Otherwise the function may have seen a value that was never stored.
+		// Return the error from the caller's function only if the batch
+		// succeeded. Otherwise the function may have based its error on a value
+		// that was never stored.
 		if isSettled(end) {
 			end = r.err
 		}
@@ -202,12 +211,13 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	}
 }
 
-// isSettled reports whether the functions last saw a current value, and their
-// changes, if any, were written.
+// isSettled reports whether err means that a batch succeeded: the callers'
+// functions saw a current value, and any changes that they made were written.
 func isSettled(err error) bool { return err == nil || errors.Is(err, errNoChange) }
 
-// applyCalls runs each call's function on the result of the previous one. It
-// returns errNoChange if there is nothing to write.
+// applyCalls runs the function of each call in order, starting with z and
+// passing each function the result of the previous one. It returns the final
+// data, or errNoChange if no function asked for a write.
 func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err error) {
 	for _, r := range calls {
 		if r.err == errPanicked {
@@ -216,7 +226,7 @@ func applyCalls(calls []*combinedCall, z zk.Znode) (data []byte, write bool, err
 		select {
 		case r.input <- z:
 		case <-r.canceled:
-			r.err = r.cancelError() // the caller may read r.done before it notices that its context has ended
+			r.err = r.cancelError() // the caller may read r.done before it notices that its context is done
 			continue
 		}
 		result := <-r.output

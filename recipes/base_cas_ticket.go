@@ -12,33 +12,41 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// casTicket makes concurrent compare-and-set loops on the same data fair.
-// Without it, the member nearest to the leader wins nearly always. It is only a
-// hint: the compare-and-set provides the safety. Writers that have waited for
-// writerTimeout compete again. In a strict order, callers that soon give up would
-// each be gone just before their turn.
+// casTicket makes concurrent compare-and-set loops on the same data fair, by
+// making the writers queue up when there is contention. Without it, the member
+// that is nearest to the leader would almost always win. Each call uses its own
+// casTicket.
+//
+// The order is only advisory, and correctness depends on the compare-and-set
+// alone. A writer that has waited for writerTimeout stops waiting and competes
+// again. With a strict order, callers that have short deadlines would each give
+// up just before their turn.
 type casTicket struct {
-	group    *writerGroup // the group whose writeMu the call holds; nil without contention
+	group    *writerGroup // the group whose writeMu this call holds; nil without contention
 	readAt   time.Time    // when the call last read the data
-	leaves   bool         // the write also gives up the group's place
-	unqueued bool         // the session cannot queue, or the call ahead hangs
+	leaves   bool         // the next write also removes the group from the wait queue
+	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
 }
 
-// writerGroup holds the calls that change the same data through one session.
-// They wait for each other locally, which costs no write. The group queues as a
-// whole with those of other members, and makes several changes while it is
-// first, so that few calls wait for another member.
+// writerGroup coordinates the calls that change the same data through one
+// session. These calls wait for each other on a local mutex, which costs no
+// write.
+//
+// To take turns with other members, the whole group has a single znode in a
+// shared wait queue. While the group is first in that queue it makes several
+// changes, so that only a few calls have to wait for another member.
 type writerGroup struct {
 	writerGroupKey
-	writeMu wait.Mutex // held by the call that may write; first come, first served
+	writeMu wait.Mutex // held by the call that may write; granted in arrival order
 
-	// Guarded by writeMu, and unused while there is no call.
-	place   *contender // nil if the group is not queued
-	first   time.Time  // when it became first in the wait queue
-	changed time.Time  // when the last of its calls has changed the data; zero before the first
-	cutIn   bool       // it has stopped waiting, so it is not really first
+	// These fields are guarded by writeMu. Nothing modifies them while the
+	// group has no calls.
+	place   *contender // the group's znode in the wait queue; nil if it is not queued
+	first   time.Time  // when the group became first in the wait queue
+	changed time.Time  // when one of its calls last changed the data; zero if none has
+	cutIn   bool       // the group's wait timed out, so it is not really first
 
-	// Guarded by writerGroups.
+	// These fields are guarded by the mutex of writerGroups.
 	calls     int
 	ended     int // counts the calls that have released writeMu
 	idleTimer *time.Timer
@@ -46,10 +54,11 @@ type writerGroup struct {
 
 type writerGroupKey struct {
 	s   *zk.Session
-	dir string // of the wait queue
+	dir string // the directory of the wait queue
 }
 
-// writerGroups holds this process's groups that have a call, or just had one.
+// writerGroups holds all of this process's writer groups. A group exists while
+// it has a call in progress, and for groupLinger afterwards.
 var writerGroups struct {
 	sync.Mutex
 	all map[writerGroupKey]*writerGroup
@@ -60,22 +69,28 @@ const (
 	// wait queue.
 	maxConflicts = 2
 
-	// maxStreak is how long a group makes changes before it goes to the end of
-	// the wait queue.
+	// maxStreak is how long a group may keep making changes before it gives up
+	// its place at the front of the wait queue.
 	maxStreak = 20 * time.Millisecond
 
-	// groupLinger is how long an idle group keeps its place.
+	// groupLinger is how long a group without calls keeps its place in the wait
+	// queue.
 	groupLinger = 2 * time.Millisecond
 
-	// writerTimeout is how long writers wait for the one ahead. It bounds what a
-	// crash during a change costs them.
+	// writerTimeout is how long a writer waits for the writer ahead of it. It
+	// limits the delay that other writers suffer if a writer crashes in the
+	// middle of a change.
 	writerTimeout = time.Second
 )
 
-// await returns once this call may write: at once if it already may, or if there
-// is no contention. conflicts counts the call's conflicts so far; a negative
-// value means that all wait queues are known to be empty. waited reports that
-// others may have changed the data meanwhile.
+// await blocks until it is this call's turn to write. dir is the directory of
+// the wait queue. await returns immediately if the call already has its turn,
+// or if there is no contention.
+//
+// conflicts is the number of conflicts that the call has had so far. A negative
+// value means that the caller knows all wait queues to be empty.
+//
+// If waited is true, other writers may have changed the data in the meantime.
 func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
 	if t.group == nil || t.group.dir != dir {
 		t.end() // holding one group's mutex while waiting for another's could deadlock
@@ -92,8 +107,10 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	m := t.group
 	if m.place != nil {
-		// In a wait queue that takes longer than writerTimeout, many have stopped
-		// waiting. Without a pause, each write would fail all their attempts.
+		// If the wait queue takes longer than writerTimeout, many writers have
+		// stopped waiting and are competing at once. Back off, because
+		// otherwise each successful write would make the attempts of all the
+		// others fail.
 		if m.cutIn && conflicts > maxConflicts {
 			err = conflictBackoff.Wait(ctx, conflicts)
 		}
@@ -135,14 +152,16 @@ func anyWriterGroup() bool {
 	return len(writerGroups.all) > 0
 }
 
-// hasWaiters reports whether the wait queue at dir has a znode.
+// hasWaiters reports whether any writer is in the wait queue at dir.
 func hasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
 	st, _, _ := s.Exists(ctx, dir)
 	return st.NumChildren > 0
 }
 
-// join waits for a group's writeMu. If there is no group, it creates one only if
-// met reports contention.
+// join adds the call to the writer group for key, and waits for the group's
+// writeMu. If the group does not exist, join creates it only if met is true,
+// which means that the caller has seen contention. Otherwise it returns without
+// joining.
 func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
 	writerGroups.Lock()
 	m := writerGroups.all[key]
@@ -160,8 +179,9 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 	}
 	m.calls++
 	m.idleTimer.Stop()
-	// The call waits for as long as other calls finish. If none does within
-	// writerTimeout, the holder of writeMu hangs or waits for this very call.
+	// Keep waiting as long as other calls in the group make progress. If no
+	// call finishes within writerTimeout, the holder of writeMu is either
+	// hanging or waiting for this very call, so continue without the mutex.
 	for before := -1; before != m.ended; {
 		before = m.ended
 		writerGroups.Unlock()
@@ -184,7 +204,8 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 	return true, err
 }
 
-// removeCall takes a call out of the group. The caller holds writerGroups.
+// removeCall removes a call from the group. The caller must hold the mutex of
+// writerGroups.
 func (m *writerGroup) removeCall() {
 	m.calls--
 	if m.calls == 0 {
@@ -205,9 +226,13 @@ func (m *writerGroup) dissolve() {
 	}
 }
 
-// dequeueOps returns the operations that give up the group's place in the same
-// transaction as the change, so that the next writer sees both at once. The
-// first change of a group always does, so sporadic calls do not keep a place.
+// dequeueOps returns the operations that remove the group from the wait queue,
+// or nil if the group keeps its place for now. The caller adds them to the
+// transaction that changes the data, so that the next writer sees its turn and
+// the new data at the same time.
+//
+// The group leaves the queue after maxStreak. It also leaves with its very
+// first change, so that occasional calls do not hold on to a place.
 func (t *casTicket) dequeueOps() []zk.Op {
 	m := t.group
 	t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak)
@@ -217,8 +242,9 @@ func (t *casTicket) dequeueOps() []zk.Op {
 	return []zk.Op{zk.OpDelete(m.place.path, zk.AnyVersion)}
 }
 
-// recordWrite records that the change was made, or that the group has lost its
-// place.
+// recordWrite updates the group after the call's write has succeeded. It is
+// also called if the write failed because the group's znode in the wait queue
+// had been deleted.
 func (t *casTicket) recordWrite() {
 	if t.group == nil {
 		return
@@ -229,7 +255,7 @@ func (t *casTicket) recordWrite() {
 	}
 }
 
-// end lets the group's next call write.
+// end finishes this call's turn, so that the next call in its group may write.
 func (t *casTicket) end() {
 	m := t.group
 	if m == nil {

@@ -8,36 +8,43 @@ import (
 	"strings"
 )
 
-// Codec turns values into bytes and back. Implementations must be safe for
-// concurrent use.
+// Codec converts values of type T to and from the bytes that a recipe stores in
+// a znode. Implementations must be safe for concurrent use.
 type Codec[T any] interface {
-	// Encode returns the bytes to store, at most zk.Config.MaxValueSize. They are
-	// copied. If it returns an error, nothing is written, and the caller gets an
-	// error that wraps it.
+	// Encode returns the bytes to store, which must not exceed
+	// zk.Config.MaxValueSize. The recipe copies the bytes. If Encode returns an
+	// error, nothing is written, and the recipe's method returns an error that
+	// wraps it.
 	Encode(T) ([]byte, error)
 
-	// Decode gets bytes that it may keep and change. Any client may have stored
-	// anything there, so it must not panic, but return an error for what it does
-	// not understand. Callers get that wrapped in a *DecodeError. Work and
-	// Value.Live treat a panic as such an error; other calls pass it on.
+	// Decode converts stored bytes to a value. It may keep and modify the
+	// slice.
+	//
+	// Any client can write arbitrary bytes to a znode, so Decode must return an
+	// error for input that it does not understand, rather than panic. The
+	// recipe's caller receives that error wrapped in a *DecodeError. If Decode
+	// does panic, Queue.Work and Value.Live treat the panic as a decoding
+	// error, and other calls let it propagate.
 	Decode([]byte) (T, error)
 }
 
-// JSON is the default codec, for everything that encoding/json can store. It
-// ignores fields that it does not know, so a program may be older than the
-// stored data. It has no state, and is safe for concurrent use.
+// JSON is the default [Codec], and supports every type that encoding/json
+// supports. It ignores unknown fields, so an older version of a program can
+// read data that a newer version wrote. It is stateless and safe for concurrent
+// use.
 //
-// It keeps only the exported fields of a struct, and stores one that has none as {}.
-// If such a struct is not zero, the recipe warns, once in a process for the type. It
-// does not check a struct that is a field of another. A call that opens no session,
-// such as [Queue.PutOps], may warn through slog.Default.
+// Only the exported fields of a struct are stored, so a struct without exported
+// fields is stored as {} and loses its data. If a recipe encodes a non-zero
+// value of such a struct, it logs a warning, once per type and process. Structs
+// that are fields of other structs are not checked. A call that does not open a
+// session, such as [Queue.PutOps], may log the warning through slog.Default.
 type JSON[T any] struct{}
 
-// Encode is json.Marshal, with its errors.
+// Encode returns the result of json.Marshal.
 func (JSON[T]) Encode(v T) ([]byte, error) { return json.Marshal(v) }
 
-// Decode is json.Unmarshal, with its errors. Empty input is an error. It skips a
-// UTF-8 byte order mark.
+// Decode decodes b with json.Unmarshal, after skipping any UTF-8 byte order
+// mark. Empty input is an error.
 func (JSON[T]) Decode(b []byte) (v T, err error) {
 	err = json.Unmarshal(withoutBOM(b), &v)
 	return v, err
@@ -47,9 +54,9 @@ func (JSON[T]) Decode(b []byte) (v T, err error) {
 // JSON.
 func withoutBOM(b []byte) []byte { return bytes.TrimPrefix(b, []byte("\uFEFF")) }
 
-// Raw is the codec for bytes that are stored as they are, as in a
-// Queue[[]byte]. JSON would turn them into base64. It has no state, and is safe
-// for concurrent use.
+// Raw is a [Codec] that stores byte slices unchanged, for example in a
+// Queue[[]byte]. The default codec, JSON, would encode them as base64. Raw is
+// stateless and safe for concurrent use.
 type Raw struct{}
 
 // Encode returns b.
@@ -58,8 +65,8 @@ func (Raw) Encode(b []byte) ([]byte, error) { return b, nil }
 // Decode returns b.
 func (Raw) Decode(b []byte) ([]byte, error) { return b, nil }
 
-// field finds a field as package json does: by its name, or by one that differs
-// in the case of letters alone.
+// field returns the key in fields that matches name. Like encoding/json, it
+// prefers an exact match, and otherwise accepts a case-insensitive match.
 func field(fields map[string]json.RawMessage, name string) (string, bool) {
 	if _, ok := fields[name]; ok {
 		return name, true

@@ -11,16 +11,21 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// closeTimeout bounds a Close that has neither a context nor a session timeout.
+// closeTimeout limits how long a Close method may take if it has no context,
+// and no session whose timeout it could use.
 const closeTimeout = 10 * time.Second
 
-// slowCleanup is how long a cleanup takes before it asks whether the quorum has shut
-// down. Most are over by then, and need no goroutine for that.
+// slowCleanup is how long a cleanup write may run before finishContext starts
+// checking whether the quorum has shut down. Most cleanups finish sooner, and
+// so avoid the goroutine that the check needs.
 const slowCleanup = 50 * time.Millisecond
 
-// finishContext returns the context for a write on s that finishes the work of ctx, and
-// so has to outlive it. It expires after d. It ends sooner if ctx is done and the quorum
-// has shut down, because then the whole service is stopping. s may be nil.
+// finishContext returns a context for a final write on s, such as storing a
+// result, that must be made even if ctx is already done. s may be nil.
+//
+// The returned context expires after d. It is canceled earlier if ctx is done
+// and so many voters have shut down that there is no quorum, because the whole
+// service is stopping in that case.
 func finishContext(ctx context.Context, s *zk.Session, d time.Duration) (context.Context, context.CancelFunc) {
 	rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), d)
 	slow := time.AfterFunc(slowCleanup, func() {
@@ -38,21 +43,24 @@ func finishContext(ctx context.Context, s *zk.Session, d time.Duration) (context
 	}
 }
 
-// finishWithin calls fn with a finishContext.
+// finishWithin calls fn with a context from finishContext, which lets fn run
+// for up to d even if ctx is done.
 func finishWithin(ctx context.Context, s *zk.Session, d time.Duration, fn func(context.Context) error) error {
 	rest, cancel := finishContext(ctx, s, d)
 	defer cancel()
 	return fn(rest)
 }
 
-// closeWithin is finishWithin for a Close, whose caller's context is already done.
+// closeWithin is like finishWithin, for Close methods, which have no context.
+// It behaves as if the caller's context were already done.
 func closeWithin(s *zk.Session, d time.Duration, fn func(context.Context) error) error {
 	done, cancel := context.WithCancel(context.Background())
 	cancel()
 	return finishWithin(done, s, d, fn)
 }
 
-// cleanupTimeout is the time for a cleanup whose context is already done.
+// cleanupTimeout is how long a cleanup may take after the caller's context is
+// done.
 const cleanupTimeout = time.Second
 
 // cleanupContext returns ctx, or a short-lived context if ctx is already done,
@@ -64,12 +72,16 @@ func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(context.WithoutCancel(ctx), cleanupTimeout, wait.Cause(ctx))
 }
 
-// endedByRelease reports whether ctx was that of a Held which has been released.
+// endedByRelease reports whether ctx was canceled because the Held that it
+// belongs to, such as a lock, was released.
 func endedByRelease(ctx context.Context) bool { return errors.Is(context.Cause(ctx), ErrReleased) }
 
-// awaitRelease waits for the outcome of a write that ends a Held, and reports
-// false if ctx is done first. The caller may have passed a context that ends with
-// that Held, and so before the answer can arrive. Then s's timeout is the limit.
+// awaitRelease waits for done to be closed, which signals that the write that
+// releases a Held has finished. It returns false if ctx is done first.
+//
+// The caller may have passed the Held's own context as ctx. The release itself
+// cancels that context, before the result of the write can arrive. In that case
+// awaitRelease keeps waiting, for up to the session's timeout.
 func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -87,7 +99,8 @@ func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool
 	}
 }
 
-// outlastContext returns a context that is canceled d after ctx.
+// outlastContext returns a context that is canceled only when d has passed
+// since ctx was done.
 func outlastContext(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
@@ -103,9 +116,14 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 	}
 }
 
-// announceJobs keeps voters that shut down from ending the quorum before our jobs have
-// stored their outcomes (D79). Those are finishing once ctx is done, and are canceled
-// with running. Nobody waits for a job that is stuck.
+// announceJobs tells s's member about the state of this process's jobs, until
+// end is called. A voter that is shutting down uses this information to keep
+// the quorum alive until the jobs have stored their outcomes (D79).
+//
+// Until ctx is done, the jobs are reported as running whenever busy returns
+// true. After that, they are reported as finishing. running is the context that
+// cancels the jobs. Jobs that continue for stuckAfter beyond its cancellation
+// are no longer reported, so that no voter waits for a stuck job.
 func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
 	patience, cancel := outlastContext(running, stuckAfter)
 	remove := wait.AddWorker(s.Context(), func() wait.JobState {

@@ -15,14 +15,15 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// forEachSequential calls fn with the children of dir that have a sequence
-// number, in that order, until fn returns false. A missing dir counts as empty.
+// forEachSequential calls fn for each child of dir that has a sequence number,
+// in the order of those numbers, until fn returns false. A missing dir is
+// treated as empty.
 func forEachSequential(ctx context.Context, s *zk.Session, dir string, fn func(z zk.Znode) bool) error {
 	return forEachSequentialAfter(ctx, s, dir, "", fn)
 }
 
-// forEachSequentialAfter is forEachSequential for the children that follow
-// after.
+// forEachSequentialAfter is like forEachSequential, but visits only the
+// children that follow the child named by the argument after.
 func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after string, fn func(z zk.Znode) bool) error {
 	for z, err := range s.SequentialAfter(ctx, dir, after) {
 		if noNode(err) {
@@ -38,12 +39,14 @@ func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 	return nil
 }
 
-// checkStrays returns ErrMismatch if more than limit of dir's children will
-// never go away, so that waiting for room is pointless.
+// checkStrays detects that waiting for room in dir would never succeed. The
+// caller needs dir, which has the given number of children, to shrink to at
+// most limit children. checkStrays returns ErrMismatch if more than limit of
+// the children will never be deleted.
 func checkStrays(
 	ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool,
 ) error {
-	// stays reports whether a child is one that will never go away.
+	// stays reports whether the named child will never be deleted.
 	goes := children - limit // there is room once this many are deleted
 	for name, err := range s.ChildrenSeq(ctx, dir, "") {
 		if noNode(err) {
@@ -67,9 +70,10 @@ func checkStrays(
 	return nil
 }
 
-// readChildren returns the children of a directory with their data, in byte
-// order, as of one zxid; none where there is no directory. Those that the
-// session may not read are left out.
+// readChildren returns the children of dir with their data, sorted by name in
+// byte order. All children are read from one consistent snapshot. Children that
+// the session is not allowed to read are omitted, and a missing dir is treated
+// as empty.
 func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Znode, err error) {
 	err = inView(ctx, s, func(v *zk.View) error {
 		list = nil
@@ -86,8 +90,9 @@ func readChildren(ctx context.Context, s *zk.Session, dir string) (list []zk.Zno
 	return list, preferContextError(ctx, err)
 }
 
-// directory follows the children of a directory and their data, from one
-// consistent state to the next. It is a Cache of them, and so are its costs.
+// directory tracks the children of a znode and their data, as a series of
+// consistent snapshots. It is implemented with a Cache of the children, and has
+// the same costs as that Cache.
 type directory struct {
 	cache *Cache
 	now   *cacheSnapshot
@@ -106,7 +111,9 @@ func openDirectory(ctx context.Context, src zk.SessionSource, path string) (*dir
 	return d, nil
 }
 
-// followDirectory is openDirectory for a call that runs until ctx is done.
+// followDirectory is like openDirectory, for calls that run until ctx is done.
+// If a limit rejects the request, followDirectory waits and retries instead of
+// returning the error.
 func followDirectory(ctx context.Context, src zk.SessionSource, op, path string) (d *directory, err error) {
 	if _, err := session(ctx, src, op, path); err != nil {
 		return nil, err
@@ -120,17 +127,19 @@ func followDirectory(ctx context.Context, src zk.SessionSource, op, path string)
 
 func (d *directory) close() { d.cache.Close() }
 
-// changed is closed when there is another state.
+// changed returns a channel that is closed when a newer snapshot is available.
 func (d *directory) changed() <-chan struct{} { return d.now.replaced }
 
-// advance moves to the newest state. It returns an error if the cache has
-// stopped, or while the session may not read the directory.
+// advance switches d to the newest snapshot. It returns an error if the cache
+// has stopped, or if the session is currently not allowed to read the
+// directory.
 func (d *directory) advance() error {
 	d.now = d.cache.now.Load()
 	return cmp.Or(d.now.err, d.now.refused)
 }
 
-// step is advance, and returns how the children have changed.
+// step calls advance, and also returns how the children differ from the
+// previous snapshot.
 func (d *directory) step() ([]Change, error) {
 	before := d.now.tree
 	err := d.advance()
@@ -141,7 +150,8 @@ func (d *directory) changesSince(before *subtree.Tree) []Change {
 	return slices.DeleteFunc(changes(before, d.now.tree), func(c Change) bool { return c.Path == d.cache.Root })
 }
 
-// entries returns what readChildren would return, as of this state.
+// entries returns the children in the current snapshot, in the same form as
+// readChildren.
 func (d *directory) entries() (list []zk.Znode) {
 	d.now.tree.Ascend(func(z zk.Znode) bool {
 		if z.Path != d.cache.Root {
@@ -152,12 +162,16 @@ func (d *directory) entries() (list []zk.Znode) {
 	return list
 }
 
-// follow calls show at once, when children have changed, and when an ACL lets the session
-// in again. It calls fail once for each refusal, and with the error that ends it. It also
-// ends when one of them returns false.
+// follow reports the directory's changes until ctx is done, the cache stops, or
+// one of the callbacks returns false.
+//
+// It calls show with the initial children, and then whenever the children
+// change. If an ACL starts denying access, it calls fail once, and calls show
+// again when access is restored. It also calls fail with the final error when
+// ctx is done or the cache stops.
 func (d *directory) follow(ctx context.Context, show func([]Change) bool, fail func(error) bool) {
 	var err error
-	shown := false // the last call was one of show
+	shown := false // the last callback was show rather than fail
 	for list := d.changesSince(nil); ; {
 		if len(list) > 0 || !shown && err == nil {
 			if shown = show(list); !shown {
@@ -180,8 +194,9 @@ func (d *directory) follow(ctx context.Context, show func([]Change) bool, fail f
 	}
 }
 
-// changes is Cache.Changes for the children alone, and without Reset. It yields the
-// errors of follow.
+// changes returns an iterator like Cache.Changes, except that it covers only
+// the directory's children and never yields a Reset. It also yields the errors
+// that follow reports.
 func (d *directory) changes(ctx context.Context) iter.Seq2[Change, error] {
 	return func(yield func(Change, error) bool) {
 		d.follow(ctx, func(list []Change) bool {

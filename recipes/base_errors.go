@@ -13,51 +13,66 @@ import (
 )
 
 var (
-	// ErrLost means that a Held has ended, and its holder did not release it. It
-	// wraps the cause: zk.ErrSuspended, zk.ErrSessionExpired, zk.ErrClosed, or
-	// zk.ErrNoNode if another client has deleted the znode. For a TimedLease it is
-	// zk.ErrNoAuth if an ACL hides who holds it now.
+	// ErrLost means that a Held, such as a lock or a leadership, has ended
+	// without its holder releasing it.
+	//
+	// The error also wraps the cause, which is zk.ErrSuspended,
+	// zk.ErrSessionExpired or zk.ErrClosed, or zk.ErrNoNode if another client
+	// has deleted the holder's znode. For a TimedLease, the cause is
+	// zk.ErrNoAuth if an ACL prevents the holder from seeing who holds the
+	// lease now.
 	ErrLost = errors.New("recipes: lock or leadership lost")
 
-	// ErrReleased means that the holder has released the Held.
+	// ErrReleased means that a Held, such as a lock or a leadership, has ended
+	// because its holder released it.
 	ErrReleased = errors.New("recipes: lock or leadership released")
 
-	// ErrNotAcquired means that another contender holds the lock or lease, or
-	// waits for it. No znode of the attempt is left.
+	// ErrNotAcquired means that a lock or lease was not acquired because
+	// another contender holds it or is waiting for it. The failed attempt
+	// leaves no znode behind.
 	ErrNotAcquired = errors.New("recipes: held by another client")
 
-	// ErrBroken means that another client, such as an operator, has deleted a znode of this recipe.
+	// ErrBroken means that another client, such as an operator's tool, has
+	// deleted a znode that the recipe was using.
 	ErrBroken = errors.New("recipes: znode removed by another client")
 
-	// ErrMismatch means that others use a znode of this recipe differently, for
-	// example with another layout, count or step, or that one is in the way which
-	// no session owns, so that it stays until it is deleted.
+	// ErrMismatch means that the znodes at the recipe's path are not what the
+	// recipe expects. There are two causes:
+	//
+	//   - Another client uses the znodes differently, for example with a
+	//     different layout, count or step.
+	//   - The recipe is blocked by a znode that no session owns. Such a znode
+	//     remains until someone deletes it.
 	ErrMismatch = errors.New("recipes: znode used differently by another client")
 
 	// ErrNoLeader means that the election has no leader.
 	ErrNoLeader = errors.New("recipes: no leader")
 
-	// ErrNotOwner means that a request has not reached the owner of its key, and
-	// that it is safe to send it again. See Partitioner.Route.
+	// ErrNotOwner means that a request did not reach the instance that owns its
+	// key. It is safe to send the request again. See Partitioner.Route.
 	ErrNotOwner = errors.New("recipes: not the owner of the key")
 
-	// ErrGiveUp makes Queue.Work fail a job at once, without retries, if the error
-	// of its function wraps it. A job that a shutdown has cut off is released instead.
+	// ErrGiveUp tells Queue.Work not to retry a job. If a handler returns an
+	// error that wraps ErrGiveUp, the job fails immediately and permanently.
+	// The exception is a job that was interrupted by a shutdown, which is
+	// requeued instead.
 	ErrGiveUp = errors.New("recipes: job given up")
 
-	// ErrOverflow means that a counter's encoding has no room for the value. Nothing has changed.
+	// ErrOverflow means that a counter's new value does not fit in the
+	// counter's encoding. The counter has not been changed.
 	ErrOverflow = errors.New("recipes: counter overflow")
 )
 
-// DecodeError says that a codec has refused stored bytes, or that they do not
-// have the form that the recipe writes. They stay where they are.
+// DecodeError reports that a recipe could not decode the data in a znode.
+// Either the codec returned an error, or the data is not in the format that the
+// recipe writes. The data is left unchanged.
 type DecodeError struct {
-	Path string  // of the znode
-	Zxid zk.Zxid // of the write that stored the bytes
-	Err  error   // the codec's; it may wrap ErrMismatch
+	Path string  // the path of the znode
+	Zxid zk.Zxid // the zxid of the write that stored the data
+	Err  error   // the codec's error, which may wrap ErrMismatch
 }
 
-// Error names the path and the zxid.
+// Error returns a message that includes the znode's path and the zxid.
 func (e *DecodeError) Error() string {
 	return fmt.Sprintf("recipes: cannot decode %s as of %v: %v", e.Path, e.Zxid, e.Err)
 }
@@ -65,8 +80,9 @@ func (e *DecodeError) Error() string {
 // Unwrap returns the codec's error.
 func (e *DecodeError) Unwrap() error { return e.Err }
 
-// preferContextError returns ctx's error in place of err if ctx is done, unless
-// err already wraps it or says that the session is over.
+// preferContextError returns ctx's error instead of err if err is not nil and
+// ctx is done. It keeps err if err already wraps ctx's error, or if err means
+// that the session has ended.
 func preferContextError(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil && !sessionOver(err) && !errors.Is(err, ctx.Err()) {
 		return wait.Cause(ctx)
@@ -74,10 +90,12 @@ func preferContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// endOfWait is preferContextError for a call that waits for other instances. A
-// session says zk.ErrUnavailable whenever a context ends one of its reads or
-// watches. endOfWait keeps that code only if the session has indeed lost touch
-// with the quorum.
+// endOfWait is like preferContextError, for calls that wait for other
+// instances. It keeps a canceled wait from looking like an outage.
+//
+// A session returns zk.ErrUnavailable whenever a context interrupts one of its
+// reads or watches, even if the ensemble is healthy. endOfWait keeps that error
+// code only if the session has really lost contact with the quorum.
 func endOfWait(ctx context.Context, s *zk.Session, err error) error {
 	if zk.MaybeApplied(err) {
 		return err
@@ -93,16 +111,24 @@ func endOfWait(ctx context.Context, s *zk.Session, err error) error {
 	return wait.Cause(ctx)
 }
 
-// Ended reports whether err only says that ctx is done, as in a graceful
-// shutdown. There is nothing to log then. This includes errors which add that
-// the call was still waiting for another holder, or for a quorum. It is false
-// for nil.
+// Ended reports whether err means nothing more than that ctx is done, as
+// happens during a graceful shutdown. Use it to decide whether an error is
+// worth logging:
+//
+//	if err := job.Run(ctx, report); err != nil && !recipes.Ended(ctx, err) {
+//		log.Print(err)
+//	}
+//
+// Ended is also true if err additionally says that the call was still waiting
+// for another holder, or for a quorum, when ctx was done. It is false if err is
+// nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }
 
-// hasOtherCause reports whether err wraps anything besides the end of a context
-// and the errors that say what the call was waiting for.
+// hasOtherCause reports whether err wraps a real failure. That is any error
+// other than a context's error, the context's cause, and the errors that only
+// describe what the call was waiting for.
 func hasOtherCause(err, cause error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() []error }:
@@ -129,13 +155,15 @@ func badArgument(op, path, why string) error {
 
 func opError(op, path string, code zk.Code) error { return &zk.Error{Op: op, Path: path, Code: code} }
 
-// unknownOutcome is the error of a write whose caller stopped waiting.
+// unknownOutcome returns the error for a write whose caller stopped waiting for
+// the result, so that the write may or may not be applied.
 func unknownOutcome(ctx context.Context, op, path string) error {
 	return &zk.Error{Op: op, Path: path, Code: zk.ErrUnavailable, MaybeApplied: true, Err: wait.Cause(ctx)}
 }
 
-// checkContext rejects a nil or finished context, so that such a call has no
-// effect (E10). Calls that release something do not use it.
+// checkContext returns an error if ctx is nil or already done, so that a call
+// with such a context has no effect (E10). Calls that release something do not
+// use this check.
 func checkContext(ctx context.Context, op, path string) error {
 	if ctx == nil {
 		return badArgument(op, path, "nil context")
@@ -149,11 +177,12 @@ func checkContext(ctx context.Context, op, path string) error {
 // noNode reports whether err says that there is no such znode.
 func noNode(err error) bool { return errors.Is(err, zk.ErrNoNode) }
 
-// overLimit reports whether a write was refused for what it would store, so that
-// a smaller one may succeed.
+// overLimit reports whether a write was rejected because of the amount of data
+// that it would store, so that a smaller write may succeed.
 func overLimit(err error) bool { return noRoom(err) || errors.Is(err, zk.ErrTooLarge) }
 
-// noRoom reports whether a full tree or a quota has refused a write.
+// noRoom reports whether a write was rejected because the tree is full or a
+// quota is exhausted.
 func noRoom(err error) bool {
 	return errors.Is(err, zk.ErrNoSpace) || errors.Is(err, zk.ErrQuotaExceeded)
 }

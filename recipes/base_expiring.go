@@ -12,20 +12,23 @@ import (
 )
 
 const (
-	// lingerTime is how long the znode of a TimedLease or a Rate outlasts the time
-	// that it stores. It covers the difference between Session.Now and the
-	// timestamp of a write.
+	// lingerTime is a safety margin in the TTL of a TimedLease's or a Rate's
+	// znode. The znode is kept for this long beyond the time that is stored in
+	// it, to cover the difference between Session.Now and the timestamp that
+	// the ensemble gives a write.
 	lingerTime = time.Minute
 
-	// longestTTL is below the ensemble's limit.
+	// longestTTL caps the duration that ttlFor accepts, so that the resulting
+	// TTL is below the ensemble's maximum.
 	longestTTL = 30 * 365 * 24 * time.Hour
 )
 
 // ttlFor returns the time to live of a znode that is needed for d after each write.
 func ttlFor(d time.Duration) time.Duration { return min(d, longestTTL) + lingerTime }
 
-// txnExpiring is Txn, and gives the create at index i a time to live. If the
-// leader has zk.Config.RefuseTTL, the znode gets none, and expires is false.
+// txnExpiring runs steps as a transaction, and gives the znode that steps[i]
+// creates a TTL. If the leader rejects TTLs because of zk.Config.RefuseTTL,
+// txnExpiring creates the znode without a TTL, and returns false for expires.
 func txnExpiring(
 	ctx context.Context, s *zk.Session, steps []zk.Op, i int, ttl time.Duration,
 ) (results []zk.Result, expires bool, err error) {

@@ -9,34 +9,37 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxLag is how long a copy may lack a change that it has heard of before it is
-// stale. By default a member may be as far behind.
+// maxLag is how long a local copy of znodes may take to apply a change that it
+// has been notified of, before the copy counts as stale. A member is allowed
+// the same lag by default.
 const maxLag = 3 * time.Second
 
-// freshness knows whether a copy of znodes is stale. The zero value says that it
-// is.
+// freshness tracks whether a local copy of znodes, such as a cache, is stale.
+// The zero value reports the copy as stale.
 type freshness struct {
 	mu     sync.Mutex  // guards the fields below
 	from   *zk.Session // the session of the last read; nil if nothing updates the copy
-	behind time.Time   // when it heard of the oldest change that it lacks; zero if there is none
+	behind time.Time   // when the oldest unapplied change was announced; zero if there is none
 }
 
-// lacks records that the copy lacks a change, which it has heard of at since.
+// lacks records that the copy was notified of a change at the time since, and
+// has not applied that change yet.
 func (f *freshness) lacks(since time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.behind = since
 }
 
-// follows records that the copy has been read through s. behind is zero unless
-// it has heard of another change meanwhile.
+// follows records that the copy has just been refreshed through session s. If
+// the copy was notified of another change during the refresh, behind is the
+// time of that notification. Otherwise behind is zero.
 func (f *freshness) follows(s *zk.Session, behind time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.from, f.behind = s, behind
 }
 
-// stop records that the copy is no longer followed.
+// stop records that the copy is no longer being updated, which makes it stale.
 func (f *freshness) stop() { f.follows(nil, time.Time{}) }
 
 func (f *freshness) stale() bool {

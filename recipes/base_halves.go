@@ -8,9 +8,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// writeInHalves calls write with all items. If split is true of its error, it does the
-// same with each half of them, in their order. Only the ensemble knows the limits of a
-// transaction, so this is how a recipe deletes any number of znodes.
+// writeInHalves calls write with all items. If write fails with an error for
+// which split returns true, writeInHalves splits the items in half, and handles
+// the first and then the second half in the same way.
+//
+// Recipes use this to delete any number of znodes. They cannot choose a batch
+// size in advance, because only the ensemble knows the size limits of a
+// transaction.
 func writeInHalves[E any](items []E, split func(error) bool, write func([]E) error) error {
 	err := write(items)
 	if half := len(items) / 2; half > 0 && split(err) {
@@ -19,5 +23,6 @@ func writeInHalves[E any](items []E, split func(error) bool, write func([]E) err
 	return err
 }
 
-// tooLarge reports whether a transaction was refused for its operations or its bytes.
+// tooLarge reports whether a transaction was rejected because it has too many
+// operations or too many bytes.
 func tooLarge(err error) bool { return errors.Is(err, zk.ErrTooLarge) }

@@ -13,28 +13,34 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// limitWarningInterval spaces the warnings of one call that waits at a limit.
+// limitWarningInterval is the minimum time between the warnings that one call
+// logs while it is blocked by a limit.
 const limitWarningInterval = time.Minute
 
-// atLimit reports whether a call was refused by a limit that may pass: a full tree,
-// a quota, or a limit of its session.
+// atLimit reports whether a call was rejected because of a limit that may be
+// temporary: a full tree, a quota, or a per-session limit.
 func atLimit(err error) bool {
 	return (noRoom(err) || errors.Is(err, zk.ErrThrottled)) && !zk.MaybeApplied(err)
 }
 
-// limitWaiter makes a call that runs until its context ends wait at a limit. A program
-// exits when such a call returns, and all its instances meet a full tree together.
-// The goroutines of one call share a limitWaiter, so that they warn only once.
+// limitWaiter makes a long-running call, such as Work or Run, wait and retry
+// when it hits a limit, instead of returning the error. Programs typically exit
+// when such a call returns, and a full tree affects all instances at the same
+// time, so returning would stop the whole service.
+//
+// The goroutines of one call share a limitWaiter, so that they do not each log
+// the same warning.
 type limitWaiter struct {
 	src     zk.SessionSource
 	warning string
-	about   slog.Attr // names the recipe in the warning
+	about   slog.Attr // identifies the recipe in the warning
 
 	mu     sync.Mutex // guards warned
 	warned time.Time
 }
 
-// outlast calls fn, and calls it again for as long as a limit refuses it.
+// outlast calls fn, and retries it with backoff for as long as it fails because
+// of a limit (see atLimit).
 func (w *limitWaiter) outlast(ctx context.Context, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		began := time.Now()
@@ -42,7 +48,7 @@ func (w *limitWaiter) outlast(ctx context.Context, fn func() error) error {
 		if !atLimit(err) {
 			return err
 		}
-		if time.Since(began) > retryBackoff.Max { // fn has worked for a while, so this is a new refusal
+		if time.Since(began) > retryBackoff.Max { // fn ran for a while before it failed, so restart the backoff
 			attempt = 0
 		}
 		w.warn(ctx, err)
@@ -54,7 +60,7 @@ func (w *limitWaiter) outlast(ctx context.Context, fn func() error) error {
 
 func (w *limitWaiter) warn(ctx context.Context, refusal error) {
 	s, err := w.src.Session(ctx)
-	if err != nil || ctx.Err() != nil { // the next attempt finds that out
+	if err != nil || ctx.Err() != nil { // the next attempt will run into the same error
 		return
 	}
 	w.mu.Lock()
@@ -68,17 +74,21 @@ func (w *limitWaiter) warn(ctx context.Context, refusal error) {
 	}
 }
 
-// outlastLimits is limitWaiter.outlast for a call that has one goroutine.
+// outlastLimits calls fn, and retries it for as long as it fails because of a
+// limit. It is a shorthand for limitWaiter.outlast, for calls that use only one
+// goroutine.
 func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
 	w := limitWaiter{src: src, warning: warning, about: slog.String("path", path)}
 	return w.outlast(ctx, fn)
 }
 
-// noRoomToFollow is the warning of the calls that follow znodes.
+// noRoomToFollow is the warning that a call logs while a limit keeps it from
+// watching znodes for changes.
 const noRoomToFollow = "no room to follow changes"
 
-// keepFollowing is eachSession for a function that follows znodes until ctx is done.
-// fn is also called again after a limit has refused it.
+// keepFollowing runs a function that watches znodes until ctx is done. Like
+// eachSession, it calls fn again with a new session when the old session ends.
+// It also calls fn again if fn fails because of a limit.
 func keepFollowing(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return outlastLimits(ctx, src, noRoomToFollow, path, func() error { return eachSession(ctx, src, op, path, fn) })
 }

@@ -14,14 +14,17 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// mistake is an error of the program that no call can return, because the call works
-// as documented. It remembers the types or paths that the process has warned of.
+// mistake deduplicates the warnings about one kind of programming mistake.
+// These are mistakes that no call can return as an error, because the call
+// works as documented. A mistake remembers the types or paths that this process
+// has already warned about.
 type mistake[K comparable] struct {
 	mu     sync.Mutex // guards warned
 	warned map[K]bool
 }
 
-// maxWarnings bounds the memory of a mistake, and its lines in the log.
+// maxWarnings limits how many keys a mistake remembers, and so also how many
+// warnings are logged for it.
 const maxWarnings = 100
 
 var (
@@ -29,7 +32,9 @@ var (
 	mixedLocks   mistake[string] // by path
 )
 
-// first reports whether to warn of key. It is true once for each of the first maxWarnings keys.
+// first reports whether the caller should log a warning about key. It returns
+// true only the first time that it sees a key, and only for the first
+// maxWarnings keys.
 func (m *mistake[K]) first(key K) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -43,8 +48,9 @@ func (m *mistake[K]) first(key K) bool {
 	return true
 }
 
-// warnIfEmptyJSON warns if encoding/json has dropped all data of v. data has the JSON of v in it.
-// A nil log stands for the default logger.
+// warnIfEmptyJSON logs a warning if encoding/json has dropped all of v's data,
+// because v is a struct without exported fields. data is the encoded value,
+// which contains the JSON of v. If log is nil, the default logger is used.
 func warnIfEmptyJSON[T any](log *slog.Logger, path string, v T, data []byte) {
 	if !bytes.Contains(data, []byte("{}")) {
 		return
@@ -56,9 +62,12 @@ func warnIfEmptyJSON[T any](log *slog.Logger, path string, v T, data []byte) {
 	}
 }
 
-// droppedStruct returns the type of v if that is a struct which is not zero, and of which
-// encoding/json keeps nothing. It follows pointers and interfaces. In a list or a map, one
-// element stands for all. v has been encoded, so it has no cycle.
+// droppedStruct checks whether v is a non-zero struct of which encoding/json
+// stores no field. If so, it returns the struct's type, and otherwise nil.
+//
+// It follows pointers and interfaces, and checks only one element of a slice,
+// array or map. The recursion ends because v has already been encoded
+// successfully, and so contains no cycle.
 func droppedStruct(v reflect.Value) reflect.Type {
 	if !v.IsValid() || encodesItself(v) {
 		return nil
@@ -78,8 +87,9 @@ func droppedStruct(v reflect.Value) reflect.Type {
 	return nil
 }
 
-// encodesItself reports whether encoding/json leaves v to a method. It calls that of a
-// pointer only if v has an address.
+// encodesItself reports whether encoding/json encodes v by calling its
+// MarshalJSON or MarshalText method. encoding/json calls a method with a
+// pointer receiver only if v is addressable.
 func encodesItself(v reflect.Value) bool {
 	if v.CanAddr() && encodesItself(v.Addr()) {
 		return true
@@ -88,7 +98,10 @@ func encodesItself(v reflect.Value) bool {
 		v.Type().Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }
 
-// hasExportedField looks into embedded structs, as encoding/json does. outer are those that embed t.
+// hasExportedField reports whether the struct type t has an exported field.
+// Like encoding/json, it includes the fields of embedded structs. outer lists
+// the types that embed t, so that recursive embedding does not cause an endless
+// loop.
 func hasExportedField(t reflect.Type, outer ...reflect.Type) bool {
 	if slices.Contains(outer, t) {
 		return false

@@ -13,20 +13,26 @@ import (
 	"github.com/zk/zk/internal/layout"
 )
 
-// Layout says which names a recipe writes. Recipes always understand the names
-// of others that they know. The zero value is Curator, and for a Queue Kazoo.
+// Layout selects the naming scheme for the znodes that a recipe creates, so
+// that the recipe can share a path with programs that use Curator or kazoo.
+// Whichever layout a recipe writes, it still recognises the znode names of the
+// other clients that it knows.
+//
+// The zero value means Curator, except for a Queue, where it means Kazoo.
 type Layout uint8
 
 const (
-	// Curator writes Apache Curator's protected names. Those of go-zookeeper are similar.
+	// Curator uses the znode names that Apache Curator creates in its protected
+	// mode. go-zookeeper uses similar names.
 	Curator Layout = iota + 1
-	// Kazoo writes kazoo's names.
+	// Kazoo uses the znode names of kazoo, the Python client.
 	Kazoo
-	// Selector writes the names of Curator's LeaderSelector. It is for elections only.
+	// Selector uses the znode names of Curator's LeaderSelector. It applies
+	// only to elections.
 	Selector
 )
 
-// String names the layout.
+// String returns the name of the layout.
 func (l Layout) String() string {
 	switch l {
 	case 0:
@@ -45,8 +51,8 @@ func (l Layout) String() string {
 	return "unknown"
 }
 
-// contenderPrefix returns the name of a new contender, without its sequence
-// number.
+// contenderPrefix returns the name for a new contender's znode, without the
+// sequence number that the ensemble appends.
 func contenderPrefix(k layout.Kind, l Layout) string {
 	if l == Kazoo {
 		return k.KazooPrefix(newUUID())
@@ -54,8 +60,8 @@ func contenderPrefix(k layout.Kind, l Layout) string {
 	return k.CuratorPrefix(newUUID())
 }
 
-// contenderLayout reports whether a name is a contender of kind k, and in which
-// layout.
+// contenderLayout reports whether name is the znode name of a contender of kind
+// k, and if so, which layout the name uses.
 func contenderLayout(k layout.Kind, name string) (Layout, bool) {
 	kazoo, ok := k.Parse(name)
 	if kazoo {
@@ -64,9 +70,10 @@ func contenderLayout(k layout.Kind, name string) (Layout, bool) {
 	return Curator, ok
 }
 
-// Other libraries, and newUUID, make UUIDs of version 4. Version 8 is for
-// custom formats, and marks the UUIDs in which we encode something, such as a
-// barrier's size.
+// These constants locate and define the version digit of a UUID. Other
+// libraries and newUUID generate random UUIDs, which have version 4. We use
+// version 8, which is reserved for custom formats, to mark the UUIDs that carry
+// a value, such as a barrier's size.
 const (
 	uuidVersionAt  = 14
 	ownUUIDVersion = '8'
@@ -79,17 +86,20 @@ func newUUID() string {
 	return layout.UUID(b)
 }
 
-// uuidNumberAt is where the last eight digits of a UUID begin.
+// uuidNumberAt is the index of the last eight hex digits in the text of a UUID.
 const uuidNumberAt = 28
 
-// numberedUUID returns a random UUID of our own version that ends with n.
+// numberedUUID returns a random UUID that carries the number n in its last
+// eight hex digits. The UUID has version 8, so that uuidNumber can recognise
+// it.
 func numberedUUID(n int) string {
 	id := []byte(newUUID())
 	id[uuidVersionAt] = ownUUIDVersion
 	return fmt.Sprintf("%s%08x", id[:uuidNumberAt], min(n, math.MaxInt32))
 }
 
-// uuidNumber reads the positive number of a numberedUUID.
+// uuidNumber returns the number that numberedUUID stored in id. It returns
+// false if id is not such a UUID, or if the number is not positive.
 func uuidNumber(id string) (int, bool) {
 	if !layout.IsUUID(id) || id[uuidVersionAt] != ownUUIDVersion {
 		return 0, false
@@ -98,27 +108,32 @@ func uuidNumber(id string) (int, bool) {
 	return int(n), err == nil && n > 0
 }
 
-// distinct returns names sorted, each once.
+// distinct returns a sorted copy of names without duplicates.
 func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// Part says what a znode does for a recipe, as far as its name shows.
+// Part is the role that a znode plays in a recipe, as far as that can be told
+// from the znode's name. See [PartOf].
 type Part uint8
 
-// The parts.
+// These are the roles that PartOf can return. PartNone means that the name is
+// not recognised.
 const (
 	PartNone      Part = iota
 	PartLocker         // holds or awaits a Lock, a Semaphore, or a kazoo or LeaderSelector election
-	PartReader         // has or wants the read lock of an RWLock
-	PartWriter         // has or wants the write lock
+	PartReader         // holds or awaits the read lock of an RWLock
+	PartWriter         // holds or awaits the write lock of an RWLock
 	PartCandidate      // is a candidate in an Election
 	PartUnit           // is a held unit of a Semaphore
-	PartItem           // is an item of a Queue
-	PartTimed          // says who has a TimedLease
+	PartItem           // is a job in a Queue
+	PartTimed          // records who holds a TimedLease
 )
 
-// PartOf says which part of a recipe a znode is, from its name without the path
-// before it. Tools that show recipes use it. Any znode with such a name takes
-// part in the recipe.
+// PartOf returns the role that a znode with the given name plays in a recipe.
+// It is meant for tools that display recipes. name is the last element of the
+// znode's path.
+//
+// The name alone decides the result, because a recipe treats any znode with a
+// matching name as one of its own.
 func PartOf(name string) Part {
 	if name == layout.TimedLeaseHolder {
 		return PartTimed

@@ -11,16 +11,19 @@ import (
 )
 
 // panicError reports that a user's function panicked or called runtime.Goexit.
-// It wraps nothing, so panic(ctx.Err()) does not pass for a graceful shutdown.
+// It deliberately does not wrap the panic's value, so that panic(ctx.Err()) is
+// not mistaken for a graceful shutdown.
 type panicError struct {
 	value any // nil after runtime.Goexit
 	stack string
 }
 
-// newPanicError must be called by a deferred function, while the stack still
-// has the user's function on it.
+// newPanicError returns a panicError with the current stack trace. It must be
+// called from a deferred function, while the user's function is still on the
+// stack.
 func newPanicError(value any) *panicError {
-	// Stored errors are truncated, so leave out the frames that handle the panic.
+	// Omit the frames that handle the panic. Errors are truncated when they are
+	// stored, so the trace should begin with the frames that matter.
 	stack := string(debug.Stack())
 	for _, frame := range []string{"\npanic(", "\nruntime.Goexit("} {
 		if i := strings.Index(stack, frame); i >= 0 {
@@ -38,8 +41,10 @@ func (e *panicError) Error() string {
 	return fmt.Sprintf("panic: %v\n%s", e.value, e.stack)
 }
 
-// repanic continues the panic on another goroutine. recover returns the
-// original value. A crash prints both panics, and so the original stack.
+// repanic raises the captured panic again on the calling goroutine. It panics
+// twice, first with e and then with the original value. A caller that recovers
+// therefore gets the original value, and if the program crashes, the output
+// also shows e with the original stack trace.
 func (e *panicError) repanic() {
 	defer panic(e.value)
 	panic(e)
@@ -62,9 +67,9 @@ func catchPanic(fn func() error) (err error) {
 	return fn()
 }
 
-// runAndReport calls fn and passes its error to report. A panic or a call of
-// runtime.Goexit becomes a *panicError. Nothing stops Goexit, so runAndReport
-// needs a goroutine of its own.
+// runAndReport calls fn, and passes fn's error to report. If fn panics or calls
+// runtime.Goexit, report gets a *panicError. Goexit cannot be recovered from,
+// so runAndReport must run on a goroutine of its own.
 func runAndReport(fn func() error, report func(error)) {
 	var err error
 	returned := false
@@ -78,15 +83,17 @@ func runAndReport(fn func() error, report func(error)) {
 	returned = true
 }
 
-// isolate is catchPanic that also survives runtime.Goexit, at the price of a
-// goroutine.
+// isolate calls fn on a new goroutine, and waits for its result. Like
+// catchPanic, it returns a panic as a *panicError. The extra goroutine lets it
+// do the same if fn calls runtime.Goexit.
 func isolate(fn func() error) error {
 	done := make(chan error)
 	go runAndReport(fn, func(err error) { done <- err })
 	return <-done
 }
 
-// decodeSafely is c.Decode, but returns a panic as a *panicError.
+// decodeSafely calls c.Decode, and returns a panic in the codec as a
+// *panicError.
 func decodeSafely[T any](c Codec[T], data []byte) (v T, err error) {
 	err = catchPanic(func() (err error) {
 		v, err = c.Decode(data)

@@ -9,7 +9,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// relativePath returns the path that leads from one znode to another.
+// relativePath returns the path of the znode to, relative to the znode from.
+// The result may contain ".." elements.
 func relativePath(from, to string) string {
 	up := ""
 	for ; !zkpath.Within(to, from); from = zkpath.Parent(from) {

@@ -12,24 +12,29 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// refusedRemoval is the warning about a znode that stays in the others' way for now.
+// refusedRemoval is the warning that is logged when an ACL prevents a recipe
+// from deleting a znode, which may block other clients until a retry succeeds.
 const refusedRemoval = "an ACL refuses the removal of a znode; retrying"
 
-// refusedToFollow is the warning of a copy or a wait that is locked out.
+// refusedToFollow is the warning that is logged when an ACL denies access to
+// znodes that a cache or a waiting call is watching.
 const refusedToFollow = "an ACL keeps this session from following changes"
 
-// noAuth reports whether an ACL has refused a call.
+// noAuth reports whether err means that an ACL denied the call.
 func noAuth(err error) bool { return errors.Is(err, zk.ErrNoAuth) }
 
-// outlastLockout is outlastRefusal with a warning, for a wait that only the change of an ACL
-// has woken. If that ended the wait, a wrong ACL would stop all idle instances at once.
+// outlastLockout handles a waiting call that has lost its read access because
+// an ACL was changed. It logs a warning, and retries read until access is
+// restored (see outlastRefusal). If such calls returned the error instead, one
+// wrong ACL would stop all idle instances at the same time.
 func outlastLockout(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
 	s.Logger().Warn(refusedToFollow, "path", path, "err", refusal)
 	return outlastRefusal(ctx, s, read)
 }
 
-// logLockouts turns the refusals that follow the first result of a watch on path into
-// warnings. The watch goes on after those.
+// logLockouts wraps an iterator that watches path. After the iterator's first
+// result, it logs zk.ErrNoAuth errors as warnings instead of yielding them, and
+// the iteration continues.
 func logLockouts[T any](s *zk.Session, path string, watch iter.Seq2[T, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		began := false
@@ -44,9 +49,11 @@ func logLockouts[T any](s *zk.Session, path string, watch iter.Seq2[T, error]) i
 	}
 }
 
-// outlastRefusal calls fn, which uses s, and calls it again for as long as an ACL
-// refuses it. It polls, because no event says that a write is allowed again, or a read
-// of several znodes.
+// outlastRefusal calls fn, and retries it with backoff for as long as it fails
+// with zk.ErrNoAuth. s is the session that fn uses.
+//
+// It has to poll, because no watch event signals that a write, or a read of
+// several znodes, is allowed again.
 func outlastRefusal(ctx context.Context, s *zk.Session, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		if err := fn(); !noAuth(err) {
@@ -54,7 +61,7 @@ func outlastRefusal(ctx context.Context, s *zk.Session, fn func() error) error {
 		}
 		select {
 		case <-time.After(jitter(retryBackoff.bound(attempt))):
-		case <-s.Done(): // fn returns the session's error
+		case <-s.Done(): // the next call to fn returns the session's error
 		case <-ctx.Done():
 			return wait.Cause(ctx)
 		}

@@ -12,19 +12,26 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Again calls fn, and calls it again after a recoverable loss: the session has
-// expired, a lock or leadership was lost, or another client has deleted the
-// recipe's znode. So code that waits for or holds something resumes after a
-// network partition:
+// Again calls fn, and calls it again whenever fn fails because of a loss that a
+// new attempt can recover from. Wrap it around code that waits for or holds
+// something, so that the code resumes after a network partition:
 //
 //	err := recipes.Again(ctx, func(ctx context.Context) error { return lock.Do(ctx, work) })
 //
-// It returns nil as soon as fn does. It also returns any other error of fn, and
-// fn's error once ctx is done, which Ended recognises. fn may have been in the
-// middle of something when it is called again, and whatever it has done stays
-// done. Make the recipes in fn with a [*zk.Member] or a Tree. A [*zk.Session] that
-// has expired does not come back, and Again soon returns that error. Cost: only
-// fn's, and a pause of up to 5 s between calls.
+// A loss is recoverable if the session has expired, a lock or leadership was
+// lost, or another client has deleted the recipe's znode. Again pauses for up
+// to 5 s between calls, and has no other cost.
+//
+// Again returns nil as soon as fn returns nil. It returns fn's error if the
+// error is not a recoverable loss, or if ctx is done. Use [Ended] to recognise
+// the latter case.
+//
+// fn may be interrupted at any point, and Again does not undo what fn has done
+// so far, so fn must be able to start over after partial work.
+//
+// Create the recipes that fn uses with a [*zk.Member] or a Tree, which can open
+// a new session. A [*zk.Session] cannot recover once it has expired, so with
+// such a session Again soon gives up and returns the session's error.
 func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	if err := checkContext(ctx, "again", ""); err != nil {
 		return err
@@ -41,8 +48,9 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		// No new session expires within a second. So fn probably uses one that
-		// is over for good, and Again gives up the third time.
+		// A new session does not expire within a second. If fn fails this
+		// quickly, it is probably using a session that has ended permanently,
+		// so give up the third time that this happens.
 		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)):
 			dead++
 		}
@@ -55,36 +63,52 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	}
 }
 
-// retryBackoff spaces the attempts after a rejection that may be temporary,
-// such as a full quota.
+// retryBackoff sets the delays between retries after a rejection that may be
+// temporary, such as an exhausted quota.
 var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 
-// isRecoverable reports whether another attempt can regain what err says was
-// lost.
+// isRecoverable reports whether err describes the loss of something that a new
+// attempt can regain, such as a session or a lock.
 func isRecoverable(err error) bool {
 	if errors.Is(err, zk.ErrClosed) {
-		// A canceled function may have closed something of its own. If it was the
-		// member, the next attempt says so.
+		// zk.ErrClosed normally means that the member was closed, which is
+		// permanent. But a user's function that was canceled by the loss of its
+		// lock may have closed something of its own, and returned this error.
+		// Retry in that case. If the member really is closed, the next attempt
+		// reports it.
 		own, ok := errors.AsType[*interrupted](err)
 		return ok && errors.Is(own, zk.ErrClosed) && errors.Is(err, ErrLost)
 	}
 	return sessionOver(err) || errors.Is(err, ErrLost) || errors.Is(err, ErrBroken) || errors.Is(err, zk.ErrSuspended)
 }
 
-// Backoff makes your own loops wait between attempts, exponentially and with
-// full jitter. Recipes do not need it, because they are woken when there is
-// something to do. The zero value waits from 10 ms up to 1 s. It is a plain
-// value without state, and safe for concurrent use. It says when to try again,
-// not whether: something that may have been applied ([zk.MaybeApplied]) could
-// happen twice.
+// Backoff computes the delays between attempts in your own retry loops, using
+// exponential backoff with full jitter. You do not need it to wait for a
+// recipe, because recipes are woken when there is something to do.
+//
+//	var backoff recipes.Backoff
+//	for attempt := 0; try(ctx) != nil; attempt++ {
+//		if err := backoff.Wait(ctx, attempt); err != nil {
+//			return err
+//		}
+//	}
+//
+// With the zero value, the upper bound of the delay starts at 10 ms and grows
+// to 1 s. A Backoff holds no state, and is safe for concurrent use.
+//
+// Backoff does not decide whether a retry is safe. If you retry a write that
+// may have been applied (see [zk.MaybeApplied]), it could take effect twice.
 type Backoff struct {
-	Base time.Duration // bound of the first wait; 0 or less: 10 ms
-	Max  time.Duration // bound of every wait; 0 or less: 1 s; at least Base
+	Base time.Duration // the upper bound of the first delay; 10 ms if zero or negative
+	Max  time.Duration // the upper bound of any delay; 1 s if zero or negative; raised to Base if lower
 }
 
-// Wait waits before the next attempt. The time is random, between 0 and Base
-// doubled attempt times, and at most Max. The first attempt is 0, and a
-// negative one counts as 0. It returns early with ctx's error, or its cause.
+// Wait sleeps for a random time between 0 and an upper bound. The bound is Base
+// for attempt 0, and doubles with each further attempt until it reaches Max. A
+// negative attempt is treated as 0.
+//
+// If ctx is done first, Wait returns early with the context's error or its
+// cause.
 func (b Backoff) Wait(ctx context.Context, attempt int) error {
 	if err := checkContext(ctx, "backoff", ""); err != nil {
 		return err

@@ -13,15 +13,21 @@ import (
 	"github.com/zk/zk"
 )
 
-// eachSession is onSession for a function that waits. It passes fn's error
-// through endOfWait, so that a canceled wait does not look like an outage.
+// eachSession is like onSession, for a function that blocks while it waits for
+// something. It passes fn's error through endOfWait, so that a canceled wait
+// does not look like an outage.
 func eachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return endOfWait(ctx, s, fn(s)) })
 }
 
-// onSession calls fn with a session of src. If that session ends and fn's write
-// was not applied or is repeatable, it calls fn again with the next one: a
-// *zk.Member opens one, a *zk.Session does not. It returns fn's last error.
+// onSession calls fn with the current session of src, and returns the error
+// from the last call to fn.
+//
+// If fn fails because its session has ended, onSession calls fn again with the
+// next session, provided that a retry is safe. A retry is safe if fn's write
+// was certainly not applied, or if fn marked its error with repeatable. There
+// is a next session only if src can open one, which a *zk.Member can and a
+// *zk.Session cannot.
 func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	s, err := session(ctx, src, op, path)
 	for err == nil {
@@ -31,7 +37,7 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 		}
 		next, gone := src.Session(ctx)
 		if gone != nil && ctx.Err() != nil && errors.Is(gone, ctx.Err()) {
-			return checkContext(ctx, op, path) // ctx ended before a new session opened
+			return checkContext(ctx, op, path) // ctx was done before a new session opened
 		}
 		if gone != nil || next == s {
 			return err
@@ -41,10 +47,12 @@ func onSession(ctx context.Context, src zk.SessionSource, op, path string, fn fu
 	return err
 }
 
-// writeDetached makes a write that gives back something which outlives sessions.
-// It has no deadline, and repeats the write on each session of src until it has
-// an answer. If an ACL refuses the write, it returns that error, and keeps trying in
-// the background.
+// writeDetached makes a write that releases something that would not be cleaned
+// up when the session ends. The write has no deadline, and is repeated on each
+// new session of src until its result is known.
+//
+// If an ACL denies the write, writeDetached returns that error, but keeps
+// retrying in the background.
 func writeDetached(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
 	err := awaitWrite(src, op, path, write)
 	if noAuth(err) {
@@ -56,18 +64,25 @@ func writeDetached(src zk.SessionSource, op, path string, write func(context.Con
 	return err
 }
 
-// awaitWrite is one attempt of writeDetached.
+// awaitWrite calls write without a deadline, and repeats it on each new session
+// of src until its result is known. Unlike writeDetached, it does not retry if
+// an ACL denies the write.
 func awaitWrite(src zk.SessionSource, op, path string, write func(context.Context, *zk.Session) error) error {
-	// A context that can be canceled makes the write wait, and not fail, if too many are pending.
+	// Use a cancelable context. If too many writes are pending, a write with
+	// such a context waits, whereas one with context.Background would fail.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return repeatable(write(ctx, s)) })
 }
 
-// repeatable marks the error of a write that may be made again on the next
-// session, whether or not it was applied: its effect ends with the session, or
-// the next attempt finds it. A client never learns the outcome of a write that was
-// under way when its session expired, and that must not end what outlives sessions.
+// repeatable marks the error of a write as safe for onSession to retry on the
+// next session, even though the write may have been applied. Use it if the
+// write's effect disappears with the session, or if the next attempt can detect
+// that effect.
+//
+// This matters on clients, which never learn the outcome of a write that was in
+// flight when their session expired. Such an error must not end a call that is
+// meant to continue across sessions.
 func repeatable(err error) error {
 	if sessionOver(err) && zk.MaybeApplied(err) {
 		return repeatableError{err}
@@ -79,15 +94,16 @@ type repeatableError struct{ error }
 
 func (e repeatableError) Unwrap() error { return e.error }
 
-// session checks ctx, src and path, and returns the current session of src.
-// Every call of a recipe begins with it.
+// session validates ctx, src and path, and returns the current session of src.
+// Every method of a recipe begins by calling it.
 func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {
 	if err := checkContext(ctx, op, path); err != nil {
 		return nil, err
 	}
 	switch src {
-	// A nil *zk.Remote returns its own error. Naming that type here would link the
-	// client into every program.
+	// *zk.Remote is deliberately missing from this list, because mentioning the
+	// type would link the client into every program. A nil *zk.Remote returns
+	// an error by itself.
 	case nil, (*zk.Member)(nil), (*zk.Session)(nil), (*Tree)(nil):
 		return nil, badArgument(op, path, "nil session source")
 	}
@@ -97,15 +113,17 @@ func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Se
 	return src.Session(ctx)
 }
 
-// sessionOver reports whether err says that the session can write no more: it
-// has ended, with all its ephemerals, or the Held that fences it has ended.
+// sessionOver reports whether err means that the session can no longer write.
+// Either the session has ended, which deletes all of its ephemeral znodes, or
+// it is a fenced session whose Held has ended.
 func sessionOver(err error) bool {
 	return errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrSessionMoved) ||
 		errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrRolledBack)
 }
 
-// sessionReplaced reports whether err says that the session is over while src
-// has another, or would have one if ctx were not done.
+// sessionReplaced reports whether err means that a session has ended, and src
+// is able to provide a new session. It also returns true if src fails to
+// provide one only because ctx is done.
 func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool {
 	if !sessionOver(err) || errors.Is(err, zk.ErrRolledBack) {
 		return false
@@ -114,8 +132,10 @@ func sessionReplaced(ctx context.Context, src zk.SessionSource, err error) bool 
 	return err == nil || ctx.Err() != nil && errors.Is(err, ctx.Err())
 }
 
-// labelOf returns the default data of a znode that stands for a session: the id
-// of its member and its own. A client has no member, so it names its host.
+// labelOf returns the default data for a znode that represents session s, such
+// as a lock contender or a claim. The label consists of the member's ID and the
+// session's ID. A client has no member, so its label has the machine's host
+// name instead.
 func labelOf(s *zk.Session) []byte {
 	if m := s.Member(); m != nil {
 		return fmt.Appendf(nil, "%s %v", m.ID(), s.ID())
@@ -123,7 +143,8 @@ func labelOf(s *zk.Session) []byte {
 	return fmt.Appendf(nil, "%s %v", hostLabel(), s.ID())
 }
 
-// hostLabel returns the host's name. It reads it once, and not for each claim.
+// hostLabel returns the machine's host name. The name is cached, so that it is
+// not looked up for every claim.
 var hostLabel = sync.OnceValue(func() string {
 	host, _ := os.Hostname()
 	return cmp.Or(host, "client")

@@ -8,8 +8,9 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// notifier wakes one listener, now or when it next listens. The zero value is
-// ready for use.
+// notifier wakes one waiting goroutine. If no goroutine is waiting, the
+// notification is kept for the next one that waits. The zero value is ready for
+// use.
 type notifier struct {
 	once sync.Once
 	c    chan struct{}
@@ -22,8 +23,8 @@ func (b *notifier) notified() chan struct{} {
 
 func (b *notifier) notify() { wait.Signal(b.notified()) }
 
-// noCopy makes go vet report copies. It has no fields, so a struct that has one
-// stays comparable.
+// noCopy makes go vet report copies of a struct that contains it. It has no
+// fields, so that struct remains comparable.
 type noCopy struct{}
 
 func (*noCopy) Lock()   {}

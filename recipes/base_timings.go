@@ -12,26 +12,31 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Timing summarizes how long the lock waits or job runs of one kind, path and
-// outcome have taken.
+// Timing summarizes the durations of the lock waits or job runs that have the
+// same kind, path and outcome. See [Timings].
 type Timing struct {
 	// Kind is "lock" for waits in Lock, KeyedLock, RWLock, LockAll and Semaphore,
 	// "job" for runs in Queue.Work, and "cron" for runs of a scheduled job.
 	Kind string
-	// Path is the Path of the Queue or the Cron. For a lock it is the parent's,
-	// because programs often have a lock for each user or file. Equal paths in two
-	// Trees count together. After 64 paths of a kind, further ones count as "other".
+	// Path is the Path of the Queue or the Cron. For a lock, it is the parent
+	// of the lock's path, because programs often have one lock per user or
+	// file. If two Trees use the same path, their timings are combined.
+	//
+	// At most 64 paths are tracked for each Kind. Any further paths are
+	// combined under the Path "other".
 	Path string
-	// Outcome is "ok", "error", or "canceled" if the caller's context was done
-	// or Queue.Cancel has ended the job.
+	// Outcome is "ok", "error" or "canceled". It is "canceled" if the caller's
+	// context was done, or if the job was canceled with Queue.Cancel.
 	Outcome   string
 	Durations zk.Summary[time.Duration]
 }
 
-// Timings returns the metrics of the recipes that have run on m's sessions,
-// sorted by kind, path and outcome. A nil m stands for all sessions of this
-// process that have no member. Package admin exports them to Prometheus. It is
-// safe for concurrent use.
+// Timings returns how long lock waits and job runs have taken on m's sessions,
+// sorted by kind, path and outcome. If m is nil, it covers all sessions in this
+// process that have no member, such as those of clients. Package admin exports
+// these metrics to Prometheus.
+//
+// Timings is safe for concurrent use.
 func Timings(m *zk.Member) []Timing {
 	var list []Timing
 	for _, r := range timings.Of(m).ReadInSession() {
@@ -44,18 +49,21 @@ func Timings(m *zk.Member) []Timing {
 	return list
 }
 
-// announceUse tells the metrics of a queue or a schedule, as timings.Table.Use does.
+// announceUse registers a queue or a cron job with the metrics until done is
+// called, so that its counters are exported as 0 before the first run (see
+// timings.Table.Use).
 func announceUse(s *zk.Session, r timings.Recipe, path string, kinds ...string) (done func()) {
 	return timings.Of(s.Member()).Use(r, s.FullPath(path), kinds...)
 }
 
-// beginRun begins to measure the run of a job.
+// beginRun starts timing one run of a queue's job or a cron job.
 func beginRun(s *zk.Session, r timings.Recipe, path, kind string) *timings.Run {
 	return timings.Of(s.Member()).Begin(r, s.FullPath(path), path, kind)
 }
 
-// runJob calls a job's function. A panic becomes an error. Otherwise one bad job
-// would crash one instance after the other, and with them the quorum.
+// runJob calls the user's function for a job, and turns a panic into an error.
+// Otherwise one bad job would crash each instance that picked it up, one after
+// another, and the ensemble would lose its quorum.
 func runJob(fn func() error) error {
 	return isolate(func() error {
 		err := fn()
@@ -66,15 +74,17 @@ func runJob(fn func() error) error {
 	})
 }
 
-// failedByShutdown reports whether a shutdown may be why a job has failed. Any
-// error may mean that: a command that is killed, for example, does not return
-// the context's. A panic does not.
+// failedByShutdown reports whether a job's failure may have been caused by a
+// shutdown. Once ctx is done, any error counts, because an interrupted job does
+// not always return the context's error. For example, a killed subprocess
+// returns its own error. A panic never counts.
 func failedByShutdown(ctx context.Context, err error) bool {
 	_, panicked := errors.AsType[*panicError](err)
 	return err != nil && ctx.Err() != nil && !panicked
 }
 
-// outcomeOfRun is for a job that has returned err. ctx ends with a shutdown.
+// outcomeOfRun returns the outcome to record in the metrics for a job that
+// returned err. ctx is the context that is canceled on shutdown.
 func outcomeOfRun(ctx context.Context, err error) timings.Outcome {
 	if failedByShutdown(ctx, err) {
 		return timings.Canceled
@@ -92,12 +102,15 @@ func outcomeOfCall(ctx context.Context, err error) timings.Outcome {
 	return timings.Failed
 }
 
-// beginWait begins to measure a wait for the lock at a path. Its label is not that of the
-// whole tree, because a Tree for each user would use up the labels.
+// beginWait starts timing a wait for the lock at the given path. The metric's
+// label is the lock's parent directory as the session sees it, not the full
+// path. With full paths, a program that has one Tree per user would exhaust the
+// limited number of labels.
 func beginWait(s *zk.Session, lock string) *timings.Run {
 	dir := zkpath.Parent(lock)
 	return timings.Of(s.Member()).Begin(timings.Lock, dir, dir, "")
 }
 
-// endWait is deferred by a call that waits for a lock.
+// endWait records the duration and the outcome of a wait that beginWait
+// started. Call it with defer.
 func endWait(ctx context.Context, wait *timings.Run, err *error) { wait.End(outcomeOfCall(ctx, *err)) }

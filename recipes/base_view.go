@@ -9,8 +9,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// inView is Session.View, but calls fn again with a newer View if one ends early,
-// as it does when a client moves to another member.
+// inView calls fn with a consistent View of the tree, like Session.View. If the
+// View expires before fn has finished, as happens when a client moves to
+// another member, inView calls fn again with a newer View.
 func inView(ctx context.Context, s *zk.Session, fn func(*zk.View) error, opt ...zk.ReadOption) error {
 	for attempt := 0; ; attempt++ {
 		err := s.View(ctx, fn, opt...)
@@ -23,9 +24,10 @@ func inView(ctx context.Context, s *zk.Session, fn func(*zk.View) error, opt ...
 	}
 }
 
-// awaitNextView pauses after a View has ended with expired, so that a member
-// that is short of memory recovers. After a move there is no need: the next
-// View waits for the connection.
+// awaitNextView backs off before retrying a View that failed with the error
+// expired, to give a member that is short of memory time to recover. It returns
+// immediately if the View expired because the client is moving to another
+// member, since the next View waits for the connection anyway.
 func awaitNextView(ctx context.Context, expired error, attempt int) error {
 	if errors.Is(expired, zk.ErrUnavailable) {
 		return nil
@@ -33,7 +35,8 @@ func awaitNextView(ctx context.Context, expired error, attempt int) error {
 	return conflictBackoff.Wait(ctx, attempt)
 }
 
-// subtreePaths returns the paths that Session.Walk yields.
+// subtreePaths returns the paths of root and all of its descendants, as
+// Session.Walk yields them.
 func subtreePaths(ctx context.Context, s *zk.Session, root string) (paths []string, err error) {
 	err = inView(ctx, s, func(v *zk.View) error {
 		paths = nil

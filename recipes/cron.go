@@ -13,125 +13,184 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Cron runs a job once for each tick of a schedule, across all instances that
-// call [Cron.Run] with the same Path.
+// Cron runs a job on a schedule, across all instances of a service. Every
+// instance calls [Cron.Run] with the same Path, and the job runs on one of them
+// for each scheduled time, called a tick:
 //
-// The instances elect one, which runs the job. It goes by the ensemble's time
-// ([zk.Session.Now]), never by its own clock, and stores each tick before it
-// starts the job. So clock skew cannot start a tick twice. Only a run that was
-// interrupted, as by a crash, is repeated. A job thus runs at least once, and
-// should use [Tick.Time] as its idempotency key. For at most once see
-// MaxAttempts.
+//	job := recipes.NewCron(m, "/app/report", recipes.Daily(2, 30))
+//	err := job.Run(ctx, func(ctx context.Context, tick *recipes.Tick) error {
+//		return report(ctx, tick.Time)
+//	})
 //
-// Runs do not overlap, unless an instance continues after it has lost the
-// leadership, for example because it was paused. So write to the tree through
-// Tick.Fenced, and send Tick.Token with everything else. To spread work over
-// instances, let the job put it into a Queue.
+// The instances elect a leader to run the job. The leader uses the ensemble's
+// time ([zk.Session.Now]) rather than its own clock, and records each tick in
+// the tree before it starts the job, so clock skew cannot cause a tick to start
+// twice.
 //
-// Jobs spread over the instances: each job prefers one of them at random. It
-// moves there between two runs, a few seconds after instances have come or gone.
+// # Interrupted runs
 //
-// An instance that has lost its lease while it had a job does not take it back
-// for five minutes. Restoring a backup also restores a job's status, so the
-// ticks since the backup count as missed.
+// A tick is repeated only if its run was interrupted, for example by a crash.
+// This gives at-least-once execution, so the job should use [Tick.Time] as its
+// idempotency key. For at-most-once execution, set MaxAttempts to 1.
 //
-// Layout: PATH/cron-status, persistent, with the [CronStatus] as JSON, padded with spaces;
-// PATH/cron-control, persistent, with what [Cron.SetPaused] and [Cron.RunNow] have asked for;
-// and PATH/runners, an Election. Delete PATH to forget a job that no instance
-// runs any more.
+// Runs do not overlap, unless an instance keeps running the job after it has
+// lost the leadership, for example because its process was paused. To guard
+// against such an instance, write to the tree through Tick.Fenced, and send the
+// fencing token Tick.Token with every request to another system.
 //
-// Cost: that of an Election with each instance as an observer, and two writes
-// for each run. A move takes up to one write for each instance. While nothing
-// else is written, one empty write a minute keeps the ensemble's time current.
+// Restoring a backup also restores the job's status, so the ticks since the
+// backup are treated as missed.
+//
+// # Which instance runs the job
+//
+// Each job prefers a randomly chosen instance, so different jobs are spread
+// over the instances. A few seconds after instances have started or stopped, a
+// job moves to its preferred instance. It moves only between runs. If an
+// instance loses its session's lease while it is the job's leader, it does not
+// take the job back for five minutes.
+//
+// Each run uses only one instance. To spread the work of a run over several
+// instances, have the job add that work to a Queue.
+//
+// # Cost
+//
+// A Cron costs as much as an Election that every instance observes, plus two
+// writes per run. Moving the job to another instance takes up to one write per
+// instance. While nothing else is being written, one empty write per minute
+// keeps the ensemble's time current.
+//
+// # Znodes
+//
+//   - PATH/cron-status is a persistent znode that holds the [CronStatus] as
+//     JSON, padded with spaces.
+//   - PATH/cron-control is a persistent znode that holds the requests from
+//     [Cron.SetPaused] and [Cron.RunNow].
+//   - PATH/runners is the path of the Election.
+//
+// To remove a job's stored state, delete PATH once no instance runs the job any
+// more.
 type Cron struct {
 	_ noCopy
 
-	Session zk.SessionSource // a *zk.Member survives expiry; with a *zk.Session Run returns when that ends
-	Path    string
+	// Session provides the session. With a *zk.Member, Run continues after a
+	// session has expired. With a *zk.Session, Run returns when that session
+	// ends.
+	Session zk.SessionSource
 
-	// Schedule says when the job is due. A new job starts with the first tick in
-	// the future. If instances have different schedules or options, as during a
-	// rolling update, those of the elected one count. A new schedule starts in the
-	// future too, unless a tick of the old one is overdue. That tick counts as
-	// missed, and so do those of the new schedule after it.
+	Path string
+
+	// Schedule determines when the job is due. A new job starts with the first
+	// tick in the future.
+	//
+	// If the instances have different schedules or options, as they may during
+	// a rolling update, the settings of the elected instance apply. A changed
+	// schedule also starts with its first tick in the future, unless a tick of
+	// the old schedule is overdue. In that case the overdue tick, and the new
+	// schedule's ticks since then, are treated as missed (see CatchUp).
 	Schedule Schedule
 
-	// Location is the time zone of the schedule; nil means UTC. Where daylight
-	// saving skips an hour, a tick in it runs an hour later: 02:30 becomes 03:30.
-	// Where it repeats an hour, a tick in it runs once. A schedule that also ticks
-	// in the hours before and after, such as an hourly one, keeps its pace instead.
-	// A zone that is set inside the Schedule, such as robfig/cron's CRON_TZ, gets
-	// no such correction.
+	// Location is the time zone of the schedule. If it is nil, UTC is used.
+	//
+	// Cron adjusts for daylight saving time. If the clocks skip an hour, a tick
+	// in that hour runs an hour later, so 02:30 becomes 03:30. If the clocks
+	// repeat an hour, a tick in that hour runs only once. However, a schedule
+	// that also ticks in the hours before and after, such as an hourly
+	// schedule, keeps ticking at its usual interval through the repeated hour.
+	//
+	// These adjustments are not made for a time zone that is set inside the
+	// Schedule, such as with robfig/cron's CRON_TZ.
 	Location *time.Location
 
-	// CatchUp runs every missed tick, oldest first. Ticks are missed while no
-	// instance runs or there is no quorum. By default only the newest one runs.
+	// CatchUp makes the job run once for every missed tick, oldest first. By
+	// default, only the newest missed tick runs. Ticks are missed while no
+	// instance is running, or while the ensemble has no quorum.
 	CatchUp bool
 
-	// MaxDelay skips a tick that cannot start within that time; 0 means no limit.
-	// Leave room for a failover, which takes up to a session timeout. It does not
-	// apply to the retry of an interrupted run.
+	// MaxDelay is how late a run may start. A tick that cannot start within
+	// MaxDelay of its scheduled time is skipped. Zero means no limit.
+	//
+	// Allow enough time for a failover, which takes up to one session timeout.
+	// MaxDelay does not apply when an interrupted run is retried.
 	MaxDelay time.Duration
 
-	// Overlap says what happens if a tick comes while the job still runs.
+	// Overlap determines what happens if a tick becomes due while the previous
+	// run is still in progress. The default is OverlapSkip.
 	Overlap Overlap
 
-	// MaxAttempts is how often a tick is started if its runs are interrupted by
-	// a crash or a lost leadership; 0 means 3. After that it counts as failed.
-	// An attempt that is interrupted because Run's context is canceled does not
-	// count, so a rolling restart uses up none. But 1 means at most once, with
-	// no exception.
+	// MaxAttempts is the maximum number of times that a tick is started if its
+	// runs keep being interrupted by a crash or a lost leadership. After that,
+	// the tick counts as failed. Zero means 3.
+	//
+	// A run that is interrupted because Run's context is canceled does not use
+	// up an attempt, so a rolling restart uses none. The exception is a
+	// MaxAttempts of 1, which guarantees that a tick is started at most once,
+	// whatever interrupts it.
 	MaxAttempts int
 }
 
-// Overlap is a Cron's policy for ticks that come while the job still runs.
+// Overlap is a Cron's policy for ticks that become due while the previous run
+// is still in progress.
 type Overlap uint8
 
 const (
-	// OverlapSkip drops those ticks. It is the default. While missed ticks are
-	// waiting, as with Cron.CatchUp, new ones wait behind them instead.
+	// OverlapSkip drops a tick that becomes due during a run. It is the
+	// default. However, while missed ticks are still waiting to run, as with
+	// Cron.CatchUp, new ticks are queued behind them rather than dropped.
 	OverlapSkip Overlap = iota
-	// OverlapWait treats them as missed: the job runs again as soon as it returns.
+	// OverlapWait treats a tick that becomes due during a run as a missed tick,
+	// so the job runs again as soon as the current run returns.
 	OverlapWait
-	// OverlapCancel cancels the job's context, and runs the new tick once the job
-	// has returned.
+	// OverlapCancel cancels the context of the current run when the next tick
+	// becomes due, and starts the new run once the current run has returned.
 	OverlapCancel
 )
 
-// Tick is one run of a Cron job. Its Held is the leadership of this instance,
-// and is not the job's to release. It may end as soon as the job has returned.
-// Token is the same for all runs of one leadership, and higher for each later
-// one.
+// Tick describes one run of a Cron job.
+//
+// The embedded Held is this instance's leadership of the job, which the job can
+// use for fencing. The job must not release it, and it may end as soon as the
+// job returns. Its Token is the same for all runs during one leadership, and is
+// higher for each later leadership.
 type Tick struct {
 	*Held
 
-	Time    time.Time // when the run was due, in the job's time zone; the same for each attempt
-	Attempt int       // 1, or more after an interrupted run
-	Manual  bool      // it is an extra run that RunNow has asked for
+	Time    time.Time // when the run was due, in the job's time zone; the same for every attempt
+	Attempt int       // 1 for the first attempt; higher if earlier attempts were interrupted
+	Manual  bool      // whether this is an extra run that was requested with RunNow
 }
 
-// NewCron returns the job at path. Call Run on every instance.
+// NewCron returns a Cron with the given path and schedule. It does not start
+// the job: call [Cron.Run] on every instance.
 func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 	return &Cron{Session: s, Path: path, Schedule: schedule}
 }
 
-// Run takes part in the election, and calls job for each tick while this
-// instance leads. job's context is canceled when ctx is, when the leadership is
-// lost, and by [OverlapCancel].
+// Run takes part in the job's leader election until ctx is done, and calls job
+// for each tick while this instance is the leader. job's context is canceled
+// when ctx is done, when the leadership is lost, and by [OverlapCancel]. Run
+// does not return while job is running.
 //
 // If job returns an error, panics or calls runtime.Goexit, the run has failed.
-// That is logged and stored in the status, and the tick is not retried. But if
-// job fails after ctx was canceled, or if its outcome cannot be stored because
-// the leadership is lost, the run was interrupted. The next leader repeats it.
+// The failure is logged and stored in the [CronStatus], and the tick is not
+// retried.
 //
-// A schedule keeps running in a full tree or a used-up quota. Its status may then
-// lack the Runner and the text of the Error. Where a limit refuses even that, or the
-// campaign, Run logs it, waits and tries again. A new schedule waits for room.
+// A run counts as interrupted instead if job fails after ctx was canceled, or
+// if the outcome cannot be stored because the leadership was lost. The next
+// leader repeats an interrupted run.
 //
-// Run returns only after job has. It returns ctx's error when ctx is canceled,
-// which Ended recognises. Other errors: [zk.ErrBadArguments], also for a Schedule
-// whose Next does not advance; [*DecodeError] for the stored data; and those of
-// [Election.Run] and of every write.
+// The schedule keeps running when the tree is full or a quota is exhausted,
+// although the status may then lack the Runner and the text of the Error. If a
+// limit rejects even that shorter status, or prevents this instance from
+// joining the election, Run logs a warning, waits and retries. A job that has
+// never run waits until there is room for its status.
+//
+// Run can return:
+//
+//   - The context's error when ctx is canceled. [Ended] recognises this error.
+//   - [zk.ErrBadArguments] for invalid arguments or options, including a
+//     Schedule whose Next method does not return a later time.
+//   - [*DecodeError] if the job's stored data cannot be decoded.
+//   - The errors of [Election.Run], and the usual write errors.
 func (c *Cron) Run(ctx context.Context, job func(ctx context.Context, tick *Tick) error) error {
 	s, err := session(ctx, c.Session, "cron", c.Path)
 	if err != nil {

@@ -14,15 +14,18 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// cronControl is the data of PATH/cron-control: what operators have asked for.
-// It is not a part of the status, so that a frequent job cannot starve their
-// writes, and those cannot cost a run its outcome.
+// cronControl is the data of PATH/cron-control, which holds the operators'
+// requests to pause the job or to run it now.
+//
+// It is stored separately from the job's status, so that the two kinds of write
+// do not conflict. Otherwise a frequent job could starve the operators' writes,
+// and an operator's write could prevent a run's outcome from being stored.
 type cronControl struct {
 	Paused    bool      `json:"paused,omitempty"`
-	Resumed   time.Time `json:"resumed,omitzero"`    // the end of the last pause
-	Requested bool      `json:"requested,omitempty"` // by RunNow; the start of a run clears it
+	Resumed   time.Time `json:"resumed,omitzero"`    // when the last pause ended
+	Requested bool      `json:"requested,omitempty"` // set by RunNow, and cleared when a run starts
 
-	znode zk.Znode // where the control is stored; Czxid is 0 if there is none
+	znode zk.Znode // the znode that was read; Czxid is 0 if it does not exist
 }
 
 func decodeCronControl(z zk.Znode) (cronControl, error) {
@@ -44,9 +47,12 @@ func readCronControl(ctx context.Context, s *zk.Session, path string) (cronContr
 	return decodeCronControl(z)
 }
 
-// startOps returns the operations that go with the start of an attempt. They
-// fail if c has changed, so nothing starts once a pause is acknowledged. A
-// first attempt also clears the request, which is thus served exactly once.
+// startOps returns the operations to add to the transaction that starts an
+// attempt. They fail if the control znode has changed since c was read, so that
+// a pause takes effect as soon as SetPaused returns.
+//
+// For the first attempt of a run, they also clear any pending RunNow request,
+// so that the request is served exactly once.
 func (c cronControl) startOps(first bool) ([]zk.Op, error) {
 	z := c.znode
 	if z.Stat.Czxid == 0 {
@@ -61,16 +67,24 @@ func (c cronControl) startOps(first bool) ([]zk.Op, error) {
 	return append(ops, zk.OpSet(z.Path, data, z.Stat.Version)), err
 }
 
-// SetPaused pauses or resumes the job on all instances. A run that has begun
-// continues. No other begins until the job is resumed, except by [Cron.RunNow]. The
-// ticks that have not begun by then are dropped, even with CatchUp, and do not
-// count as skipped. A pause is stored, so it outlasts restarts. It works in a full
-// tree too.
+// SetPaused pauses or resumes the job on all instances. A run that is in
+// progress continues, but no new run starts until the job is resumed, except
+// through [Cron.RunNow]. The pause is stored in the tree, so it survives
+// restarts.
 //
-// It needs only Session and Path, so any process can call it. It is idempotent,
-// and costs at most one write. Errors: [zk.ErrNoNode] if no instance has called
-// Run yet; [zk.ErrUnimplemented] for a pause while an instance runs a release that
-// would ignore it; [*DecodeError] for the stored data; and those of every write.
+// When the job is resumed, all due ticks that have not started are dropped,
+// even with CatchUp. They are not counted in CronStatus.Skipped.
+//
+// SetPaused uses only the Session and Path fields, so any process can call it
+// without knowing the schedule. It is idempotent, takes at most one write, and
+// works even when the tree is full.
+//
+// Besides the usual write errors, it can return:
+//
+//   - [zk.ErrNoNode] if no instance has called Run yet.
+//   - [zk.ErrUnimplemented] if paused is true, and an instance runs an older
+//     release that would ignore the pause.
+//   - [*DecodeError] if the job's stored data cannot be decoded.
 func (c *Cron) SetPaused(ctx context.Context, paused bool) error {
 	return c.changeControl(ctx, "cron set paused", paused, func(control *cronControl, now time.Time) {
 		if control.Paused && !paused {
@@ -80,24 +94,27 @@ func (c *Cron) SetPaused(ctx context.Context, paused bool) error {
 	})
 }
 
-// RunNow asks for an extra run, and returns without waiting for it. It works
-// during a pause too, and does not move the schedule. The run's Tick is Manual,
-// and its Time is when it begins. Overlap and MaxAttempts apply as to any run.
+// RunNow requests an extra run of the job, and returns without waiting for the
+// run. It also works while the job is paused, and it does not shift the
+// schedule. In the extra run, Tick.Manual is true, and Tick.Time is the time
+// when the run begins. Overlap and MaxAttempts apply as they do to any run.
 //
-// The request is stored until a run begins, so it waits for a run in progress,
-// or for an instance to start. That one run serves all calls so far. If a tick
-// is due by then, the tick is that run.
+// The request is stored until the next run begins. If a run is in progress, or
+// no instance is running, the extra run therefore happens later. Several
+// pending requests result in only one run. If a scheduled tick is due by then,
+// the run for that tick satisfies the request, and there is no extra run.
 //
-// It needs only Session and Path. Its cost and errors are those of [Cron.SetPaused]
-// for a pause.
+// RunNow uses only the Session and Path fields. It has the same cost and errors
+// as pausing the job with [Cron.SetPaused].
 func (c *Cron) RunNow(ctx context.Context) error {
 	return c.changeControl(ctx, "cron run now", true, func(control *cronControl, _ time.Time) {
 		control.Requested = true
 	})
 }
 
-// changeControl edits the job's control. needsAll says that the change is
-// refused unless all instances obey it.
+// changeControl atomically applies edit to the job's control znode. If needsAll
+// is true, it fails with zk.ErrUnimplemented if any instance runs a release
+// that ignores that znode.
 func (c *Cron) changeControl(ctx context.Context, op string, needsAll bool, edit func(*cronControl, time.Time)) error {
 	return eachSession(ctx, c.Session, op, c.Path, func(s *zk.Session) error {
 		_, err := change(ctx, s, zkpath.Join(c.Path, layout.CronControl), func(z zk.Znode) ([]byte, bool, error) {
@@ -138,7 +155,8 @@ func (c *Cron) checkControllable(ctx context.Context, s *zk.Session, op string, 
 	return nil
 }
 
-// runners lists the instances that run the job, the leader first.
+// runners lists the instances that take part in the job's election, starting
+// with the leader.
 func (c *Cron) runners(ctx context.Context, s *zk.Session) ([]Contender, error) {
 	return NewElection(s, zkpath.Join(c.Path, layout.CronRunners)).Candidates(ctx)
 }

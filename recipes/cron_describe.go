@@ -10,18 +10,20 @@ import (
 	"time"
 )
 
-// cronSpec has the fields of SpecSchedule in github.com/robfig/cron/v3, which
-// keeps no text and has no String method. Converting to this type reads it
-// without importing that module. Each number is a set of bits.
+// cronSpec has the same fields as SpecSchedule in github.com/robfig/cron/v3. A
+// SpecSchedule does not keep its cron expression and has no String method, so
+// describeSchedule converts it to a cronSpec to read its fields without
+// importing that module. Each integer is a bit set of the values that match.
 type cronSpec struct {
 	Second, Minute, Hour, Dom, Month, Dow uint64
 	Location                              *time.Location
 }
 
-// cronStar is the bit of a field that was written as *.
+// cronStar is the bit that is set in a cronSpec field that was written as "*".
 const cronStar = 1 << 63
 
-// describeSchedule returns CronStatus.Schedule.
+// describeSchedule returns the description of s for CronStatus.Schedule, or ""
+// if it cannot describe s.
 func describeSchedule(s Schedule) string {
 	if s, ok := s.(fmt.Stringer); ok {
 		return s.String()
@@ -37,13 +39,14 @@ func describeSchedule(s Schedule) string {
 	return ""
 }
 
-// expression returns a cron expression with the same meaning as the parsed one.
+// expression returns a cron expression that is equivalent to the expression
+// from which c was parsed.
 func (c cronSpec) expression() string {
 	var fields []string
 	if c.Location != nil && c.Location != time.Local {
 		fields = append(fields, "CRON_TZ="+c.Location.String())
 	}
-	if c.Second != 1 { // the standard form has no seconds, and means the first
+	if c.Second != 1 { // a standard expression has no seconds field, and implies second 0
 		fields = append(fields, cronField(c.Second, 0, 59))
 	}
 	return strings.Join(append(fields,
@@ -51,8 +54,9 @@ func (c cronSpec) expression() string {
 		cronField(c.Dom, 1, 31), cronField(c.Month, 1, 12), cronField(c.Dow, 0, 6)), " ")
 }
 
-// cronField writes a set of numbers from low to high as *, as a step, or as a
-// list of ranges.
+// cronField formats one field of a cron expression. set is a bit set of the
+// matching values, which range from low to high. The result is "*", a step such
+// as "*/5", or a list of numbers and ranges.
 func cronField(set uint64, low, high int) string {
 	if set&cronStar != 0 {
 		return "*"

@@ -20,20 +20,23 @@ import (
 
 const (
 	defaultCronAttempts = 3
-	maxCronError        = 1024 // bytes of CronStatus.Error
-	minCronStatus       = 512  // bytes that hold any brief status, besides its schedule
+	maxCronError        = 1024 // the maximum length of CronStatus.Error, in bytes
+	minCronStatus       = 512  // enough bytes for any result of cronRecord.brief, not counting its Schedule
 
-	// cronRecheck is the longest sleep of a leader. The ensemble's time can step
-	// forward, which a local timer does not notice.
+	// cronRecheck is the longest time that the job's leader sleeps before it
+	// checks the schedule again. The ensemble's time can jump forward, which a
+	// local timer would not notice.
 	cronRecheck = time.Minute
 )
 
 var errOverlap = errors.New("recipes: the next tick is due")
 
-// cronRunner is the state of one call of Cron.Run.
+// cronRunner holds the state of one call to Cron.Run, and runs the job's ticks
+// while this instance is the leader.
 //
-// Invariant: job is called only after a fenced write has stored its tick and
-// attempt. The next leader reads that record, so it starts no attempt twice.
+// Invariant: job is called only after a fenced write has stored the tick and
+// the attempt number. The next leader reads that record, so no attempt is
+// started twice.
 type cronRunner struct {
 	cron  *Cron
 	job   func(ctx context.Context, tick *Tick) error
@@ -53,31 +56,34 @@ func (r *cronRunner) scheduleError() error {
 	return nil
 }
 
-// lead runs the job's ticks for one leadership.
+// lead runs the job's ticks for as long as leadership l lasts.
 func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	for ctx.Err() == nil {
 		err := r.outlastLimits(ctx, func() error { return r.obey(ctx, l.Held) })
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
-			// A write may have an unknown outcome. Ending this leadership
-			// fences that write, and the next leader reads what is stored.
+			// A write may have an unknown outcome. Give up the leadership, so
+			// that fencing prevents the write from being applied later. The
+			// next leader then reads what was actually stored.
 			return nil
 		case errors.Is(err, ErrLost):
 			return nil // another instance has taken over
-		case err != nil && !isConflict(err): // after a conflict, obey reads what an operator has changed
+		case err != nil && !isConflict(err): // after a conflict, loop so that obey reads the operator's change
 			return err
 		}
 	}
 	return nil
 }
 
-// outlastLimits keeps the leadership while it waits, because a quota could refuse
-// the next campaign.
+// outlastLimits calls fn, and retries it for as long as it fails because of a
+// limit. The instance remains the leader while it waits, because a quota could
+// prevent it from rejoining the election.
 func (r *cronRunner) outlastLimits(ctx context.Context, fn func() error) error {
 	return outlastLimits(ctx, r.cron.Session, "no room to run a cron job", r.cron.Path, fn)
 }
 
-// obey reads the control, and runs ticks until it changes.
+// obey reads the control znode, which holds the operators' requests, and runs
+// ticks accordingly. It returns when that znode changes or ctx is done.
 func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	s := h.Session()
 	watching, cancel := context.WithCancel(ctx)
@@ -89,7 +95,7 @@ func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	control, err := readCronControl(ctx, s, r.cron.Path)
 	for err == nil {
 		select {
-		case <-events: // the control has changed
+		case <-events: // the control znode has changed
 			return nil
 		case <-ctx.Done():
 			return nil
@@ -100,8 +106,9 @@ func (r *cronRunner) obey(ctx context.Context, h *Held) error {
 	return err
 }
 
-// step stores what is to happen next. Then it runs a tick, or waits for one or
-// for a change of the control.
+// step performs one iteration of the leader's loop. It decides what to do next,
+// and stores the updated status. Then it either runs the job, or sleeps until
+// the next tick is due or the control znode changes.
 func (r *cronRunner) step(ctx context.Context, h *Held, control cronControl, changed <-chan zk.Event) error {
 	s := h.Session()
 	stored, z, err := readCronRecord(ctx, s, r.cron.Path)
@@ -127,7 +134,7 @@ func (r *cronRunner) step(ctx context.Context, h *Held, control cronControl, cha
 		r.logSkipped(rec.Skipped-stored.Skipped, "missed")
 	}
 	overlap, next := r.cron.Overlap, rec.Next
-	if control.Paused { // no tick comes, so none can overlap
+	if control.Paused { // no ticks occur during a pause, so none can overlap with a run
 		overlap, next = OverlapWait, time.Time{}
 	}
 	if start {
@@ -137,14 +144,17 @@ func (r *cronRunner) step(ctx context.Context, h *Held, control cronControl, cha
 	return nil
 }
 
-// plan brings rec up to date, and reports whether it has begun an attempt.
+// plan updates rec for the current time and the operators' requests. It returns
+// true if it has recorded the start of an attempt in rec, in which case the
+// caller must store rec and run the job.
 func (r *cronRunner) plan(rec *cronRecord, control cronControl, now time.Time) bool {
 	r.adopt(rec, now)
 	if control.Paused {
 		return control.Requested && (r.retry(rec, now) || rec.beginManual(now))
 	}
-	// This drops the ticks of a pause. Last counts too, because it may be a manual
-	// run on a member whose time was slightly ahead.
+	// Drop the ticks that became due before the last pause ended. Also drop
+	// ticks up to rec.Last, which may be the time of a manual run on a member
+	// whose time was slightly ahead.
 	if over := latest(control.Resumed, rec.Last); rec.due(over) {
 		r.advance(rec, over)
 	}
@@ -158,9 +168,14 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// store writes rec. The job may be the cleanup, so it has to run in a full tree or a
-// used-up quota too. A full tree takes a short status, and a quota a write that keeps the
-// znode's size. So the status is padded, and does without its texts if they need more room.
+// store writes rec to the status znode, using a fenced write.
+//
+// This must succeed even when the tree is full or a quota is exhausted, because
+// the job may be the cleanup that frees space. A full tree still accepts a
+// short status, and an exhausted quota accepts a write that does not change the
+// znode's size. store therefore pads the status with spaces to reserve room. If
+// the write is rejected anyway, it retries without the descriptive texts (see
+// brief).
 func (r *cronRunner) store(
 	ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op,
 ) (st zk.Stat, err error) {
@@ -181,7 +196,8 @@ func (r *cronRunner) store(
 	return st, err
 }
 
-// brief returns rec without the texts that only operators read.
+// brief returns a smaller copy of rec, without the texts that only operators
+// read. It clears Runner, and replaces a long Error with a short placeholder.
 func (rec *cronRecord) brief() cronRecord {
 	short := *rec
 	short.Runner = ""
@@ -191,27 +207,30 @@ func (rec *cronRecord) brief() cronRecord {
 	return short
 }
 
-// adopt makes rec follow this instance's schedule, if it is new or was written
-// for another one. A tick of the old schedule that is due stays the next one,
-// and the new schedule goes on from there.
+// adopt switches rec to this instance's schedule, if rec is new or was written
+// for a different schedule. If a tick of the old schedule is already due, it
+// remains the next tick, and the new schedule continues from that tick.
 func (r *cronRunner) adopt(rec *cronRecord, now time.Time) {
 	rec.Schedule, rec.Location = describeSchedule(r.cron.Schedule), r.ticks.zone.String()
 	if rec.due(now) || !rec.Cursor.IsZero() && r.ticks.next(rec.Cursor).Equal(rec.Next) {
 		return
 	}
-	// Nothing was missed before the old schedule's next tick.
+	// The old schedule's next tick is not due yet, so no tick was missed, and
+	// the new schedule can start from now.
 	r.advance(rec, latest(now, rec.Cursor))
 }
 
 // due reports whether the next tick is at or before t.
 func (s *CronStatus) due(t time.Time) bool { return !s.Next.IsZero() && !s.Next.After(t) }
 
-// advance moves the cursor to t.
+// advance marks all ticks up to t as handled, by moving rec.Cursor to t, and
+// sets rec.Next to the first tick after t.
 func (r *cronRunner) advance(rec *cronRecord, t time.Time) {
 	rec.Cursor, rec.Next = t.UTC(), r.ticks.next(t).UTC()
 }
 
-// skip drops the ticks up to limit.
+// skip drops all pending ticks up to and including limit, and adds them to
+// rec.Skipped.
 func (r *cronRunner) skip(rec *cronRecord, limit time.Time) {
 	if rec.due(limit) {
 		last, n := r.ticks.through(rec.Next, limit)
@@ -226,8 +245,9 @@ func (r *cronRunner) logSkipped(n int64, reason string) {
 	}
 }
 
-// retry begins another attempt at an interrupted run, and reports whether it
-// did. A run that has used up its attempts has failed.
+// retry records a new attempt in rec if the last run was interrupted, and
+// reports whether it did so. If the interrupted run has used up its attempts,
+// retry records the run as failed instead.
 func (r *cronRunner) retry(rec *cronRecord, now time.Time) bool {
 	if !rec.unfinished() {
 		return false
@@ -241,8 +261,9 @@ func (r *cronRunner) retry(rec *cronRecord, now time.Time) bool {
 	return false
 }
 
-// startDue applies the policies for missed ticks. It begins the run of the tick
-// that is left, and reports whether there is one.
+// startDue chooses the tick to run next, skipping missed ticks as MaxDelay and
+// CatchUp require. If a tick is due after that, startDue records the start of
+// its run in rec and returns true.
 func (r *cronRunner) startDue(rec *cronRecord, now time.Time) bool {
 	if r.cron.MaxDelay > 0 {
 		r.skip(rec, now.Add(-r.cron.MaxDelay).Add(-1))
@@ -261,21 +282,21 @@ func (r *cronRunner) startDue(rec *cronRecord, now time.Time) bool {
 	return true
 }
 
-// begin makes the first attempt at tick the last run.
+// begin records in rec that the first attempt at tick has started.
 func (rec *cronRecord) begin(tick time.Time) {
 	rec.Last, rec.Manual, rec.Attempt, rec.Stops, rec.Finished, rec.Error = tick, false, 1, 0, time.Time{}, ""
 }
 
-// beginManual begins an extra run, and returns true. The cursor stays, because
-// moving it would shift a schedule that counts a fixed delay from the last
-// tick.
+// beginManual records the start of an extra run that RunNow requested, and
+// always returns true. It does not move rec.Cursor, because that would shift a
+// schedule that computes each tick as a fixed delay after the previous tick.
 func (rec *cronRecord) beginManual(now time.Time) bool {
-	rec.begin(latest(now, rec.Last.Add(1))) // each run has its own idempotency key
+	rec.begin(latest(now, rec.Last.Add(1))) // the time must be unique, because it is the run's idempotency key
 	rec.Manual = true
 	return true
 }
 
-// fail logs why the last run has failed, and notes it in rec.
+// fail logs that the last run failed with err, and records the failure in rec.
 func (r *cronRunner) fail(rec *cronRecord, err error) {
 	r.log.Error("cron job failed", "tick", rec.Last, "attempt", rec.Attempt, "err", err)
 	rec.Failures++
@@ -283,7 +304,8 @@ func (r *cronRunner) fail(rec *cronRecord, err error) {
 	rec.Error = strings.ToValidUTF8(text[:min(len(text), maxCronError)], "")
 }
 
-// run calls the job for the run that rec has begun, and stores the outcome.
+// run calls the job for the attempt that is recorded in rec, and then stores
+// the outcome.
 func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, overlap Overlap) error {
 	s := h.Session()
 	defer announceJobs(ctx, ctx, s, func() bool { return true })()
@@ -293,8 +315,9 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		r.skip(&ahead, rec.Started) // only a tick that comes after the start cancels the run
 		if !ahead.Next.IsZero() {
 			left := ahead.Next.Sub(s.Now())
-			// A timeout lets the job see its deadline. The alarm below also
-			// notices a step of the ensemble's time.
+			// Use a timeout, so that the job can see its deadline. Also set an
+			// alarm below, because the timeout would not notice if the
+			// ensemble's time jumped forward.
 			timed, cancel := context.WithTimeoutCause(ctx, left, errOverlap)
 			defer cancel()
 			var interrupt context.CancelCauseFunc
@@ -310,7 +333,7 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	if lost := h.Err(); lost != nil {
 		logPanic(r.log, "cron job panicked", err)
 		r.log.Warn("cron job interrupted: leadership lost", "tick", rec.Last, "attempt", rec.Attempt, "err", lost)
-		<-ctx.Done() // the loss of h cancels ctx
+		<-ctx.Done() // losing the leadership cancels ctx
 		return nil
 	}
 	if err != nil && ctx.Err() != nil && r.cron.MaxAttempts != 1 {
@@ -322,8 +345,9 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 		}
 		r.finish(rec, overlap, s.Now().UTC(), err)
 	}
-	// The outcome is stored during a shutdown too, or the run would be repeated.
-	// For the same reason, only this write is tried again at a limit.
+	// Store the outcome even during a shutdown, because the run would otherwise
+	// be repeated. For the same reason, if a limit rejects the write, retry
+	// just this write instead of returning to the leader's loop.
 	return r.outlastLimits(ctx, func() error {
 		return finishWithin(ctx, s, s.Timeout(), func(rest context.Context) error {
 			_, err := r.store(rest, h, z, rec)
@@ -332,7 +356,8 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	})
 }
 
-// finish notes the outcome of the last run, and applies OverlapSkip.
+// finish records the outcome of the last run in rec. With OverlapSkip, it also
+// drops the ticks that became due during the run.
 func (r *cronRunner) finish(rec *cronRecord, overlap Overlap, now time.Time, err error) {
 	rec.Finished = now
 	if err != nil {
@@ -347,12 +372,12 @@ func (r *cronRunner) finish(rec *cronRecord, overlap Overlap, now time.Time, err
 	}
 }
 
-// awaitTick sleeps until next, which may be zero, or until changed fires, but
-// for at most cronRecheck.
+// awaitTick sleeps until the time next, or until changed delivers an event, but
+// never for longer than cronRecheck. next is zero if no tick is scheduled.
 func awaitTick(ctx context.Context, s *zk.Session, next time.Time, changed <-chan zk.Event) {
 	wait := cronRecheck
 	if !next.IsZero() {
-		wait = min(wait, max(next.Sub(s.Now()), time.Millisecond)) // the ensemble's time counts milliseconds
+		wait = min(wait, max(next.Sub(s.Now()), time.Millisecond)) // the ensemble's time has millisecond resolution
 	}
 	select {
 	case <-time.After(wait):

@@ -7,20 +7,26 @@ import (
 	"time"
 )
 
-// Schedule says when a Cron job is due. [Every] and [Daily] return one, and so
-// does ParseStandard of github.com/robfig/cron/v3, for cron expressions.
-// [CronStatus] shows those, and the result of any other's String method.
+// Schedule determines when a Cron job is due. Use [Every] or [Daily] for simple
+// schedules. For cron expressions, use ParseStandard from
+// github.com/robfig/cron/v3, whose result implements Schedule.
+//
+// [CronStatus] includes a description of all of these schedules. To have your
+// own implementation described there, give it a String method.
 type Schedule interface {
-	// Next returns the first tick after t, or the zero time if there is none. t is
-	// in a fixed zone, with one of the offsets of the job's time zone, so Next need
-	// not know of daylight saving. Next is called with any time, in any order, and
-	// must give the same answer on every instance.
+	// Next returns the first tick after t, or the zero time if there is none.
+	//
+	// Next does not need to handle daylight saving time, because t is always in
+	// a fixed-offset zone, with one of the offsets of the job's time zone. Next
+	// may be called with any times in any order, and must return the same
+	// results on every instance.
 	Next(t time.Time) time.Time
 }
 
-// Every returns a schedule that ticks at each multiple of d, as time.Truncate
-// counts them: Every(time.Hour) ticks at each full hour of UTC, whatever the
-// job's time zone is. [Cron.Run] refuses a d that is not positive.
+// Every returns a schedule that ticks at each multiple of d, aligned in the
+// same way as by time.Truncate. For example, Every(time.Hour) ticks at each
+// full hour of UTC, regardless of the job's time zone. If d is not positive,
+// [Cron.Run] returns an error.
 func Every(d time.Duration) Schedule { return every(d) }
 
 type every time.Duration
@@ -28,8 +34,9 @@ type every time.Duration
 func (e every) Next(t time.Time) time.Time { return t.Truncate(time.Duration(e)).Add(time.Duration(e)) }
 func (e every) String() string             { return "every " + time.Duration(e).String() }
 
-// Daily returns a schedule that ticks once a day, at that time in the job's
-// time zone. [Cron.Run] refuses a time outside 00:00 to 23:59.
+// Daily returns a schedule that ticks once a day, at the given time in the
+// job's time zone. If the time is not between 00:00 and 23:59, [Cron.Run]
+// returns an error.
 func Daily(hour, minute int) Schedule { return daily{hour, minute} }
 
 type daily struct{ hour, minute int }
@@ -42,27 +49,33 @@ func (d daily) Next(t time.Time) time.Time {
 			return next
 		}
 	}
-	return t // there is no such time of day
+	return t // the hour or the minute is out of range
 }
 
 func (d daily) String() string { return fmt.Sprintf("daily at %02d:%02d", d.hour, d.minute) }
 
-// calendar is a Schedule in a time zone, corrected for daylight saving. It
-// shows the schedule only fixed offsets, one period of the zone after another.
-// Parsers of cron expressions lose their way where the clocks change: they miss
-// the ticks of a skipped hour, or a whole day if that hour is midnight.
+// calendar evaluates a Schedule in a time zone, and corrects it for daylight
+// saving time.
+//
+// Libraries for cron expressions make mistakes when the clocks change: they
+// miss the ticks in a skipped hour, or even a whole day if the skipped hour is
+// at midnight. calendar avoids this by dividing time into periods in which the
+// zone's UTC offset is constant. It queries the schedule for one period at a
+// time, using a fixed-offset zone.
 type calendar struct {
 	schedule Schedule
 	zone     *time.Location
-	stuckAt  time.Time // not zero once the schedule has failed to advance from it
+	stuckAt  time.Time // if not zero, a time for which the schedule's Next did not advance
 }
 
-// maxShift is the most by which the clocks of a zone change at once.
+// maxShift is the largest amount by which a time zone's clocks can change at
+// once.
 const maxShift = 24 * time.Hour
 
-// ask returns the schedule's next tick after t, in a fixed zone with that
-// offset. An answer that is not after t ends the schedule, so that no loop spins
-// on it.
+// ask returns the schedule's next tick after t, evaluated in a zone with the
+// given fixed UTC offset. If the schedule returns a time that is not after t,
+// ask records that in c.stuckAt and returns the zero time, so that callers do
+// not loop forever.
 func (c *calendar) ask(t time.Time, offset int) time.Time {
 	next := c.schedule.Next(t.In(time.FixedZone("", offset)))
 	if next.IsZero() {
@@ -75,18 +88,21 @@ func (c *calendar) ask(t time.Time, offset int) time.Time {
 	return next.In(c.zone)
 }
 
-// next returns the first tick after t, or the zero time.
+// next returns the first tick after t, or the zero time if there is none.
 //
-// If the clocks go forward at the end of a period, its ticks go on for that
-// long: 02:30 is due when it would have been without the change, at 03:30. So
-// periods overlap, and one that ended before t can still have a tick after t.
+// It searches each period in which the zone has a constant UTC offset. If the
+// clocks go forward at the end of a period, the period is extended by the
+// skipped time. For example, a skipped tick at 02:30 is due when it would have
+// been without the change, which is 03:30 on the new clock. Periods can
+// therefore overlap, and a period that ended before t can still have a tick
+// after t.
 func (c *calendar) next(t time.Time) (first time.Time) {
 	if _, ok := c.schedule.(every); ok { // Every ignores the time zone, so it needs no correction
 		return c.ask(t, 0)
 	}
 	for start := t.Add(-maxShift).In(c.zone); first.IsZero() || start.Before(first); {
 		_, end := start.ZoneBounds()
-		if !end.IsZero() && !end.After(start) { // ZoneBounds can do that on the last day of a leap year
+		if !end.IsZero() && !end.After(start) { // ZoneBounds can return such an end on the last day of a leap year
 			end = start.Add(24 * time.Hour)
 		}
 		endless, limit := end.IsZero(), end.Add(max(shiftAt(end), 0))
@@ -104,12 +120,12 @@ func (c *calendar) next(t time.Time) (first time.Time) {
 	return first
 }
 
-// firstSince returns the first tick that is after t and not before start, by
-// clocks that keep the offset that they have at start.
+// firstSince returns the first tick that is after t and not before start,
+// assuming that the zone keeps the UTC offset that it has at start.
 func (c *calendar) firstSince(start, t time.Time) time.Time {
 	_, offset := start.Zone()
-	// The search begins at t if it can, because a schedule may count a fixed
-	// delay from the time that it is given.
+	// Search from t rather than from start if possible, because a schedule may
+	// compute its next tick as a fixed delay after the time that it is given.
 	tick := c.ask(t, offset)
 	if !tick.IsZero() && tick.Before(start) {
 		tick = c.ask(start.Add(-1), offset)
@@ -120,17 +136,21 @@ func (c *calendar) firstSince(start, t time.Time) time.Time {
 	return tick
 }
 
-// shiftAt returns by how much the clocks go forward at change.
+// shiftAt returns how far the clocks go forward at the instant change. The
+// result is negative if they go back.
 func shiftAt(change time.Time) time.Duration {
 	_, before := change.Add(-1).Zone()
 	_, after := change.Zone()
 	return time.Duration(after-before) * time.Second
 }
 
-// repeats reports whether tick is the second one at its time of day, because
-// the clocks went back at change. That does not count for a schedule that also
-// ticks in the hours before and after: it means an interval, and should not
-// pause.
+// repeats reports whether tick should be dropped as a duplicate. That is the
+// case if the clocks went back at the instant change, and the schedule has
+// already ticked at the same time of day before the change.
+//
+// repeats returns false for a schedule that also ticks in the hours before and
+// after the repeated period. Such a schedule describes an interval rather than
+// a time of day, so it should not pause.
 func (c *calendar) repeats(tick, change time.Time) bool {
 	back := -shiftAt(change)
 	if !tick.Before(change.Add(back)) {
@@ -145,13 +165,16 @@ func (c *calendar) repeats(tick, change time.Time) bool {
 	return !hourly && ticksIn(tick.Add(-back), 1)
 }
 
-// maxCountedTicks bounds the ticks that through visits one by one, so that a
-// long outage of a frequent job costs little.
+// maxCountedTicks limits how many ticks calendar.through visits one by one, so
+// that catching up after a long outage is cheap even for a frequent job.
 const maxCountedTicks = 10_000
 
 // through returns the last tick that is not after limit, and the number of
-// ticks from first to that one, up to maxCountedTicks. first is a tick that is
+// ticks from first up to and including that tick. first must be a tick that is
 // not after limit.
+//
+// The count stops at maxCountedTicks. Beyond that, through finds the last tick
+// by binary search.
 func (c *calendar) through(first, limit time.Time) (last time.Time, n int64) {
 	within := func(tick time.Time) bool { return !tick.IsZero() && !tick.After(limit) }
 	last, n = first, 1

@@ -19,39 +19,46 @@ import (
 )
 
 const (
-	// cronSettle is how long the highest possible rank watches a leader before it
-	// takes over. Lower ranks wait for up to twice as long, so the best goes first.
+	// cronSettle is how long an instance with the highest possible rank waits
+	// before it takes a job over from a leader with a lower rank. Instances
+	// with lower ranks wait up to twice as long, so that the highest-ranked
+	// instance acts first.
 	cronSettle = 3 * time.Second
 
-	// cronMargin is enough time before a tick for a takeover.
+	// cronMargin is the time that a takeover is assumed to need. If the next
+	// tick is further away than this, a takeover does not delay it.
 	cronMargin = 5 * time.Second
 
-	// cronProbation is how long an instance leaves a job to the others after it
-	// has lost its lease as the leader. Each such loss stalls the job.
+	// cronProbation is how long an instance refrains from taking a job over
+	// after it has lost its session's lease while it was the job's leader. Each
+	// such loss stalls the job, so the job is left to the other instances.
 	cronProbation = 5 * time.Minute
 
 	cronRankPrefix = "rank "
 )
 
-// isCronRank reports whether a candidate's value is a rank. Older releases have
-// none, and know nothing of takeovers or of cronControl.
+// isCronRank reports whether the value that a candidate has published in the
+// job's election is a rank. Instances that run older releases publish no rank,
+// and support neither takeovers nor cronControl.
 func isCronRank(value string) bool {
 	digits, ok := strings.CutPrefix(value, cronRankPrefix)
 	return ok && layout.IsHex(digits, 16)
 }
 
-// cronChallenger spreads jobs over the instances. An election alone would give
-// them all to the oldest. So each call of Run draws a random rank, and takes
-// the job from a leader with a lower one.
+// cronChallenger spreads cron jobs over the instances. With a plain election,
+// the oldest instance would become the leader of every job. Each call to Run
+// therefore draws a random rank, and its cronChallenger takes the job over from
+// any leader that has a lower rank.
 //
-// The challenger makes that move, not the leader. So no job is ever handed to
-// an instance that has crashed or is frozen.
+// The challenger initiates the takeover, rather than the leader handing the job
+// over, so that a job is never given to an instance that has crashed or is
+// frozen.
 type cronChallenger struct {
 	cron   *Cron
 	log    *slog.Logger
-	rank   string // the candidate's value; ranks compare as strings
+	rank   string // the value that is published in the election; ranks are compared as strings
 	settle time.Duration
-	lostAt atomic.Pointer[time.Time] // when it last lost its lease as the leader
+	lostAt atomic.Pointer[time.Time] // when this instance last lost its lease while it was the leader
 }
 
 func newCronChallenger(c *Cron, log *slog.Logger) *cronChallenger {
@@ -62,15 +69,18 @@ func newCronChallenger(c *Cron, log *slog.Logger) *cronChallenger {
 	}
 }
 
-// noteEnd records how a leadership of this instance has ended.
+// noteEnd is called when this instance's leadership h ends. If the leadership
+// was lost for any reason other than the deletion of its znode, as in a
+// takeover, noteEnd starts the cronProbation period.
 func (c *cronChallenger) noteEnd(h *Held) {
 	if err := h.Err(); errors.Is(err, ErrLost) && !noNode(err) {
 		c.lostAt.Store(new(time.Now()))
 	}
 }
 
-// run challenges leaders until ctx is done. The job does not depend on it, so
-// no error ends it.
+// run keeps trying to take the job over from lower-ranked leaders until ctx is
+// done. It logs errors and continues, because the job runs correctly without
+// takeovers.
 func (c *cronChallenger) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := eachSession(ctx, c.cron.Session, "cron", c.cron.Path, func(s *zk.Session) error {
@@ -83,8 +93,9 @@ func (c *cronChallenger) run(ctx context.Context) {
 	}
 }
 
-// challenge tries once to take over from the present leader. If the leader has
-// no rank, or not a lower one, it waits for a change of leader instead.
+// challenge makes one attempt to take the job over from the current leader. If
+// the leader has no rank, or its rank is not lower than ours, challenge only
+// waits until the leader changes.
 func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -98,7 +109,7 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	settled := time.NewTimer(c.settle)
 	defer settled.Stop()
 	select {
-	case <-changed.events: // the leader has changed, or ctx has ended
+	case <-changed.events: // the leader has changed, or ctx is done
 		return nil
 	case <-settled.C:
 	}
@@ -114,8 +125,8 @@ func (c *cronChallenger) challenge(ctx context.Context, s *zk.Session) error {
 	return c.takeOver(ctx, s, leader, status)
 }
 
-// awaitIdle waits until the job is between two runs, and returns the znode of
-// its status.
+// awaitIdle blocks until the job can be taken over without delaying a run (see
+// CronStatus.idle), and returns the job's status znode.
 func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode, error) {
 	w, err := s.Watch(ctx, zkpath.Join(c.cron.Path, layout.CronStatus), zk.WatchNode)
 	if err != nil {
@@ -127,8 +138,8 @@ func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode
 		if err != nil || z.Stat.Czxid != 0 && status.idle(s.Now()) {
 			return z, err
 		}
-		// The timer is needed because a pause changes only the control's znode,
-		// which is not watched here.
+		// Also wake up periodically. Pausing the job can make it idle, but
+		// changes only the control znode, which is not watched here.
 		if err := awaitWakeup(ctx, wakeup{after: cronRecheck}, w.Events()); err != nil {
 			return z, err
 		}
@@ -136,15 +147,21 @@ func (c *cronChallenger) awaitIdle(ctx context.Context, s *zk.Session) (zk.Znode
 }
 
 // idle reports whether the job can move to another instance without delaying a
-// run. A frequent job can move in the first half of the time between two runs.
+// run. That requires that no run is in progress, and that the next tick is more
+// than cronMargin away. A frequent job never has such a gap, so it may also
+// move during the first half of the time between two runs.
 func (s *CronStatus) idle(now time.Time) bool {
 	margin := min(max(now.Sub(s.Finished), 0), cronMargin)
 	return !s.unfinished() && !s.due(now.Add(margin))
 }
 
-// takeOver makes this instance the leader, by deleting the candidates before it.
-// Those campaign again. It does nothing if the leader or the status has changed,
-// and the deposed leader's writes are fenced. So it interrupts no run.
+// takeOver makes this instance the job's leader, by deleting the znodes of all
+// candidates ahead of it in the election. Those candidates then rejoin the
+// election.
+//
+// A takeover never interrupts a run. It does nothing if the leader or the job's
+// status has changed since the caller read them, and fencing prevents the old
+// leader from starting a run afterwards.
 func (c *cronChallenger) takeOver(ctx context.Context, s *zk.Session, leader, status zk.Znode) error {
 	runners, err := c.cron.runners(ctx, s)
 	own := slices.IndexFunc(runners, func(r Contender) bool { return string(r.Data) == c.rank })
@@ -153,8 +170,8 @@ func (c *cronChallenger) takeOver(ctx context.Context, s *zk.Session, leader, st
 	}
 	ops := unchangedOps(status.Path, zk.Token(status.Stat.Czxid), status.Stat.Version)
 	ops = append(ops, zk.OpCheckCreated(runners[own].Path, runners[own].Token))
-	// Delete the last candidate first, so that each learns of its own deletion
-	// before that of its predecessor.
+	// Delete the candidates from last to first, so that each of them learns of
+	// its own deletion before it learns that its predecessor is gone.
 	for _, r := range slices.Backward(runners[:own]) {
 		ops = append(ops, zk.OpDelete(r.Path, zk.AnyVersion))
 	}

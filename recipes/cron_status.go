@@ -13,59 +13,71 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// CronStatus is what the ensemble stores about a Cron job. Its times are the
-// ensemble's, in UTC, and zero if there is none. It is a plain value.
+// CronStatus describes the last and the next run of a Cron job, as returned by
+// [Cron.Status]. It is a snapshot, and can be copied freely. All times are in
+// the ensemble's time and in UTC, and a zero time means that there is no such
+// event.
 type CronStatus struct {
-	Schedule string `json:"schedule,omitempty"` // its cron expression, or what its String method returns
+	Schedule string `json:"schedule,omitempty"` // the cron expression, or the result of Schedule's String method
 	Location string `json:"location"`           // the name of the time zone
 
-	// Next is the next tick. It is in the past while that is overdue, and zero
-	// during a pause. After a pause it can be the time of the resume, until an
-	// instance has worked out the next tick.
+	// Next is the time of the next tick. It is in the past if that tick is
+	// overdue, and zero while the job is paused. Just after the job is resumed,
+	// it can be the time of the resume, until an instance has computed the next
+	// tick.
 	Next time.Time `json:"next,omitzero"`
 
-	Paused    bool `json:"-"` // by Cron.SetPaused
-	Requested bool `json:"-"` // a run that Cron.RunNow has asked for is yet to begin
+	Paused    bool `json:"-"` // whether the job is paused by Cron.SetPaused
+	Requested bool `json:"-"` // whether a run that Cron.RunNow requested has yet to begin
 
-	// These describe the last run, which may still be running.
-	Last     time.Time `json:"last,omitzero"`     // its tick
+	// The following fields describe the most recent run, which may still be in
+	// progress.
+	Last     time.Time `json:"last,omitzero"`     // the run's tick
 	Manual   bool      `json:"manual,omitempty"`  // see Tick.Manual
 	Attempt  int       `json:"attempt,omitempty"` // 1 for the first attempt at that tick
-	Runner   string    `json:"runner,omitempty"`  // the ids of its member and its session
-	Token    zk.Token  `json:"token,omitempty"`   // its fencing token
+	Runner   string    `json:"runner,omitempty"`  // the IDs of the member and the session that ran it
+	Token    zk.Token  `json:"token,omitempty"`   // the run's fencing token
 	Started  time.Time `json:"started,omitzero"`
-	Finished time.Time `json:"finished,omitzero"` // zero while it runs, or waits for a retry
-	Error    string    `json:"error,omitempty"`   // why it failed, at most 1,024 bytes
+	Finished time.Time `json:"finished,omitzero"` // zero while the run is in progress or awaits a retry
+	Error    string    `json:"error,omitempty"`   // why the run failed; at most 1,024 bytes
 
-	// Running says that the last run has not finished, and that its instance still
-	// leads. It is not stored.
+	// Running reports that the most recent run has not finished, and that the
+	// instance that started it is still the job's leader. It is computed by
+	// Status rather than stored.
 	Running bool `json:"-"`
 
 	Succeeded time.Time `json:"succeeded,omitzero"` // when the last successful run finished
-	Failures  int       `json:"failures,omitempty"` // how many runs have failed since then
+	Failures  int       `json:"failures,omitempty"` // how many runs have failed since the last success
 
-	// Skipped counts the ticks that a policy has dropped. One outage or one long
-	// run adds at most 10,000 for each policy.
+	// Skipped is the total number of ticks that were dropped because of the
+	// CatchUp, MaxDelay or Overlap settings. For a single outage or a single
+	// long run, each of these settings adds at most 10,000 to the count, even
+	// if more ticks were dropped.
 	Skipped int64 `json:"skipped,omitempty"`
 }
 
-// unfinished reports whether the last run has started and has no outcome.
+// unfinished reports whether the last run has started but no outcome has been
+// recorded for it. Such a run is either in progress or was interrupted.
 func (s *CronStatus) unfinished() bool { return s.Attempt > 0 && s.Finished.IsZero() }
 
-// cronRecord is the data of PATH/cron-status.
+// cronRecord is the data of PATH/cron-status: the public CronStatus, plus
+// fields that only the job's leader needs.
 type cronRecord struct {
 	CronStatus
 
-	// Cursor is the time up to which every tick has started or was skipped. It
-	// never goes back, which is why no tick starts twice.
+	// Cursor is the time up to which every tick has been either started or
+	// skipped. It never moves backwards, which guarantees that no tick is
+	// started as a new run twice.
 	Cursor time.Time `json:"cursor"`
 
-	// Stops counts the attempts at Last that a graceful shutdown has interrupted.
+	// Stops is the number of attempts at the tick Last that were interrupted by
+	// a graceful shutdown. They do not count towards MaxAttempts.
 	Stops int `json:"stops,omitempty"`
 }
 
-// readCronRecord returns the record of the job at path and its znode. Both are
-// zero if there is none.
+// readCronRecord reads the status znode of the job at path, and returns the
+// decoded record and the znode. If the znode does not exist, the record and the
+// znode's Stat are zero.
 func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronRecord, z zk.Znode, err error) {
 	z, err = peek(ctx, s, zkpath.Join(path, layout.CronStatus))
 	if err != nil || z.Stat.Czxid == 0 {
@@ -80,11 +92,13 @@ func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronReco
 	return r, z, nil
 }
 
-// readCronStatus returns the record's status as the control modifies it, and
-// the record's znode. Running is not set.
+// readCronStatus returns the job's status, including any pause or pending
+// RunNow request from the control znode. It also returns the status znode. It
+// does not set the Running field.
 func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus, zk.Znode, error) {
-	// The start of a run clears its request. So the control is read before the
-	// record, or a request could seem neither waiting nor begun.
+	// Read the control znode before the status. The start of a run clears the
+	// RunNow request, so in the opposite order a request could appear to be
+	// neither pending nor started.
 	control, err := readCronControl(ctx, s, path)
 	if err != nil {
 		return CronStatus{}, zk.Znode{}, err
@@ -100,9 +114,12 @@ func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus
 }
 
 // Status returns the job's last and next run, as far as this member knows. It
-// needs only Session and Path, so any process can ask. It costs three local
-// reads. Errors: [zk.ErrNoNode] if no instance has called Run yet, [*DecodeError]
-// for the stored data, and those of every read.
+// uses only the Session and Path fields, so any process can call it without
+// knowing the schedule. It takes three local reads.
+//
+// Status returns [zk.ErrNoNode] if no instance has called Run yet, and a
+// [*DecodeError] if the job's stored data cannot be decoded. It can also return
+// the usual read errors.
 func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
 	err = eachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
 		r, z, err := readCronStatus(ctx, s, c.Path)

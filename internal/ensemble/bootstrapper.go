@@ -21,19 +21,24 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// firstElectionSpacing keeps the first voters from splitting the vote (D26).
+// firstElectionSpacing is the delay between the campaigns of a new ensemble's
+// voters. If they all campaigned at the same time, they would split the vote
+// (D26).
 const firstElectionSpacing = 300 * time.Millisecond
 
-// bootstrapper brings a member into an ensemble. It runs the protocol for Peers
-// here, that for Discover in discovery.go, and joins in bootstrapper_join.go.
+// bootstrapper gets a starting member into an ensemble, either by forming a new
+// ensemble or by joining an existing one. This file has the bootstrap protocol
+// for Config.Peers, discovery.go has the protocol for Config.Discover, and
+// bootstrapper_join.go has the join.
 //
-// Invariant: it writes a first entry only when package bootstrap says so.
+// Invariant: the bootstrapper writes the first entry of a log only when package
+// bootstrap has decided that it may.
 type bootstrapper struct {
 	node      *node
 	peers     *peers
 	roles     *RoleTracker
-	onConfig  func([]state.Server) // takes a configuration that raft does not apply
-	discovery *discovery           // nil without Discover
+	onConfig  func([]state.Server) // reports a configuration that does not arrive as an applied entry
+	discovery *discovery           // nil unless Config.Discover is set
 }
 
 func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]state.Server)) *bootstrapper {
@@ -45,7 +50,10 @@ func newBootstrapper(n *node, p *peers, roles *RoleTracker, onConfig func([]stat
 	return b
 }
 
-// start decides how a member begins whose raft has just started.
+// start is called once raft is running. It decides whether this member elects
+// itself as the only voter, runs discovery, finishes a join, or bootstraps with
+// Config.Peers, and starts that work in the background. A member that already
+// belongs to an ensemble of several voters may need none of these.
 func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 	n, cfg := b.node, b.node.cfg
 	voters := b.adoptConfig()
@@ -69,14 +77,16 @@ func (b *bootstrapper) start(ctx context.Context, fresh bool) error {
 	case n.joinIs(joinAsked) && (len(cfg.Join) > 0 || len(voters) > 0):
 		n.life.run(b.finishJoin)
 	case n.raft.LastIndex() == 0 || fresh && len(voters) == 0:
-		// The first entry may have arrived since the voters were read.
+		// The second condition covers a new member that has received the first
+		// entry from another voter since adoptConfig read the voters above.
 		n.life.run(b.runWithPeers)
 	}
 	return nil
 }
 
-// adoptConfig takes over the configuration that raft starts with, and returns its
-// voters. Its entry may not be committed yet.
+// adoptConfig returns the voters of raft's current configuration, whose log
+// entry may not be committed yet. If the state machine has no configuration
+// yet, adoptConfig also passes raft's configuration to b.onConfig.
 func (b *bootstrapper) adoptConfig() (voters []string) {
 	n, applied := b.node, false
 	n.machine.Read(func(st *state.State) { applied = len(st.Servers) > 0 })
@@ -115,7 +125,10 @@ func (b *bootstrapper) status() bootstrap.Status {
 		for _, m := range b.node.servers() {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
-		if s.LastIndex > 1 && len(members) == 1 { // Status.Alone is a proof (D70)
+		// Peers take a list of one member as proof that they have found the
+		// right ensemble (see Status.Alone and D70). Add this member and its
+		// leader, in case the configuration does not include them yet.
+		if s.LastIndex > 1 && len(members) == 1 {
 			for _, id := range without(b.node.selfAndLeader(), []string{members[0].ID}) {
 				members = append(members, Peer{ID: id})
 			}
@@ -127,10 +140,13 @@ func (b *bootstrapper) status() bootstrap.Status {
 	return s
 }
 
-// handleProbe responds to another instance. outnumbered says that this ensemble has met
-// a larger one.
+// handleProbe answers another instance's kindBootstrap call with this
+// instance's bootstrap status. outnumbered is true if this ensemble has found a
+// larger one in a split brain.
 func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnumbered bool) []byte {
-	if r.Len() == 0 { // see changer.inspect
+	// An empty request comes from a leader that an operator has told to add
+	// this instance (see changer.inspect).
+	if r.Len() == 0 {
 		b.peers.allow(from.Cluster)
 	}
 	body, a := appendStatus(nil, b.status()), discoveryAnswer{unproven: true, settled: b.peers.settled()}
@@ -141,7 +157,7 @@ func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnu
 	return response(nil, appendDiscoveryAnswer(body, a))
 }
 
-// othersAmong returns the ids of peers, without this member's.
+// othersAmong returns the IDs of peers, except for this member's own ID.
 func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 	for _, p := range peers {
 		if p.ID != b.node.cfg.ID {
@@ -151,9 +167,14 @@ func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 	return ids
 }
 
-// probePeers returns the statuses of those among peers that answer in a second, and who
-// they are. It notes an ensemble that it meets. A stranger may keep this instance from
-// bootstrapping, but does not count as a voter that is present.
+// probePeers asks the given peers for their bootstrap status, and waits a
+// second for their answers. It returns the statuses that count towards a
+// bootstrap, including this instance's own, and the result of every probe, both
+// by member ID. If a peer belongs to an ensemble, probePeers records that this
+// instance has met that ensemble.
+//
+// A peer that may be of another installation can block the bootstrap with its
+// answer, but never counts as one of the voters that are present.
 func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, map[string]peerProbe) {
 	ctx, cancel := b.node.load.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
@@ -162,8 +183,10 @@ func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, ma
 	for id, p := range probes {
 		switch {
 		case p.err != nil && p.who.Cluster != "":
-			// A member that is loading its data answers no call, but its handshake
-			// names its ensemble. An index above 1 stands for having one.
+			// A member that is still loading its data answers no calls, but its
+			// handshake shows that it has an ensemble. Record that with a
+			// LastIndex of 2, because any index above 1 means "has an
+			// ensemble".
 			met[id] = bootstrap.Status{LastIndex: 2}
 		case p.err == nil && (p.Blocks(own) || b.peers.belongs(p.who)):
 			met[id], answers[id] = p.Status, p.Status
@@ -174,7 +197,9 @@ func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, ma
 	return answers, probes
 }
 
-// confirms reports whether Peers really leads to an ensemble among the probes.
+// confirms reports whether the probes have found an ensemble that is proven to
+// be the one that Config.Peers means, and not another installation's ensemble
+// at a stale address.
 func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
 	var found []raftnet.Identity
 	e := bootstrap.Evidence{Only: len(b.node.cfg.Peers) == 2}
@@ -190,10 +215,10 @@ func (b *bootstrapper) confirms(probes map[string]peerProbe) bool {
 	return e.Proves()
 }
 
-// peerProbe is the result of probing one of Peers.
+// peerProbe is the result of probing one entry of Config.Peers.
 type peerProbe struct {
 	bootstrap.Status
-	who     raftnet.Identity // with the ensemble of its latest handshake
+	who     raftnet.Identity // Cluster is filled in from the peer's latest handshake
 	settled bool
 	err     error
 }
@@ -212,14 +237,18 @@ func (b *bootstrapper) probePeer(ctx context.Context, id string) (p peerProbe) {
 		return p
 	}
 	r, p.err = b.peers.call(ctx, id, kindHello, nil)
-	if p.err == nil && r.Bool() { // the first release says only whether it has an ensemble
+	// The first release of zk does not know kindBootstrap. Its answer to
+	// kindHello says only whether it has an ensemble.
+	if p.err == nil && r.Bool() {
 		p.LastIndex = 2
 	}
 	return p
 }
 
-// runWithPeers bootstraps with the first members, or waits until their ensemble has
-// added this one.
+// runWithPeers runs on an instance that has no log yet, and probes the members
+// in Config.Peers repeatedly. It ends when this instance has bootstrapped a new
+// ensemble with them, or has received the log from an ensemble that they have
+// formed.
 func (b *bootstrapper) runWithPeers() {
 	n, cfg := b.node, b.node.cfg
 	began := time.Now()
@@ -233,15 +262,15 @@ func (b *bootstrapper) runWithPeers() {
 			present, since = t.Present, time.Now()
 		}
 		timedOut := time.Since(since) >= bootstrap.Timeout
-		// Raft refuses if it has voted for another bootstrapper, which then
-		// sends the entry.
+		// The bootstrap fails if raft has already voted for another voter that
+		// has bootstrapped. That voter then sends this member the first entry.
 		if t.MayBootstrap(timedOut) && cfg.isFirstVoter() && b.bootstrap(cfg.Peers) == nil {
 			b.electFirstLeader(b.adoptConfig())
 			return
 		}
-		// This member asks to join only in the second round that finds the
-		// ensemble. If that ensemble lists it already, the log arrives in
-		// between.
+		// Ask to join only when two rounds of probes in a row have found the
+		// ensemble. If the ensemble already lists this member, its log arrives
+		// between the two rounds, and no join is needed.
 		wasInvited := invited
 		invited = len(t.Established) > 0 && (t.Inviting == len(t.Established) || cfg.Voters > 0)
 		if invited && wasInvited {
@@ -255,23 +284,28 @@ func (b *bootstrapper) runWithPeers() {
 			return
 		}
 	}
-	if s := b.status(); s.Members == s.Peers { // another first voter was quicker
+	// If the members are exactly those of Peers, another initial voter has
+	// bootstrapped the ensemble before this one could.
+	if s := b.status(); s.Members == s.Peers {
 		n.warnOfFewVoters()
 	}
 	b.finishJoin()
 }
 
-// standaloneAdvice is for a developer who starts one instance of a service that
-// is configured for several. It is given only on loopback: in production, each
-// instance that follows it would grant the same locks.
+// standaloneAdvice is logged for a developer who starts a single instance of a
+// service that is configured for several. It is logged only if all addresses
+// are loopback addresses. In production the advice would be dangerous, because
+// every instance that followed it would grant the same locks independently.
 const standaloneAdvice = "to run alone, as on a laptop, set Config.Standalone " +
 	"(zkctl serve: leave out --discover and --member)"
 
-// oneWayAdvice is for a voter behind a firewall that drops its dials.
+// oneWayAdvice is logged for a voter that receives calls from a peer but cannot
+// call back, for example because a firewall drops its outgoing connections.
 const oneWayAdvice = "if one of two voters cannot dial the other, each waits a minute in case the other is " +
 	"of another installation: open the firewall, or write IP addresses into Peers"
 
-// onLoopback reports whether no other host can be at any of the addresses.
+// onLoopback reports whether all of the addresses are loopback addresses, so
+// that none of them can lead to another machine.
 func onLoopback(addrs []string) bool {
 	return !slices.ContainsFunc(addrs, func(addr string) bool {
 		host, _, _ := net.SplitHostPort(addr)
@@ -303,17 +337,21 @@ func (b *bootstrapper) reportTally(since time.Time, t *bootstrap.Tally, joinErr 
 	}
 }
 
-// checkNotOutnumbered fails if this member has run alone, and a majority of Peers has
-// since bootstrapped without it. Both ensembles would grant the same lock.
+// checkNotOutnumbered is called when a member starts as the only voter of its
+// ensemble. It fails if a majority of Config.Peers has bootstrapped another
+// ensemble while this member was down. If this member started anyway, both
+// ensembles could grant the same lock.
 func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	cfg := b.node.cfg
-	ctx, cancel := context.WithTimeout(ctx, cfg.Election/2) // after that raft campaigns by itself
+	// The check must be quick, because raft campaigns by itself once the
+	// election timeout has passed.
+	ctx, cancel := context.WithTimeout(ctx, cfg.Election/2)
 	defer cancel()
 	clusters, _ := gather(b.othersAmong(cfg.Peers), func(id string) (string, error) {
 		who, _ := b.peers.net.Probe(ctx, id) // the handshake identifies a peer even if it refuses the connection
 		return who.Cluster, nil
 	})
-	members := map[string][]string{} // by ensemble
+	members := map[string][]string{} // member IDs by ensemble ID
 	for id, cluster := range clusters {
 		members[cluster] = append(members[cluster], id)
 	}
@@ -329,8 +367,9 @@ func (b *bootstrapper) checkNotOutnumbered(ctx context.Context) error {
 	return nil
 }
 
-// bootstrap writes the first entry. It stops the member if that entry is too
-// large for the others to accept.
+// bootstrap writes the first entry of the log, which is the configuration with
+// the given members. If that entry is too large for the other members to
+// accept, bootstrap stops this member instead.
 func (b *bootstrapper) bootstrap(members []Peer) error {
 	first := firstConfiguration(members)
 	if err := raftnet.CheckConfiguration(first); err != nil {
@@ -338,12 +377,16 @@ func (b *bootstrapper) bootstrap(members []Peer) error {
 		b.node.life.fail(&zkerr.Error{Op: "bootstrap", Code: state.ErrTooLarge, Err: err})
 		return err
 	}
-	b.node.setJoin() // it may have asked an ensemble that has since lost all data
-	// A store that fails ends raft, which then never answers.
+	// Clear the join marker. This instance may have asked to join an ensemble
+	// that has since lost all of its data.
+	b.node.setJoin()
+	// Wait with a context, because a failure of the store ends raft, which then
+	// never completes the future.
 	return awaitFuture(b.node.life.ctx, b.node.raft.BootstrapCluster(first))
 }
 
-// bootstrapAlone writes the first entry of an ensemble of one, before raft starts.
+// bootstrapAlone writes the first log entry of a single-member ensemble. It is
+// called before raft starts.
 func (b *bootstrapper) bootstrapAlone() error {
 	n, s := b.node, b.node.store
 	err := s.Guard(func() error {
@@ -368,8 +411,9 @@ func firstConfiguration(members []Peer) (c raft.Configuration) {
 	return c
 }
 
-// electFirstLeader spares a new ensemble raft's first timeout. The voters campaign
-// in the order of the list.
+// electFirstLeader starts the first election of a new ensemble without waiting
+// for raft's election timeout. The voters campaign in the order in which they
+// appear in voters, firstElectionSpacing apart.
 func (b *bootstrapper) electFirstLeader(voters []string) {
 	n := b.node
 	rank := time.Duration(slices.Index(voters, n.cfg.ID))
@@ -378,13 +422,18 @@ func (b *bootstrapper) electFirstLeader(voters []string) {
 	}
 }
 
-// firstAsks is how many peers a voter that starts asks at once whether it was left
-// behind.
+// firstAsks is the largest number of peers that checkNotLeftBehind asks. They
+// are asked concurrently.
 const firstAsks = 8
 
-// checkNotLeftBehind keeps voters that a recovery has left out from electing a
-// leader when they restart together. A voter that has heard of no leader asks
-// some peers before raft campaigns, and stops if one is of a later generation.
+// checkNotLeftBehind protects against old voters that return after the quorum
+// was recovered without them. If several of them restart together, they could
+// elect a leader of their own.
+//
+// To prevent that, a voter that has not heard from a leader soon after its
+// start asks some of its peers, before raft would campaign. The voter stops if
+// one of them has a later generation, which means that it took part in a
+// recovery that this voter has missed.
 func (b *bootstrapper) checkNotLeftBehind() {
 	n := b.node
 	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)

@@ -14,11 +14,13 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// joinStagger is how long a request to join runs before the next address is tried
-// too. The first member may have been partitioned before it could respond.
+// joinStagger is how long a join request to one address may run before the next
+// address is tried in parallel. The member at the first address may have been
+// cut off by a partition before it could respond.
 const joinStagger = 5 * time.Second
 
-// finishJoin asks until a join that has begun is over.
+// finishJoin keeps sending join requests for as long as the join marker says
+// that this member's join is unfinished.
 func (b *bootstrapper) finishJoin() {
 	for n := b.node; n.joinIs(joinAsked); {
 		b.join(func() []string { return without(n.cfg.givenAddrs(), []string{n.cfg.Advertise}) })
@@ -28,8 +30,10 @@ func (b *bootstrapper) finishJoin() {
 	}
 }
 
-// join asks to be added, until that succeeds or there is no address. Once this member
-// knows the leader it asks there first, because those at addrs may have left.
+// join asks the ensemble to add this member, trying each address that addrs
+// returns, until a request succeeds or there are no addresses to try. Once this
+// member knows the leader, it tries the leader's address first, because the
+// members at the other addresses may have left.
 func (b *bootstrapper) join(addrs func() []string) {
 	n, life := b.node, b.node.life
 	ctx, added := context.WithCancel(life.ctx)
@@ -38,7 +42,9 @@ func (b *bootstrapper) join(addrs func() []string) {
 	for attempt := 0; ; attempt++ {
 		votes := false
 		n.machine.Read(func(st *state.State) { votes = n.hasOwnVote(st) })
-		if votes { // the response was lost
+		// If this member already has its vote, an earlier request has succeeded
+		// and only the response was lost.
+		if votes {
 			n.endJoin()
 			return
 		}
@@ -66,7 +72,9 @@ func (b *bootstrapper) join(addrs func() []string) {
 				return
 			}
 			if busy.Load() {
-				break // the others would only ask the same leader
+				// The leader is busy with another change, and the other
+				// addresses would only forward to the same leader.
+				break
 			}
 		}
 		if len(list) == 0 || !wait.Sleep(ctx, wait.Backoff(attempt)) {
@@ -75,14 +83,18 @@ func (b *bootstrapper) join(addrs func() []string) {
 	}
 }
 
-// tryJoin is one attempt at this member's join.
+// tryJoin sends one join request to addr. If the request succeeds, tryJoin
+// marks the join as finished.
 func (b *bootstrapper) tryJoin(ctx context.Context, addr string) error {
 	n := b.node
 	if err := b.joinAt(ctx, addr, n.cfg.wantsVote()); err != nil {
 		return err
 	}
 	if n.cfg.expectsVote() {
-		// The response may overtake the entry. That never comes if only the leader has Config.Voters.
+		// The response can arrive before the log entry that gives this member
+		// its vote, so wait for the entry. The wait is bounded because the
+		// entry may never come if Config.Voters is set on the leader but not on
+		// this member.
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Heartbeat)
 		defer cancel()
 		n.await(ctx, n.hasOwnVote)
@@ -91,8 +103,8 @@ func (b *bootstrapper) tryJoin(ctx context.Context, addr string) error {
 	return nil
 }
 
-// joinAt asks the member at an address to add this one. It stops this member if no
-// retry can help.
+// joinAt asks the member at addr to add this member to its ensemble. If the
+// request fails with an error that no retry can fix, joinAt stops this member.
 func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) error {
 	ctx, cancel := b.node.load.WithTimeout(ctx, adminTimeout)
 	defer cancel()
@@ -100,32 +112,37 @@ func (b *bootstrapper) joinAt(ctx context.Context, addr string, voter bool) erro
 	if err == nil {
 		_, err = readResponse(body)
 	}
-	// Only a new handshake shows the ensemble of an instance that was still joining itself.
+	// Drop the cached connection after a success, and also if the peer had no
+	// ensemble at the time of the handshake. Such a peer may still be joining,
+	// and only a new handshake will show its ensemble.
 	if err == nil || who.Cluster == "" {
 		b.peers.net.HangUp(addr)
 	}
 	switch code := state.CodeOf(err); code {
-	case state.ErrUnimplemented, // this member does not know the ensemble's format, which never goes back
+	case state.ErrUnimplemented, // this member is too old for the ensemble's format, which is never lowered
 		state.ErrTooLarge, // the ensemble is full
-		state.ErrWiped:    // a member with another data directory has this id
+		state.ErrWiped:    // a member with another data directory has this ID
 		b.node.life.fail(&zkerr.Error{Op: "join", Code: code, Err: err})
 	}
 	b.node.log.Debug("join", "addr", addr, "err", err)
 	return err
 }
 
-// oneAddressOnly says why an instance does not ask to join an ensemble that it has found.
+// oneAddressOnly is logged when an instance has found an ensemble, but does not
+// ask to join it yet because the ensemble could be another installation's.
 const oneAddressOnly = "only one address leads to an ensemble, and that may be another installation's: " +
 	"waiting for a second member to answer, or until that one has run for a minute; " +
 	"to start sooner, list more members, or write their IP addresses into Peers or discover.Names"
 
-// joinPeers joins the ensemble to which these members of Peers belong. Usually
-// that has run with one member, and now grows. If they belong to several
-// ensembles, it joins none.
+// joinPeers joins the ensemble that was found at some of the entries of
+// Config.Peers, whose IDs are given in members. Typically that ensemble has run
+// with a single member and is now being grown. If the given members belong to
+// different ensembles, joinPeers joins none of them and returns an error.
 func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
 	cluster, through := "", ""
 	for _, id := range members {
-		// The id is "" if the handshake took place before the peer had an ensemble.
+		// The ensemble ID is empty if the handshake took place before the peer
+		// had an ensemble.
 		switch of := probes[id].who.Cluster; {
 		case of == "" || of == cluster:
 		case cluster != "":
@@ -145,14 +162,18 @@ func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) 
 	return b.tryJoin(b.node.life.ctx, addrs[0])
 }
 
-// seedsAfter is the round from which checkMembership asks more than its peers.
+// seedsAfter is the round from which checkMembership also asks at the addresses
+// through which a new member would join, in addition to asking the members that
+// it knows.
 const seedsAfter = 20
 
-// checkMembership asks one peer whether this member still belongs to the ensemble.
-// No leader calls a member that was removed. round picks the peer and its address.
+// checkMembership asks one peer whether this member still belongs to the
+// ensemble. A member has to ask, because no leader contacts a member that has
+// been removed. The round number selects the peer and one of its addresses.
 //
-// All the peers that a member knew may have left while it was away. So it also
-// asks where a new member would.
+// All of the peers that this member knows may have left the ensemble while this
+// member was down. For that reason, later rounds also ask at the addresses
+// through which a new member would join.
 func (b *bootstrapper) checkMembership(round int) {
 	others := b.peers.others()
 	if len(others) == 0 {
@@ -167,14 +188,15 @@ func (b *bootstrapper) checkMembership(round int) {
 	}
 }
 
-// askMembership asks at one of the addresses, and joins again if this member is not
-// listed there.
+// askMembership calls one of the addresses that lookUp returns, selected by
+// pick, in the background. If the peer there does not list this member,
+// askMembership asks to join again.
 func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]string, error)) {
 	life := b.node.life
 	life.run(func() {
 		ctx, cancel := context.WithTimeout(life.ctx, b.node.load.Stretch(followTick))
 		defer cancel()
-		addrs, _ := lookUp(ctx) // the next round tries again
+		addrs, _ := lookUp(ctx) // if the lookup fails, the next round tries again
 		if len(addrs) == 0 {
 			return
 		}
@@ -186,9 +208,9 @@ func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]s
 		if r, ok := errors.AsType[*remoteError](err); !ok || r.code != state.ErrNotMember {
 			return
 		}
-		// The peer does not list this member. Either the ensemble has forgotten
-		// or replaced it, or the peer lags. A request to join lets the leader
-		// decide.
+		// The peer does not list this member. Either the ensemble has removed
+		// or replaced this member, or the peer's configuration is out of date.
+		// Send a join request, so that the leader decides.
 		ctx, cancel = b.node.load.WithTimeout(life.ctx, joinStagger)
 		defer cancel()
 		if err := b.joinAt(ctx, addr, false); state.CodeOf(err) == state.ErrNotMember {

@@ -8,22 +8,31 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
-// An instance that has met an ensemble does not bootstrap another (D26). It stores
-// the members until all of them answer without a log. A stranger's would never answer, so
-// unless its list really leads there, it stores only the ids that are in Peers. For
-// Discover, see discovery_met.go.
+// An instance that has seen an existing ensemble must not bootstrap a second
+// one (D26). It stores the IDs of that ensemble's members, and keeps them until
+// all of those members answer that they have no log.
+//
+// If the ensemble belongs to another installation, its members would never
+// answer, and the instance would wait forever. So until the ensemble is proven
+// to be the right one, the instance stores only the IDs that are also in
+// Config.Peers. discovery_met.go has the corresponding logic for
+// Config.Discover.
 
 const ensembleExists = "an ensemble exists, and "
 
-// awaitsEnsemble says why an instance that has met an ensemble does not bootstrap.
+// awaitsEnsemble is logged when an instance does not bootstrap because it has
+// seen an ensemble earlier, and that ensemble's members no longer answer.
 const awaitsEnsemble = ensembleExists + "its members do not answer: start them; " +
 	"if all their data is lost, or a wrong list has led to them, " +
 	"restart the instances that have met it with empty directories: theirs hold no data yet"
 
-// met returns the members that may have the data of this instance's ensemble.
+// met returns the IDs of the members of an ensemble that this instance has
+// seen, and that may still have the data.
 func (b *bootstrapper) met() []string { return b.node.markers.met.get() }
 
-// noteEnsemble remembers the members of an ensemble that the others' answers show.
+// noteEnsemble updates the stored IDs that met returns from one round of
+// answers. confirmed is true if the ensemble in the answers is proven to be of
+// this installation. noteEnsemble does nothing once this instance has a log.
 func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status, confirmed bool) {
 	n := b.node
 	if n.lastIndex() > 0 {

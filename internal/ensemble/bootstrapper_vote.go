@@ -11,12 +11,17 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// A join ends when the leader has added the member, and has decided on its vote. The
-// configuration cannot tell an unfinished join from a demotion, and a part of the log may
-// show the vote of an earlier data directory. So the marker join has one of these, or nothing.
+// A join is finished when the leader has added the member and has decided
+// whether it gets a vote. A restarted member cannot read that from the
+// configuration: an unfinished join looks the same as a demotion, and a partly
+// copied log may show a vote that belonged to an earlier data directory with
+// the same member ID.
+//
+// The member therefore stores its progress in the join marker, which is either
+// empty or holds one of these values.
 const (
-	joinAsked = "asked" // the member asks again after a restart, and is not ready
-	joinVoted = "voted" // it has had its vote, so only an operator can have taken that
+	joinAsked = "asked" // the join is unfinished: the member is not ready, and asks again after a restart
+	joinVoted = "voted" // the member got its vote, so if it has none now, an operator has demoted it
 )
 
 func (n *node) joinIs(stage string) bool { return slices.Contains(n.markers.join.get(), stage) }
@@ -25,23 +30,29 @@ func (n *node) setJoin(stage ...string) {
 	n.markers.join.update(func([]string) []string { return stage })
 }
 
-// hasOwnVote reports whether the state gives a vote to this very data directory.
+// hasOwnVote reports whether st lists this member as a voter with its current
+// data directory. A vote that was given to an earlier data directory with the
+// same member ID does not count.
 func (n *node) hasOwnVote(st *state.State) bool {
 	voter, _ := st.Server(n.cfg.ID)
 	r := st.Member(n.cfg.ID)
 	return voter && r != nil && r.Storage == n.store.StorageID
 }
 
-// copiesFounder reports whether this member replaces one that once ran alone, and has
-// copied the log only up to that time. Raft would elect it without asking anyone.
+// copiesFounder reports whether this member is joining as the replacement of a
+// member that was once the only voter, and has so far copied only the part of
+// the log from that time. Such a member must not campaign, because raft would
+// see it as the only voter and elect it without asking anyone.
 func (n *node) copiesFounder() bool {
 	id := n.cfg.ID
 	return n.joinIs(joinAsked) && !n.life.booting() &&
 		slices.Equal(n.voters(), []string{id}) && string(n.raftAddress(id)) != n.store.StorageID
 }
 
-// reviewJoin decides at a start whether a member with Config.Join asks to be added. One with
-// a log asks for a vote that it has never had, as when NonVoter was switched off.
+// reviewJoin decides, when a member with Config.Join starts, whether the member
+// has to send a join request, and records that in the join marker. A member
+// that already has a log asks again if it wants a vote and has never had one,
+// for example after Config.NonVoter was switched off.
 func (n *node) reviewJoin(fresh bool) {
 	switch cfg := n.cfg; {
 	case len(cfg.Join) == 0 || n.joinIs(joinAsked):
@@ -62,11 +73,13 @@ func (n *node) endJoin() {
 	}
 }
 
-// AwaitsVote reports whether this member has asked for a vote, and the leader has not decided
-// yet. The quorum may not survive the stop of another member meanwhile.
+// AwaitsVote reports whether this member has asked to join as a voter, and the
+// leader has not yet decided. Until the leader has decided, stopping another
+// member may cost the ensemble its quorum.
 func (e *Ensemble) AwaitsVote() bool { return e.node.joinIs(joinAsked) && e.node.cfg.wantsVote() }
 
-// Ready is ReadIndex.Ready, and also waits while AwaitsVote is true.
+// Ready waits as ReadIndex.Ready does, and then waits until AwaitsVote is
+// false.
 func (e *Ensemble) Ready(ctx context.Context) error {
 	if err := e.Reads.Ready(ctx); err != nil {
 		return err

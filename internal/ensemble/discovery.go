@@ -20,62 +20,79 @@ import (
 )
 
 const (
-	probeEvery      = time.Second            // the longest pause between two rounds
-	cooldownPerAddr = time.Millisecond       // a pause for each address of a fleet, which all call one instance
-	callerTTL       = 5 * time.Second        // how long a caller's address is probed too
-	firstLogWithin  = 100 * time.Millisecond // how soon a new ensemble sends its log to its first voters
-	// electedWithin is how soon a bootstrapper is elected, if it ever is. No
-	// instance gives a bootstrap up sooner.
+	probeEvery = time.Second // the longest pause between two rounds of probes
+
+	// cooldownPerAddr is an extra pause between rounds for each known address.
+	// It slows down the instances of a large fleet, which all probe the same
+	// bootstrapper.
+	cooldownPerAddr = time.Millisecond
+
+	callerTTL      = 5 * time.Second        // how long we keep probing an instance that has probed us
+	firstLogWithin = 100 * time.Millisecond // time for a new ensemble's log to reach its first voters
+
+	// electedWithin is the time within which an instance that has written the
+	// first entry is elected, if it is elected at all. No instance aborts a
+	// bootstrap before this time has passed.
 	electedWithin = 5 * time.Second
 )
 
-// discoverAdvice is for a platform whose DNS waits for a health check, or has one address
-// for the whole service.
+// discoverAdvice is logged while an instance waits to bootstrap. It is meant
+// for platforms whose DNS lists an instance only after it passes a health
+// check, or has a single address for the whole service.
 const discoverAdvice = "let Discover return all instances, also those that are not ready, each at its own address; " +
 	"if it returns only a few seeds, those need lasting disks"
 
-// unprovenAdvice is for lists that differ for good, as lists of seeds do.
+// unprovenAdvice is logged while an instance waits for proof that a peer is of
+// the same installation. It is meant for deployments in which Discover always
+// returns different lists on different instances, as it does with seeds.
 const unprovenAdvice = "an address may be stale until its instance has run for a minute: to start sooner, " +
 	"let Discover return the same list everywhere, or write IP addresses into discover.Names"
 
-// discovery is the loop around bootstrap.View, for an instance with Discover.
+// discovery bootstraps or joins an ensemble on an instance that has
+// Config.Discover. In each round it probes the discovered addresses, builds a
+// bootstrap.View from the answers, and carries out the step that the view
+// decides on. Each instance endorses one instance, which means that it supports
+// that instance as the one to bootstrap. bootstrap/discovery.go describes the
+// protocol.
 //
-// Invariant: a caller that has heard this instance's endorsement can rely on it for
-// bootstrap.Timeout.
+// Invariant: a peer that has been told this instance's endorsement can rely on
+// it for bootstrap.Timeout.
 type discovery struct {
 	node  *node
 	peers *peers
 	boot  *bootstrapper
 
-	leaders          *recent // those that call this instance as their seed
+	leaders          *recent // IDs of leaders that probe this instance as their emptied seed
 	newCaller        chan struct{}
 	warnedSplitBrain logging.Limit
-	order            maphash.Seed // fixes the order in which addresses are probed
-	reached          sync.Map     // the instances that were found at their advertised addresses
+	order            maphash.Seed // determines the order in which addresses are probed
+	reached          sync.Map     // the instances that were reached at their advertised addresses
 
-	// These belong to run.
+	// Only the goroutine of run uses the following fields.
 	began        time.Time
 	silentSince  time.Time       // when the endorsed instance was last heard of
-	lastTicket   string          // the ticket that was endorsed in the round before
-	lastAnswered bool            // whether the endorsed instance answered in that round
-	foundAt      time.Time       // when it met an ensemble; zero if there is none
-	lastEndorsed string          // the storage id that it endorsed before it went back to itself
-	covered      []string        // what the endorsed instance has last reported to probe
+	lastTicket   string          // the ticket that was endorsed in the previous round
+	lastAnswered bool            // whether the endorsed instance answered in the previous round
+	foundAt      time.Time       // when this instance found an ensemble; zero if it sees none
+	lastEndorsed string          // storage ID of the instance endorsed before reverting to self
+	covered      []string        // the addresses that the endorsed instance last said it probes
 	answered     map[string]bool // the addresses that have answered since the leader was lost
-	lead         string          // the instance to ask first, after the endorsed one has stepped back
-	searches     int             // picks the next address
+	lead         string          // the address to probe first after the endorsed instance withdraws
+	searches     int             // counts calls of search, to rotate through the addresses
 
-	mu        sync.Mutex // guards the fields below; run writes own and covers, and reads them without it
+	// mu guards the fields below. Only run writes own and covers, so run may
+	// read those two without the lock.
+	mu        sync.Mutex
 	own       bootstrap.Endorsement
-	withholds bool                 // see bootstrap.View.Links
-	abandoned []string             // storage ids that it has endorsed, and then left for another
-	callers   map[string]caller    // by address, which Discover may not return
-	named     map[string]time.Time // the addresses that others have endorsed, and when
-	covers    []string             // the addresses of its present round
-	reason    string               // why it waits
-	list      []string             // what Discover has returned last
-	listedAt  time.Time            // and when
-	renewing  bool                 // noteCaller has begun a lookup
+	withholds bool                 // whether own is withheld from peers; see bootstrap.View.Links
+	abandoned []string             // storage IDs of instances that we endorsed and then left for another
+	callers   map[string]caller    // instances that probe us, by address; Discover may not return them
+	named     map[string]time.Time // the addresses that other instances endorse, and when we learned that
+	covers    []string             // the addresses that the current round is to probe
+	reason    string               // why this instance is still waiting
+	list      []string             // the latest result of Discover, sorted
+	listedAt  time.Time            // when Discover returned list
+	renewing  bool                 // noteCaller has started a call of Discover in the background
 }
 
 func newDiscovery(b *bootstrapper) *discovery {
@@ -86,8 +103,10 @@ func newDiscovery(b *bootstrapper) *discovery {
 	}
 }
 
-// run probes whenever this member knows no leader, until it stops. A member of an
-// ensemble learns the new addresses of the others that way.
+// run is the main loop of discovery. It probes other instances whenever this
+// member knows no leader, and returns when the member stops. An instance
+// without a log probes in order to bootstrap or join. A member that already has
+// an ensemble probes in order to learn the new addresses of the other members.
 func (d *discovery) run() {
 	d.began = time.Now()
 	d.endorseSelf()
@@ -113,8 +132,9 @@ func (d *discovery) run() {
 				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*cooldownPerAddr)
 			}
 		case d.node.hadLeader.Load() && d.peers.skipsDial():
-			// This member has had a leader at its present address, so the next
-			// leader finds it without a probe.
+			// Skip this round, to limit the dials in a large fleet. This member
+			// has had a leader while at its current address, so the next leader
+			// can reach it without a probe.
 			wake = nil
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
@@ -124,8 +144,9 @@ func (d *discovery) run() {
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
-			// A new caller does not start a round. Its handshake has given its
-			// address, and our probes would wake the other members in turn.
+			// Don't start a round early when a new instance calls. Its
+			// handshake has already told us its address, and our probes would
+			// in turn make the other members start rounds.
 			wake = nil
 		}
 		if pause == 0 {
@@ -141,8 +162,10 @@ func (d *discovery) run() {
 	}
 }
 
-// step acts on one view, whose ensemble to join has these members. If it has changed
-// something, it returns when to probe next.
+// step carries out the decision for one round of probes, which v summarizes.
+// members has the probes of the ensemble to join, if a proven one was found. If
+// step has changed something, it returns true and the pause before the next
+// round. Otherwise it logs why this instance is still waiting.
 func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr error) (_ time.Duration, acted bool) {
 	cfg := d.node.cfg
 	d.lead = ""
@@ -172,7 +195,8 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 		d.endorseSelf()
 		return 0, true
 	case bootstrap.Bootstrap:
-		// After a failed lookup it may have missed an instance, so it must not bootstrap.
+		// Don't bootstrap after a failed lookup, because the round may have
+		// missed an instance.
 		if lookUpErr == nil && len(d.awaitedCallers()) == 0 {
 			d.bootstrapWith(v.Agreeing)
 			return firstLogWithin, true
@@ -185,13 +209,16 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 		}
 		if d.foundAt.IsZero() {
 			d.foundAt = time.Now()
-			return firstLogWithin, true // if this is one of the first voters, the log comes without a join
+			// Wait briefly before asking to join. If this instance is one of
+			// the new ensemble's first voters, the log arrives without a
+			// request.
+			return firstLogWithin, true
 		}
 		if time.Since(d.foundAt) >= firstLogWithin && len(members) > 0 {
 			d.join(members)
 		}
 		if lookUpErr == nil {
-			return 0, false // join reports what is in its way
+			return 0, false // d.join logs its own reasons for waiting
 		}
 	}
 	why := v.Reason(cfg.Voters)
@@ -203,7 +230,8 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	}
 	d.setReason(why)
 	attrs := []any{"why", why}
-	// There is no advice if an ensemble exists: alone, this instance would serve a second tree.
+	// Give no advice if an ensemble exists. If the user followed the advice to
+	// run this instance alone, it would serve a second, separate tree.
 	if len(v.Established) == 0 && !strings.Contains(why, ensembleExists) {
 		advice := discoverAdvice
 		if strings.Contains(why, "of another installation") {
@@ -217,8 +245,9 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	return 0, false
 }
 
-// awaitEnsemble is the step of an instance that has met an ensemble, and finds none
-// now. It endorses no other, so none that discovers it can bootstrap.
+// awaitEnsemble handles a round in which this instance finds no ensemble,
+// although it knows that one exists. The instance endorses only itself, so that
+// no instance that discovers it can bootstrap, and logs why it waits.
 func (d *discovery) awaitEnsemble(why string, members []string) {
 	if !d.endorsesSelf() {
 		d.endorseSelf()
@@ -233,8 +262,11 @@ func (d *discovery) setReason(why string) {
 	d.reason = why
 }
 
-// endorsedSilence returns how long nothing has changed about the endorsed instance.
-// A probe from it counts too, since it has then heard the endorsement.
+// endorsedSilence returns the time since this instance last changed its
+// endorsement, or since the endorsed instance last started or stopped
+// answering. A probe from the endorsed instance also restarts that time,
+// because the response to the probe repeats our endorsement, on which that
+// instance may then rely.
 func (d *discovery) endorsedSilence(answered bool) time.Duration {
 	if d.own.Ticket != d.lastTicket || answered != d.lastAnswered {
 		d.lastTicket, d.lastAnswered, d.silentSince = d.own.Ticket, answered, time.Now()
@@ -247,8 +279,8 @@ func (d *discovery) endorsedSilence(answered bool) time.Duration {
 	return time.Since(d.silentSince)
 }
 
-// endorsesSelf reports whether this instance is its own choice of bootstrapper.
-// The caller is run, or holds d.mu.
+// endorsesSelf reports whether this instance endorses itself as the one to
+// bootstrap. The caller must either be on the goroutine of run or hold d.mu.
 func (d *discovery) endorsesSelf() bool {
 	return strings.HasSuffix(d.own.Ticket, d.node.store.StorageID)
 }
@@ -265,7 +297,9 @@ func (d *discovery) endorseSelf() {
 	d.setEndorsement(bootstrap.Endorsement{Ticket: ticket, Addr: cfg.Advertise, MayVote: !cfg.NonVoter})
 }
 
-// endorse turns to another instance. The one before it gets no vote from now on.
+// endorse makes this instance endorse another instance. If it endorsed a
+// different one earlier, that instance is recorded as abandoned, and no longer
+// gets this instance's vote in an election.
 func (d *discovery) endorse(e bootstrap.Endorsement) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -288,7 +322,8 @@ func (d *discovery) withhold(withholds bool) {
 	d.withholds = withholds
 }
 
-// endorsement is what this instance tells those that probe it.
+// endorsement returns the endorsement that this instance reports to the
+// instances that probe it.
 func (d *discovery) endorsement() bootstrap.Endorsement {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -298,8 +333,10 @@ func (d *discovery) endorsement() bootstrap.Endorsement {
 	return d.own
 }
 
-// findEnsemble returns the probes of the ensemble that this instance's list leads to, if
-// any. If there are two, counting this member's own, it logs the split brain.
+// findEnsemble returns the probes of the members of the ensemble to which the
+// discovered addresses lead, if there is such an ensemble. If there is more
+// than one, counting this member's own, findEnsemble logs the split brain and
+// returns false.
 func (d *discovery) findEnsemble(probes []bootstrap.Probe) (members []bootstrap.Probe, one bool) {
 	own, addrs := d.peers.cluster(), map[string][]string{}
 	if own != "" {
@@ -321,10 +358,11 @@ func (d *discovery) findEnsemble(probes []bootstrap.Probe) (members []bootstrap.
 	return members, true
 }
 
-// join has the members of an ensemble add this instance.
+// join asks the ensemble of the given members to add this instance, and keeps
+// asking until it is added or finds no member to ask.
 func (d *discovery) join(members []bootstrap.Probe) {
-	// This endorses no bootstrapper, but its address leads the instances that
-	// probe this one to the ensemble.
+	// An endorsement without a ticket supports no bootstrapper. Its address
+	// directs the instances that probe this one to the ensemble.
 	d.setEndorsement(bootstrap.Endorsement{Addr: members[0].Addr})
 	d.node.setJoin(joinAsked)
 	probed := time.Now()
@@ -340,7 +378,8 @@ func (d *discovery) join(members []bootstrap.Probe) {
 	d.endorseSelf()
 }
 
-// bootstrapWith writes the first entry, with as many of the others as are to vote.
+// bootstrapWith writes the first entry of a new ensemble. The voters are this
+// instance and as many of others as it takes to reach Config.Voters.
 func (d *discovery) bootstrapWith(others []Peer) {
 	cfg := d.node.cfg
 	others = others[:min(len(others), cfg.Voters-1)]
@@ -350,28 +389,33 @@ func (d *discovery) bootstrapWith(others []Peer) {
 	if errors.Is(err, raft.ErrCantBootstrap) {
 		err = d.bootstrapAgain(voters)
 	}
-	if err == nil { // The write fails if an ensemble has found this instance meanwhile.
+	// The write fails if an existing ensemble has contacted this instance in
+	// the meantime.
+	if err == nil {
 		d.boot.adoptConfig()
-		d.boot.electFirstLeader([]string{cfg.ID}) // only this instance has the entry, so it campaigns at once
+		// Only this instance has the first entry, so it campaigns immediately.
+		d.boot.electFirstLeader([]string{cfg.ID})
 	}
 }
 
-// bootstrapAgain writes the first entry where raft refuses to, because this instance
-// has voted before or has aborted a bootstrap.
+// bootstrapAgain writes the first entry when raft's BootstrapCluster rejects
+// the attempt, which it does if this instance has voted before or has aborted
+// an earlier bootstrap.
 func (d *discovery) bootstrapAgain(voters []Peer) error {
 	data := raft.EncodeConfiguration(firstConfiguration(voters))
 	entry := &raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: data}
 	return d.peers.net.Append(d.node.life.ctx, d.unchanged(0), d.node.store.Term(), entry)
 }
 
-// unchanged returns a check that there is no leader, and that the log ends at last.
+// unchanged returns a function that reports whether this member still knows no
+// leader and its log still ends at the index last.
 func (d *discovery) unchanged(last uint64) func() bool {
 	return func() bool { return d.node.leader() == "" && d.node.lastIndex() == last }
 }
 
-// bootstrapFailed reports whether the log, which ends at last, is of a
-// bootstrap that has failed. No client has written to it, and no ensemble can
-// come of it.
+// bootstrapFailed reports whether this instance's log, which ends at the index
+// last, is left over from a failed bootstrap. That is the case if the log has
+// no writes of clients, and can no longer become the log of an ensemble.
 func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool {
 	if d.peers.cluster() != "" {
 		return false
@@ -385,17 +429,23 @@ func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool 
 			return false
 		}
 	}
-	// A leader has two entries before any other member has one. So a log with
-	// only the first entry shows that no leader was elected.
+	// A leader has two entries in its log before any other member receives one.
+	// A log with only the first entry therefore shows that no leader was
+	// elected.
 	return last == 1 || bootstrap.Abandoned(d.node.cfg.ID, d.node.voters(), probes)
 }
 
-// abortBootstrap discards the log, which ends at last, unless there is a leader.
+// abortBootstrap discards the log of a failed bootstrap, which ends at the
+// index last, and reports whether it has done so. It does nothing if a leader
+// has appeared.
 //
-// Raft cannot empty a log, but it replaces entries by those of another term. So this
-// instance sends itself a first entry of term 0, which gives way to any leader's.
-// An empty message comes first, and makes a candidate a follower. If raft campaigns
-// again in between, its term is newer, and it rejects the entry.
+// Raft has no way to empty a log, but it does overwrite entries that conflict
+// with entries of another term. So this instance sends its own raft a first
+// entry of term 0, which the entries of any real leader will overwrite in turn.
+//
+// An empty append request is sent before that entry, to turn a candidate back
+// into a follower. If raft campaigns again between the two requests, its term
+// is newer and it rejects the entry.
 func (d *discovery) abortBootstrap(last uint64) bool {
 	n, net := d.node, d.peers.net
 	term, voters := n.store.Term(), n.voters()

@@ -9,15 +9,22 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
-// A member that Discover has led to, but that may be a stranger, could also be the last
-// one with this service's data. So the instance stores where it has seen that member, and
-// does not bootstrap. Silence there proves nothing. It is a stranger only if it still
-// runs there when the list has had the time to be right, and the list lacks it.
+// Discover can lead to an ensemble member that is not proven to be of this
+// installation. That member may belong to another installation, but it may also
+// be the last member that has this service's data. The instance therefore
+// stores the address at which it saw the member, and does not bootstrap.
+//
+// It is not enough that the member stops answering at that address. The
+// instance concludes that the member is of another installation only if the
+// member still runs there after any stale result of Discover must have expired,
+// and Discover no longer returns the address.
 
-// unprovenMember is one value of the marker unproven.
+// unprovenMember is an ensemble member that this instance has seen, but that
+// may be of another installation. It is stored as one value of the unproven
+// marker.
 type unprovenMember struct {
 	addr, cluster string
-	ids           []string // of all members of its ensemble
+	ids           []string // the IDs of all members of that member's ensemble
 }
 
 func (u unprovenMember) String() string {
@@ -31,7 +38,8 @@ func parseUnprovenMember(text string) (u unprovenMember) {
 	return u
 }
 
-// met is bootstrapper.met, with the ensembles that may be strangers.
+// met returns the same member IDs as bootstrapper.met, plus those of the
+// ensembles that are not proven to be of this installation.
 func (d *discovery) met() []string {
 	ids := d.boot.met()
 	for _, text := range d.node.markers.unproven.get() {
@@ -40,7 +48,9 @@ func (d *discovery) met() []string {
 	return ids
 }
 
-// noteEnsembles stores the ensembles that one round has met. complete says that the lookup has succeeded.
+// noteEnsembles stores the ensembles that one round of probes has found, and
+// forgets those that no longer need to block a bootstrap. complete is true if
+// the round's lookup succeeded.
 func (d *discovery) noteEnsembles(probes []bootstrap.Probe, complete bool) {
 	if d.node.lastIndex() > 0 {
 		return
@@ -55,7 +65,9 @@ func (d *discovery) noteEnsembles(probes []bootstrap.Probe, complete bool) {
 		}
 	}
 	d.boot.noteEnsemble(bootstrap.Answers(ours), true)
-	if len(ensembles) == 0 { // only then could a bootstrap follow
+	// A bootstrap can follow only if this round has found no ensemble, so only
+	// then do the stored entries need to be reviewed.
+	if len(ensembles) == 0 {
 		answers := bootstrap.Answers(probes)
 		answers[d.node.cfg.ID] = bootstrap.Status{}
 		unproven = slices.DeleteFunc(unproven, func(text string) bool {
@@ -75,5 +87,7 @@ func (d *discovery) isStranger(u unprovenMember) bool {
 	p := d.peers.probe(ctx, u.addr, []byte{onlyLooks})
 	e := bootstrap.Evidence{Listed: p.Instance.Cluster == u.cluster, Settled: p.Settled}
 	d.peers.observe(&e, identityOf(&p))
-	return e.Proves() // a list that is right would lead there
+	// The member has been at that address for so long that Discover would
+	// return the address if the member were ours.
+	return e.Proves()
 }

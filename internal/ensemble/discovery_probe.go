@@ -16,23 +16,29 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// This file decides whom discovery probes, and how. The probes of a whole fleet
-// must grow with its size, not with the square of it.
+// This file decides which addresses discovery probes, and how. The total number
+// of probes in a fleet must grow linearly with the number of instances, and not
+// quadratically.
 
 const (
-	// probeTimeout is when an address counts as silent.
+	// probeTimeout is how long a probe waits before its address counts as
+	// silent.
 	probeTimeout = time.Second
 
-	// fleetProbeTimeout is the same among many addresses. A fleet that starts is
-	// short of processors, and each silent address leads to more probes.
+	// fleetProbeTimeout replaces probeTimeout if there are more than
+	// bootstrap.Few addresses. It is longer because a large fleet is short of
+	// CPU while it starts, and each address that counts as silent causes more
+	// probes.
 	fleetProbeTimeout = 4 * time.Second
 )
 
-// discoveryAnswer follows the status in the response to kindBootstrap. Without Discover it says only settled.
+// discoveryAnswer is the part of the response to kindBootstrap that follows the
+// bootstrap.Status. An instance without Config.Discover has nothing to report
+// in it except settled.
 type discoveryAnswer struct {
 	endorses bootstrap.Endorsement
 	report   bootstrap.Report
-	unproven bool // the caller may be of another installation
+	unproven bool // the responder has no proof that the caller is of its installation
 	settled  bool
 }
 
@@ -46,7 +52,9 @@ func readDiscoveryAnswer(r *codec.Reader) (a discoveryAnswer) {
 	if r.Len() > 0 {
 		a.report = readReport(r)
 	}
-	a.unproven = r.Len() > 0 && r.Bool() // an earlier release cannot compare lists, and is trusted
+	// Earlier releases cannot compare the results of Discover and don't send
+	// this field, so they are trusted.
+	a.unproven = r.Len() > 0 && r.Bool()
 	a.settled = r.Len() > 0 && r.Bool()
 	return a
 }
@@ -69,7 +77,8 @@ func readReport(r *codec.Reader) bootstrap.Report {
 	return report
 }
 
-// report is what this instance tells those that probe it.
+// report returns the bootstrap.Report that this instance sends to the instances
+// that probe it.
 func (d *discovery) report(outnumbered bool) (r bootstrap.Report) {
 	if d.node.lastIndex() > 1 {
 		r.Ensemble, r.Prevails = d.peers.cluster(), !outnumbered
@@ -86,9 +95,14 @@ func (d *discovery) report(outnumbered bool) (r bootstrap.Report) {
 	return r
 }
 
-// lookUp returns the addresses that Discover finds, and all that are worth a
-// probe. The endorsed instance comes first, or the next one to endorse. The order
-// of the rest is random but lasts, so that one round can use the connections of the last.
+// lookUp calls Discover. It returns the discovered addresses, and also all
+// addresses that are worth probing, which include proven callers and the
+// instances that others endorse.
+//
+// In addrs, the endorsed instance comes first, followed by the instance that is
+// likely to be endorsed next. The remaining addresses are in a random order
+// that stays the same from round to round, so that each round can reuse the
+// connections of the previous one.
 func (d *discovery) lookUp() (discovered, addrs []string, err error) {
 	n := d.node
 	discovered, err = d.discover()
@@ -111,7 +125,8 @@ func (d *discovery) lookUp() (discovered, addrs []string, err error) {
 	}), err
 }
 
-// probeWave probes addresses at once. known is how many there are in all.
+// probeWave probes the given addresses concurrently. known is the total number
+// of addresses that this instance knows, which determines the timeout.
 func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 	timeout, fleet := probeTimeout, known > bootstrap.Few
 	if fleet {
@@ -127,7 +142,9 @@ func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 			probes[i] = d.probe(ctx, addr, request)
 			d.checkAdvertised(&probes[i], timeout)
 			if fleet && probes[i].Prevails {
-				found.Do(func() { time.AfterFunc(probeTimeout, cancel) }) // silent addresses must not hold up a join
+				// An ensemble was found, so cut the wave short. Silent
+				// addresses must not delay the join.
+				found.Do(func() { time.AfterFunc(probeTimeout, cancel) })
 			}
 		})
 	}
@@ -135,8 +152,9 @@ func (d *discovery) probeWave(addrs []string, known int) []bootstrap.Probe {
 	return d.vet(probes)
 }
 
-// probeRound is one round of an instance without a log. The error says that the
-// result may be incomplete or stale.
+// probeRound runs one round of probes for an instance that has no log. If it
+// returns an error, the probes are still returned, but may be incomplete or out
+// of date.
 func (d *discovery) probeRound() (probes []bootstrap.Probe, err error) {
 	discovered, addrs, err := d.lookUp()
 	d.mu.Lock()
@@ -170,15 +188,17 @@ func (d *discovery) deduplicate(probes []bootstrap.Probe, discovered []string) [
 	return bootstrap.Deduplicate(self, probes, discovered)
 }
 
-// search is one round of a member that has a log and no leader. A handshake tells
-// both ends where the other is now.
+// search runs one round of probes for a member that has a log but no leader.
+// Its purpose is the handshakes, which tell both ends the current address of
+// the other.
 //
-// An election needs only the voters. One that has just started may have moved, so it
-// tries each address until that has answered. Apart from that a member probes one
-// address after the other, and the leader if it hears of one. With all, it probes
-// every address.
+// If all is true, or there are only a few addresses, search probes every
+// address. Otherwise it probes one address per round, in rotation, and also the
+// leader if an answer names one. A voter that has just started does more,
+// because it may have a new address and an election needs the voters: it probes
+// each address in every round until that address has answered.
 func (d *discovery) search(all bool) []bootstrap.Probe {
-	discovered, addrs, _ := d.lookUp() // if it fails, the next round tries again
+	discovered, addrs, _ := d.lookUp() // if the lookup fails, the next round tries again
 	known := len(addrs)
 	if !all && known > bootstrap.Few {
 		d.searches++

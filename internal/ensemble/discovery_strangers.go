@@ -16,18 +16,25 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// This file collects a bootstrap.Evidence with Discover, whose list need not have every instance.
-// A probe carries a digest of the list. Whichever of two instances has a proof tells the other,
-// in a probe or its response. The proof also covers the instance that a peer endorses.
+// This file decides whether an instance that was found through Config.Discover
+// is of this installation, or is a stranger at a stale address. It collects the
+// facts for a bootstrap.Evidence. Discover does not have to return every
+// instance, so often only one of two instances can find a proof.
+//
+// Each probe carries a hash of the caller's discovered addresses, so that the
+// receiver can compare them with its own. Whichever instance has a proof tells
+// the other one, in a probe or in the response. A proof for a peer also covers
+// the instance that the peer endorses.
 
 // caller is an instance that probes this one.
 type caller struct {
 	last   time.Time
-	proven bool // it is treated as if it were discovered
+	proven bool // it is proven to be of this installation, so it is probed as if Discover had returned it
 }
 
-// listDigests hashes the discovered addresses as they are, and with this instance's own,
-// which a list may leave out.
+// listDigests returns two hashes of the discovered addresses: one of the list
+// as it is, and one with this instance's own address added, because Discover
+// may leave that address out.
 func (d *discovery) listDigests() (plain, withOwn uint64) {
 	d.mu.Lock()
 	list := d.list
@@ -35,14 +42,14 @@ func (d *discovery) listDigests() (plain, withOwn uint64) {
 	return listDigest(list), listDigest(union(list, []string{d.node.cfg.Advertise}))
 }
 
-// listDigest hashes sorted addresses.
+// listDigest returns a hash of addrs, which must be sorted.
 func listDigest(addrs []string) uint64 {
 	h := fnv.New64a()
 	h.Write(state.AppendIDs(nil, addrs))
 	return h.Sum64()
 }
 
-// discover calls Config.Discover, and keeps the result.
+// discover calls Config.Discover, and stores the sorted result in d.list.
 func (d *discovery) discover() ([]string, error) {
 	ctx, cancel := context.WithTimeout(d.node.life.ctx, 5*time.Second)
 	defer cancel()
@@ -54,7 +61,7 @@ func (d *discovery) discover() ([]string, error) {
 	return found, err
 }
 
-// lists reports whether Discover has last returned an address.
+// lists reports whether addr was in the latest result of Discover.
 func (d *discovery) lists(addr string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -63,17 +70,26 @@ func (d *discovery) lists(addr string) bool {
 
 // discoveryRequest is the body of discovery's kindBootstrap calls.
 type discoveryRequest struct {
-	plain, withOwn uint64 // the caller's listDigests
-	proven         string // the storage id of the instance there, if the caller has the proof for it
-	seeds          uint64 // the digest of a leader's list, if that leads to none of its members
+	plain, withOwn uint64 // the results of the caller's listDigests
+	proven         string // the receiver's storage ID, if the caller has proof that it is no stranger
+
+	// seeds is set only by a leader whose discovered addresses lead to none of
+	// its members. It is the hash of those addresses.
+	seeds uint64
 }
 
-// callsSeed reports whether a leader sends the request to a listed instance without an ensemble.
-// That may be its emptied seed. It may also be a neighbour's seed at a stale address, with the
-// same list. So the request has no digest that is a proof, and only a minute of such calls is one.
+// callsSeed reports whether the request comes from a leader that has discovered
+// the receiver, and has found that the receiver has no ensemble.
+//
+// The receiver may be one of that leader's seeds that has restarted with an
+// empty directory. It may also be a seed of another installation that has the
+// same list and was reached through a stale address. The request therefore
+// leaves out the two hashes that would count as proof, and the receiver accepts
+// the leader only after a minute of such calls.
 func (q discoveryRequest) callsSeed() bool { return q.plain == 0 && q.withOwn == 0 }
 
-// awaitsLeader says why a seed that a leader calls does not bootstrap.
+// awaitsLeader is logged by a seed that does not bootstrap because the leader
+// of an existing ensemble is probing it.
 const awaitsLeader = ensembleExists + "its emptied seeds join once its leader has called for a minute: " +
 	"to avoid this wait, give seeds lasting disks, or let Discover return all instances"
 
@@ -98,7 +114,9 @@ func (d *discovery) probeRequest() (q discoveryRequest) {
 	return q
 }
 
-// probe probes an address, and settles with the instance there whether it is proven.
+// probe probes one address, and works out whether the instance there is proven
+// to be of this installation. If this instance has a proof and the peer has
+// none, probe sends a second request to pass the proof on.
 func (d *discovery) probe(ctx context.Context, addr string, q discoveryRequest) bootstrap.Probe {
 	p := d.peers.probe(ctx, addr, appendDiscoveryRequest(nil, q))
 	who := identityOf(&p)
@@ -130,7 +148,9 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A member with a leader has no rounds that renew its list. The caller asks again.
+	// A member that has a leader runs no rounds of probes, so its list may be
+	// out of date. Refresh the list in the background and report no match for
+	// now. The caller will probe again.
 	if d.node.leader() != "" && time.Since(d.listedAt) > 2*probeEvery {
 		if !d.renewing {
 			d.renewing = d.node.life.Spawn(func() { d.discover() })
@@ -140,8 +160,11 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
-// listsOnlySeeds reports whether this instance discovers no more than a leader does. An earlier
-// release sends no digest, and calls only if its list has one address.
+// listsOnlySeeds reports whether this instance discovers nothing beyond the
+// seeds of the leader that sent q: either it discovers the same addresses as
+// that leader, or at most one address. The second case covers leaders of
+// earlier releases, which send no hash and call only if their own list has a
+// single address.
 func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
@@ -149,25 +172,33 @@ func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	return len(d.list) <= 1 || q.seeds == plain || q.seeds == withOwn
 }
 
-// noteCaller records a probe, and reports whether its sender is proven. Earlier releases,
-// and a leader that an operator has told to add this instance, send no request.
+// noteCaller records that another instance has probed this one, and reports
+// whether the caller is proven to be of this installation. A caller that sends
+// an empty request is trusted. It either runs an earlier release, or is a
+// leader that an operator has told to add this instance.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
-	if request.Len() == 1 { // onlyLooks
+	// A request of one byte is onlyLooks, which means that the caller did not
+	// get this address from its list.
+	if request.Len() == 1 {
 		return false
 	}
 	sent := request.Len() > 0
 	q := readDiscoveryRequest(request)
 	if sent && q.callsSeed() {
 		if !d.listsOnlySeeds(q) {
-			return false // its own list finds its ensemble
+			return false // this instance can find its ensemble through its own list
 		}
 		d.leaders.add(from.ID)
 	}
 	e := bootstrap.Evidence{
 		Vouched: !sent || d.peers.contactWith(from.Storage).proven || q.proven == d.node.store.StorageID,
-		Calls:   d.node.lastIndex() == 0, // neither a leader nor 19b5a3e6 passes a proof on
+		// Repeated calls have to count as a proof, because neither a leader nor
+		// an instance of release 19b5a3e6 passes its own proof on.
+		Calls: d.node.lastIndex() == 0,
 	}
-	if !e.Vouched { // the comparison may cost a lookup
+	// Compare the lists only if necessary, because doing so may cost a call of
+	// Discover.
+	if !e.Vouched {
 		e.SameList = d.hasSameList(q)
 	}
 	d.peers.observe(&e, from)
@@ -177,9 +208,13 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// Instances that advertise the same address would wake each other without a pause.
+	// Wake run only for a caller that is new or newly proven. Otherwise,
+	// instances that advertise the same address would keep waking each other
+	// without a pause.
 	if was, known := d.callers[from.Addr]; !known || proven && !was.proven {
-		d.dropOldLocked() // lookUp does that too, but does not run while there is a leader
+		// lookUp also drops old callers, but it does not run while there is a
+		// leader.
+		d.dropOldLocked()
 		wait.Signal(d.newCaller)
 	}
 	d.callers[from.Addr] = caller{time.Now(), proven}
@@ -188,14 +223,18 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 
 func (d *discovery) dropOldLocked() {
 	maps.DeleteFunc(d.callers, func(_ string, c caller) bool {
-		// One that is not probed in return shows up only once in each of its rounds, which may be slow.
+		// Keep unproven callers for longer. We don't probe them in return, so
+		// we see them only once in each of their own rounds, which may be slow.
 		return time.Since(c.last) > callerTTL && (c.proven || time.Since(c.last) > 3*fleetProbeTimeout)
 	})
 	maps.DeleteFunc(d.named, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
-// awaitedCallers returns the instances that probe this one, and are not probed in return. They
-// may be strangers, but they may also have data or know who has, so there is no bootstrap yet.
+// awaitedCallers returns the addresses of the instances that probe this one,
+// but that are neither proven nor discovered, and so are not probed in return.
+// This instance must not bootstrap while there are any. They may be of another
+// installation, but they may also have this service's data, or know an instance
+// that has it.
 func (d *discovery) awaitedCallers() (addrs []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -207,8 +246,12 @@ func (d *discovery) awaitedCallers() (addrs []string) {
 	return union(addrs)
 }
 
-// vet marks the strangers among probes. It drops those that only another instance has
-// led to, because that one may be a stranger itself.
+// vet sets Stranger on each probe whose instance is not proven to be of this
+// installation, and shows no sign of having discovered this instance.
+//
+// It also drops the probes of unproven instances whose addresses came from
+// another instance and not from Discover, because that other instance may
+// itself be of another installation.
 func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	for i := range probes {
 		p := &probes[i]
@@ -220,8 +263,9 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	})
 }
 
-// confirms reports whether the list really leads to the ensemble of these members. only
-// says that this instance knows no other.
+// confirms reports whether the ensemble of the given members is proven to be
+// the one that Discover means, and not another installation's ensemble at a
+// stale address. only is true if this instance knows of no other ensemble.
 func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	var found []raftnet.Identity
 	e := bootstrap.Evidence{Listed: true, Only: only}

@@ -19,65 +19,67 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// health polls the other members, and responds to their polls.
+// health sends health polls to the other members, answers their polls, and
+// keeps track of how each member is doing.
 //
-// Invariant: a member reads what it knows of a poll or a response, and ignores
-// what a later release has appended.
+// Invariant: when decoding a poll or a response, a member reads the fields that
+// it knows and ignores any that a later release has appended.
 type health struct {
 	node      *node
 	peers     *peers
 	latency   *diskLatency
 	strangers *recent // addresses of members of other ensembles that have called this one
 
-	writesWaited func() time.Duration // for how long this member's oldest write has been waiting
+	writesWaited func() time.Duration // how long this member's oldest pending write has been waiting
 	writesLag    func() time.Duration // see Writer.lag
 
-	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set during the boot
+	list atomic.Pointer[peerList] // nil without Config.FollowPeers; set while the member starts
 
-	stopping atomic.Bool // this member shuts down
+	stopping atomic.Bool // this member is shutting down
 
-	cut atomic.Pointer[[]string] // see cutLinks; the handover sets it
+	cut atomic.Pointer[[]string] // the result of cutLinks; set by handover
 
 	roster roster
-	slow   atomic.Pointer[slowReport] // the leader sends it with each poll; without one the member makes its own
+	slow   atomic.Pointer[slowReport] // from the leader's last poll, or this member's own if there is no leader
 }
 
 func newHealth(n *node, p *peers, latency *diskLatency) *health {
 	return &health{node: n, peers: p, latency: latency, strangers: newRecent()}
 }
 
-// serverStats is what a member says of itself in a poll.
+// serverStats is a member's response to a health poll. In the field comments,
+// "it" is the member that responds.
 type serverStats struct {
-	format   uint64        // the newest that it knows
+	format   uint64        // the newest data format that it supports
 	clock    int64         // its wall clock, in milliseconds
 	write    time.Duration // its disk latency; 0 if it has not written lately
-	eligible bool          // it takes a vote if the leader gives it one
+	eligible bool          // it is willing to become a voter
 	zone     string
 	stopping bool
-	delay    time.Duration // how long its goroutines wait for a processor
+	delay    time.Duration // how long its goroutines wait for a CPU
 
 	cannotDial bool // it has failed to dial its leader
 
-	generation uint64 // the newest whose recovery it knows to have succeeded
+	generation uint64 // the newest generation whose recovery it knows to have succeeded
 
-	list peerList // its Peers, if the ensemble is to follow them
+	list peerList // its Config.Peers, if Config.FollowPeers is set
 
-	strangers []string // its health.strangers
+	strangers []string // addresses of members of other ensembles that have called it
 
 	stalled         bool     // its disk does not respond
-	snapshotStalled bool     // a snapshot's write hangs, which holds up nothing else
-	leader          string   // whom it follows; "" if it knows no leader
+	snapshotStalled bool     // the write of a snapshot hangs, which blocks nothing else
+	leader          string   // the ID of its leader; "" if it knows none
 	cut             []string // members that it cannot reach, although others can
 
-	behind     bool   // it hears a leader, and does not apply what that commits or get its writes there
-	choked     bool   // its oldest write has waited for long
-	maxEntries uint64 // how many entries it takes in one request; 0 if it does not say
+	behind     bool   // it hears from a leader, but is slow to apply entries or to send its writes
+	choked     bool   // its oldest pending write has waited for at least pollEvery+pollTimeout
+	maxEntries uint64 // the most entries that it accepts in one append request; 0 if not reported
 
 	stamp int64 // its estimate of the ensemble's time; see node.countedStamp
 
-	absences uint64 // see digestAbsences; 0 from an earlier release
+	absences uint64 // a hash of the members it knows to be absent (digestAbsences); 0 from earlier releases
 
-	// The caller measures these.
+	// The following fields are not sent. The member that polls fills them in.
 	received  time.Time
 	roundTrip time.Duration
 }
@@ -94,13 +96,15 @@ func appendStats(b []byte, s serverStats) []byte {
 	b = state.AppendIDs(codec.AppendString(b, s.leader), s.cut)
 	b = codec.AppendUvarint(codec.AppendBool(codec.AppendBool(b, s.behind), s.choked), s.maxEntries)
 	b = codec.AppendUvarint(codec.AppendVarint(b, s.stamp), s.absences)
-	// Earlier releases add a bool and a list, which a new field must follow.
+	// Some earlier releases append a bool and a list after this field, so a new
+	// field must be placed after those two.
 	return codec.AppendUvarint(b, s.list.digest)
 }
 
-// readStats decodes the result of a poll. The first release does not know the
-// call, and so has format 1. Later releases may end the response before any of
-// the additions.
+// readStats decodes the response to a health poll. The first release of zk does
+// not know the call, so ErrUnimplemented is turned into stats that report
+// format 1. Later releases have appended fields one group at a time, so a
+// response may end before any of those groups.
 func readStats(r codec.Reader, err error) (serverStats, error) {
 	if state.CodeOf(err) == state.ErrUnimplemented {
 		return serverStats{format: 1}, nil
@@ -131,21 +135,25 @@ func readStats(r codec.Reader, err error) (serverStats, error) {
 	return s, r.Err()
 }
 
-// works reports whether a member that has answered also does its work: its disk takes
-// writes, and it applies them. An answer alone needs neither.
+// works reports whether a member that has answered a poll is also doing its
+// job: its disk accepts writes, and it applies committed entries. A member can
+// answer polls while doing neither.
 func (s serverStats) works() bool { return !s.stalled && !s.behind }
 
-// idle reports whether a member would make a good leader.
+// idle reports whether a member is neither stopping nor short of CPU, and so
+// would make a good leader.
 func (s serverStats) idle() bool { return !s.stopping && s.delay < rank.BusyDelay }
 
-// pollNews is the part of a kindHealth call that is encoded once for many members.
+// pollNews is what the leader tells the members in a health poll (a kindHealth
+// call). It is the part of the request that is the same for many members, and
+// so is encoded only once.
 type pollNews struct {
 	absent     map[string]time.Time
 	splitBrain string
 	generation uint64
 	departed   []string
 	slow       []Slow
-	unchanged  bool // absent and departed are left out, because the member has them
+	unchanged  bool // absent and departed are omitted, because the receiver already has them
 }
 
 func encodeNews(n pollNews, now time.Time) []byte {
@@ -153,12 +161,14 @@ func encodeNews(n pollNews, now time.Time) []byte {
 	return codec.AppendBool(appendSlow(state.AppendIDs(b, n.departed), n.slow), n.unchanged)
 }
 
-// encodePoll ends with the ensemble's time, which is 0 unless the sender leads.
+// encodePoll builds the request of a health poll from an encoded pollNews.
+// stamp is the ensemble's time, or 0 if the sender is not the leader.
 func encodePoll(news []byte, expectedList uint64, stamp int64) []byte {
 	return codec.AppendVarint(codec.AppendUvarint(slices.Clip(news), expectedList), stamp)
 }
 
-// readPoll leaves the fields that a poll lacks at zero.
+// readPoll decodes the request of a health poll. Fields that are missing from
+// the request are returned as zero values.
 func readPoll(r *codec.Reader, now time.Time) (n pollNews, expectedList uint64, stamp int64) {
 	n.absent, n.splitBrain, n.generation = readUnreachable(r, now), r.String(), r.Uvarint()
 	n.departed, n.slow, n.unchanged = state.ReadIDs(r), readSlow(r), r.Bool()
@@ -189,7 +199,8 @@ func readUnreachable(r *codec.Reader, now time.Time) map[string]time.Time {
 	return lastContact
 }
 
-// splitBrainReason says why this ensemble yields to another, or is "".
+// splitBrainReason returns the reason why this ensemble has stopped serving in
+// favour of another ensemble, or "" if it has not.
 func (h *health) splitBrainReason() string {
 	if h.node.superseded() {
 		return supersededEnsemble
@@ -206,21 +217,26 @@ func (h *health) own() serverStats {
 	s.stopping = h.stopping.Load()
 	s.eligible = n.cfg.Voters > 0 && !n.cfg.NonVoter && !s.stopping
 	s.leader, s.maxEntries, s.stamp = n.leader(), raftnet.MaxEntries, n.countedStamp()
-	// A member that hears no leader may only be cut off, so it does not report that it is behind.
+	// Report being behind only while a leader is heard from. A member that
+	// hears no leader may simply be cut off.
 	s.behind = s.behind && time.Since(h.peers.net.LeaderHeard()) < 2*n.cfg.Heartbeat
 	s.cannotDial, s.choked = h.peers.net.CannotDial(s.leader), h.writesWaited() >= pollEvery+pollTimeout
 	s.generation, s.list, s.strangers = n.newestGeneration(), h.ownList(), h.strangers.list()
 	return s
 }
 
-// handlePoll responds with this member's stats. The body is empty if the caller
-// has nothing to say, or is of an earlier release.
+// handlePoll answers a health poll with this member's stats. If the poll comes
+// from the leader, handlePoll also adopts the news in it. The request is empty
+// if the caller has no news or runs an earlier release.
 func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	news, expectedList, stamp := readPoll(r, time.Now())
 	if fromLeader {
 		h.node.machine.HeardTime(stamp)
 		if news.generation > h.node.generation() {
-			h.peers.learnGeneration(news.generation) // splitBrain then only repeats this, for earlier releases
+			// The quorum was recovered without this member. In that case
+			// news.splitBrain only repeats this fact for the benefit of earlier
+			// releases, so it is ignored.
+			h.peers.learnGeneration(news.generation)
 		} else {
 			h.setSplitBrain(news.splitBrain)
 		}
@@ -239,7 +255,8 @@ func (h *health) handlePoll(fromLeader bool, r *codec.Reader) []byte {
 	return response(nil, appendStats(nil, s))
 }
 
-// digestAbsences identifies who is absent and who has departed. It is 0 for nobody.
+// digestAbsences returns a hash of the IDs of the absent and the departed
+// members, or 0 if there are none.
 func digestAbsences(absent map[string]time.Time, departed []string) uint64 {
 	if len(absent)+len(departed) == 0 {
 		return 0
@@ -247,17 +264,19 @@ func digestAbsences(absent map[string]time.Time, departed []string) uint64 {
 	return digestOf(state.AppendIDs(state.AppendIDs(nil, slices.Sorted(maps.Keys(absent))), departed))
 }
 
-// digestOf stands for a list in a poll. It is never 0.
+// digestOf returns the hash that is sent in a poll in place of an encoded list.
+// The hash is never 0.
 func digestOf(encoded []byte) uint64 {
 	digest := fnv.New64a()
 	digest.Write(encoded)
 	return max(digest.Sum64(), 1)
 }
 
-// pollTimeout is how long a probe waits on an idle host.
+// pollTimeout is how long a health poll waits for its answer. timeoutFor
+// extends it for busy hosts and slow links.
 const pollTimeout = time.Second
 
-// probe polls one member.
+// probe sends a health poll to one member.
 func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
 	return h.probeWithin(ctx, id, h.timeoutFor(id))
 }
@@ -266,13 +285,15 @@ func (h *health) timeoutFor(id string) time.Duration {
 	return max(pollTimeout+h.node.load.Beyond(h.roster.get(id).lastAnswer().delay), h.peers.linkAllowance(id))
 }
 
-// probeWithin is probe with a timeout of its own.
+// probeWithin is like probe, but uses the given timeout.
 func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
 	return h.sendPoll(ctx, id, timeout, h.pollBodies())
 }
 
-// sendPoll returns once ctx is done, but lets the call go on. Canceling it would close its
-// connection, which may be the last one to a member whose listener is closed (D38).
+// sendPoll sends a health poll and waits for the answer. If ctx is done first,
+// sendPoll returns but lets the call continue in the background. Canceling the
+// call would close its connection, which may be the last connection to a
+// stopping member whose listener is already closed (D38).
 func (h *health) sendPoll(ctx context.Context, id string, timeout time.Duration, body pollBody) (serverStats, error) {
 	if err := ctx.Err(); err != nil {
 		return serverStats{}, err
@@ -310,13 +331,18 @@ func (h *health) callPoll(id string, timeout time.Duration, body pollBody) (serv
 	return stats, err
 }
 
-// pollBody returns the request for one member. The member leaves its list out of the
-// response if the list has the digest expectedList.
+// pollBody is a function that returns the request of a health poll for the
+// member id. The member omits its list of peers from the response if the hash
+// of that list equals expectedList.
 type pollBody func(id string, expectedList uint64) []byte
 
-// pollBodies returns what a poll tells each receiver, which ignores the news unless
-// this member leads. A large fleet may have hundreds of absent members for an
-// hour, so an observer that knows them is not told again.
+// pollBodies returns a function that builds the request of a health poll for
+// each member. Receivers ignore the news in the request unless this member is
+// the leader.
+//
+// In a large fleet, hundreds of members may be listed as absent for an hour. To
+// keep polls small, that list is not sent again to an observer that already has
+// it.
 func (h *health) pollBodies() pollBody {
 	splitBrain, slow := h.splitBrainReason(), h.reportedSlow()
 	encode := func(absent map[string]time.Time, departed []string, unchanged bool) []byte {
@@ -341,13 +367,13 @@ func (h *health) pollBodies() pollBody {
 	}
 }
 
-// poll probes all other members.
+// poll sends a health poll to all other members.
 func (h *health) poll(ctx context.Context) (answers map[string]serverStats, failures map[string]error) {
 	return h.probeAll(ctx, h.peers.others())
 }
 
-// probeAll probes members at once. It returns the stats of those that have
-// answered, and the errors of the rest.
+// probeAll polls the given members concurrently. It returns the stats of the
+// members that have answered and the errors of the others, both by member ID.
 func (h *health) probeAll(
 	ctx context.Context, ids []string,
 ) (answers map[string]serverStats, failures map[string]error) {
@@ -364,10 +390,14 @@ func (h *health) probeAll(
 	})
 }
 
-// refresh checks the facts that nothing else would correct. It forgets the members that
-// have left.
-// A member that gets no entries writes something, to see whether its disk still hangs. So
-// does one without a leader whose disk was slow, because elections wait for slow disks.
+// refresh updates the health information that would otherwise stay out of date.
+// It drops the records of members that are no longer in the configuration, and
+// starts a test write in two cases:
+//
+//   - The disk is considered stalled. A member that receives no entries writes
+//     nothing, and would never notice that its disk has recovered.
+//   - There is no leader, and the last writes were slow. Elections wait longer
+//     for slow disks, so they need a current measurement.
 func (h *health) refresh() {
 	n := h.node
 	if h.diskStalled() || n.leader() == "" && h.latency.wasSlow() && !n.timer.held() {
@@ -376,22 +406,29 @@ func (h *health) refresh() {
 	h.roster.retain(n.isServer)
 }
 
-// observe records a leader's poll, and describes the members for the autopilot.
+// observe records the answers to the leader's health poll in the roster, and
+// returns a description of each member for package autopilot.
 func (h *health) observe(l *leadership, answers map[string]serverStats) []autopilot.Server {
-	if l.ctx.Err() != nil { // the poll was cut short
+	// If the leadership has ended, the poll was cut short, so its missing
+	// answers must not be recorded.
+	if l.ctx.Err() != nil {
 		return h.describe(time.Now(), h.scratchRoster(), answers)
 	}
 	return h.describe(time.Now(), &h.roster, answers)
 }
 
-// scratchRoster returns a roster for a poll that is not to be remembered.
+// scratchRoster returns a temporary roster for evaluating a poll whose results
+// must not be recorded. It starts with the members that are currently known to
+// be unreachable.
 func (h *health) scratchRoster() *roster {
 	r := new(roster)
 	r.setUnreachable(time.Now(), h.roster.unreachable())
 	return r
 }
 
-// describe records a poll in a roster, and returns the members of the configuration.
+// describe records the answers to a health poll in the given roster, and
+// returns a description of each member of raft's configuration for package
+// autopilot.
 func (h *health) describe(now time.Time, in *roster, answers map[string]serverStats) (servers []autopilot.Server) {
 	absent := map[string]time.Time{}
 	for _, r := range h.node.servers() {
@@ -425,12 +462,15 @@ func (h *health) describe(now time.Time, in *roster, answers map[string]serverSt
 	return servers
 }
 
-// medianClock returns the voters' time, if a quorum of their clocks is known.
+// medianClock returns the median of the voters' wall clocks. ok is false unless
+// the clocks of a quorum of voters are known.
 func (h *health) medianClock(answers map[string]serverStats) (millis int64, ok bool) {
 	return median(h.voterClocks(answers))
 }
 
-// voterClocks returns the voters' clocks that are known, and the number of voters.
+// voterClocks returns the current readings of the voters' wall clocks, in
+// milliseconds, as far as they are known from answers. It also returns the
+// total number of voters.
 func (h *health) voterClocks(answers map[string]serverStats) (clocks []int64, of int) {
 	voters := h.node.voters()
 	for _, id := range voters {
@@ -443,8 +483,10 @@ func (h *health) voterClocks(answers map[string]serverStats) (clocks []int64, of
 	return clocks, len(voters)
 }
 
-// commonFormat returns the newest format that all members know, except one. A
-// member that has not answered may know only the first.
+// commonFormat returns the newest data format that all members support,
+// ignoring the member whose ID is given as except. A member that has not
+// answered might support only the first format, so the result is 0 if an answer
+// is missing.
 func (h *health) commonFormat(answers map[string]serverStats, except string) uint64 {
 	format := uint64(state.NewestFormat)
 	for _, s := range h.node.servers() {
@@ -455,9 +497,13 @@ func (h *health) commonFormat(answers map[string]serverStats, except string) uin
 	return format
 }
 
-// loadList sets the list that this member reports. The store remembers who has
-// been on it, which tells a dropped member from one that has joined in another
-// way. Call it once raft runs, and before the boot is finished.
+// loadList builds the list of peers that this member reports with
+// Config.FollowPeers. Call it after raft has started, and before the member has
+// finished starting.
+//
+// The store remembers which IDs have been in Config.Peers on earlier starts.
+// That is how a member that was dropped from the list can be told apart from a
+// member that joined in another way and was never on it.
 func (h *health) loadList() error {
 	n, list := h.node, new(autopilot.List)
 	if !n.cfg.FollowPeers {
@@ -476,8 +522,9 @@ func (h *health) loadList() error {
 	before, err := n.store.Listed()
 	for _, s := range n.servers() {
 		id := string(s.ID)
-		// Without a stored list, an address that equals the id marks a member
-		// from the bootstrap, which was therefore in Peers.
+		// If no list was stored yet, infer the earlier list from the
+		// configuration. A member whose raft address equals its ID dates from
+		// the bootstrap, and so was in Peers.
 		first := before == nil && string(s.Address) == id
 		if (first || slices.Contains(before, id)) && !slices.Contains(listed, id) {
 			list.Dropped = append(list.Dropped, id)
@@ -493,9 +540,13 @@ func (h *health) loadList() error {
 	return nil
 }
 
-// setSplitBrain notes why this ensemble yields to another, or "" if it does
-// not. A change makes all sessions due, so that their leases end or resume at
-// once. After a restart it holds until the leader has looked again.
+// setSplitBrain records the reason why this ensemble yields to another
+// ensemble, or clears it if why is empty. When the value changes, all sessions
+// are renewed immediately, so that they lose or regain their leases without
+// delay.
+//
+// The reason is stored on disk, so after a restart it stays in effect until the
+// leader has checked again.
 func (h *health) setSplitBrain(why string) {
 	changed := h.node.markers.outnumbered.impose(func([]string) []string {
 		if why == "" {

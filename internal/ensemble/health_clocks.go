@@ -9,15 +9,20 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// tieBreak is how long a new leader waits for more clocks if those of a quorum
-// disagree.
+// tieBreak is how long a new leader waits for the clocks of the remaining
+// voters if the clocks of the first quorum to answer disagree.
 const tieBreak = 100 * time.Millisecond
 
-// pollClocks returns the answers of a quorum of voters, or nil if ctx ends
-// first. A leadership's zxids begin at its first timestamp (D10), so that must
-// not come from an old log. Unlike poll, it does not wait for a lost voter. If
-// the timestamps are ahead or would jump, it gives the others a moment: one may
-// have kept count.
+// pollClocks polls the voters for their clocks on behalf of a new leader. It
+// returns the answers of at least a quorum, or nil if ctx is done first. The
+// leader needs the current time because its zxids are derived from its first
+// timestamp (D10), which therefore must not come from an old log.
+//
+// Unlike poll, pollClocks does not wait for a voter that is down. It waits up
+// to tieBreak for more answers only if the clocks disagree, if the log's
+// timestamps are ahead of the clocks, or if the timestamps would have to jump
+// forward. One of the remaining voters may know how much time has really passed
+// since the last write.
 func (h *health) pollClocks(ctx context.Context, ahead bool) map[string]serverStats {
 	for ctx.Err() == nil {
 		if answers, ok := h.askVoters(ctx, ahead); ok {
@@ -28,8 +33,9 @@ func (h *health) pollClocks(ctx context.Context, ahead bool) map[string]serverSt
 	return nil
 }
 
-// askVoters is one attempt of pollClocks. Its calls may outlast it, because
-// canceling a call closes its connection.
+// askVoters makes one attempt for pollClocks, and reports whether a quorum has
+// answered. It may return while some of its calls are still running. They are
+// not canceled, because canceling a call closes its connection.
 func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]serverStats, quorum bool) {
 	type answer struct {
 		id    string
@@ -72,7 +78,8 @@ func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]
 	return answers, quorum
 }
 
-// clocksAgree reports whether the clocks differ by no more than drift.
+// clocksAgree reports whether the clocks in answers differ by at most
+// gapMillis, which counts as ordinary drift.
 func clocksAgree(answers map[string]serverStats) bool {
 	for _, a := range answers {
 		for _, b := range answers {
@@ -84,7 +91,8 @@ func clocksAgree(answers map[string]serverStats) bool {
 	return true
 }
 
-// witnessedStamp returns the latest time that a member has counted up to.
+// witnessedStamp returns the latest estimate of the ensemble's time that any
+// member reports in answers (see node.countedStamp).
 func witnessedStamp(answers map[string]serverStats) (latest int64) {
 	for _, a := range answers {
 		latest = max(latest, a.stamp)

@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	// latencyWindow is how long a write counts towards the median.
+	// latencyWindow is how long a disk write counts as recent, and is included
+	// in diskLatency.median.
 	latencyWindow = 3 * time.Second
 
-	// latencyMemory is how long the last writes stand in for recent ones.
+	// latencyMemory is how long diskLatency.lastKnown keeps using the last
+	// writes if there are no recent ones.
 	latencyMemory = time.Minute
 
-	// slowWrite is the time from which a write is slow.
+	// slowWrite is the duration from which a disk write counts as slow.
 	slowWrite = 100 * time.Millisecond
 )
 
@@ -30,7 +32,7 @@ type diskLatency struct {
 	mu   sync.Mutex
 	last [15]diskWrite
 	n    int
-	next chan struct{} // closed when a write ends; nil unless somebody waits for that
+	next chan struct{} // closed when the next write finishes; nil if nobody is waiting
 }
 
 type diskWrite struct {
@@ -49,14 +51,14 @@ func (d *diskLatency) add(took time.Duration) {
 	}
 }
 
-// newest returns how long the last write has taken.
+// newest returns the duration of the most recent write.
 func (d *diskLatency) newest() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.last[(d.n+len(d.last)-1)%len(d.last)].took
 }
 
-// nextWrite returns a channel that is closed when another write has ended.
+// nextWrite returns a channel that is closed when the next write finishes.
 func (d *diskLatency) nextWrite() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -69,23 +71,29 @@ func (d *diskLatency) nextWrite() <-chan struct{} {
 // median returns the median duration of the recent writes, or 0 if there were none.
 func (d *diskLatency) median() time.Duration { return d.medianOf(len(d.last), latencyWindow) }
 
-// lastKnown is median, but falls back on the last three writes. A follower writes
-// seldom while its leader's disk is slow.
+// lastKnown is like median, but if there are no recent writes, it falls back to
+// the last three writes within latencyMemory. The fallback is needed because a
+// follower rarely gets anything to write while its leader's disk is slow.
 func (d *diskLatency) lastKnown() time.Duration {
 	return cmp.Or(d.median(), d.medianOf(3, latencyMemory))
 }
 
-// wasSlow reports whether the last writes were slow, and none of them is recent.
+// wasSlow reports whether there are no recent writes, and the last known writes
+// were slow.
 func (d *diskLatency) wasSlow() bool { return d.median() == 0 && d.lastKnown() >= slowWrite }
 
-// medianOf returns the median duration of the newest writes, leaving out those older than maxAge.
+// medianOf returns the median duration of the latest writes. It considers at
+// most newest writes and ignores those older than maxAge. It returns 0 if none
+// are left.
 func (d *diskLatency) medianOf(newest int, maxAge time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var times []time.Duration
 	for i := max(d.n-newest, 0); i < d.n; i++ {
 		if w := d.last[i%len(d.last)]; time.Since(w.at) < maxAge {
-			times = append(times, max(w.took, 1)) // 0 would mean unknown, and a disk in memory may take no time
+			// Count at least 1 ns, because 0 means "unknown" and a write to an
+			// in-memory store may take no measurable time.
+			times = append(times, max(w.took, 1))
 		}
 	}
 	if len(times) == 0 {
@@ -99,8 +107,9 @@ func (d *diskLatency) medianOf(newest int, maxAge time.Duration) time.Duration {
 // unknown.
 func (h *health) writeTime() time.Duration { return max(h.latency.lastKnown(), h.overdueWrite()) }
 
-// overdueWrite returns for how long the present write has been running, if that is
-// slow already. No median shows a disk that hangs.
+// overdueWrite returns how long the write in progress has been running, if that
+// is already at least slowWrite, and otherwise 0. The median covers only
+// finished writes, so it cannot reveal a disk that hangs.
 func (h *health) overdueWrite() time.Duration {
 	if running := h.node.load.Discount(h.node.store.Writing()); running >= slowWrite {
 		return running
@@ -108,18 +117,23 @@ func (h *health) overdueWrite() time.Duration {
 	return 0
 }
 
-// maxCheckTimeout is how long checkDisk waits at most. By then the disk is stalled.
+// maxCheckTimeout is the longest time for which checkDisk waits for a write. A
+// disk that takes this long counts as stalled.
 const maxCheckTimeout = rank.StalledWrite
 
-// diskStalled reports whether a write has hung, and no quicker one has followed it. So a
-// disk that stalls at each write does not seem to work in between.
+// diskStalled reports whether a write is hanging now, or the most recent write
+// took at least maxCheckTimeout. Because of the second condition, a disk that
+// stalls on every write does not appear healthy between two writes.
 func (h *health) diskStalled() bool {
 	return h.latency.newest() >= maxCheckTimeout || h.node.store.Stalled()
 }
 
-// checkDisk has a member write something, and fails unless that ends within limit. A
-// member that has nothing to write does not know that its disk hangs. One of an earlier
-// release cannot tell, and passes: it stops by itself if its disk hangs.
+// checkDisk asks a member to write to its disk, and returns an error unless the
+// write finishes within limit. The check is needed because a member with
+// nothing to write cannot know that its disk hangs.
+//
+// A member of an earlier release does not support the check, and passes it.
+// Such a member stops by itself if its disk hangs.
 func (h *health) checkDisk(ctx context.Context, id string, limit time.Duration) error {
 	ctx, cancel := h.node.load.WithTimeout(ctx, min(limit, maxCheckTimeout)+h.peers.linkAllowance(id))
 	defer cancel()
@@ -143,12 +157,15 @@ func (h *health) handleCheckDisk(ctx context.Context, fromLeader bool) []byte {
 	return response(state.ErrUnavailable, nil)
 }
 
-// startWrite begins a test write unless a write is running. It returns for how
-// long that one has run, or 0.
+// startWrite starts a test write in the background and returns 0. If a write is
+// already in progress, startWrite instead returns how long that write has been
+// running.
 func (h *health) startWrite() (running time.Duration) {
 	running = h.node.store.Writing()
 	if running == 0 {
-		h.node.life.Spawn(func() { h.node.store.CheckDisk() }) // an error stops the member
+		// The error can be ignored here, because a failed write stops the
+		// member.
+		h.node.life.Spawn(func() { h.node.store.CheckDisk() })
 	}
 	return running
 }

@@ -13,29 +13,33 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// The leader finds the slow disks and links in its polls, and tells all members
-// in the next. A member without a leader polls the voters itself.
+// This file keeps the report of which members have a slow disk or network link.
+// The leader builds the report from one health poll, and sends it to all
+// members with the next. A member that has no leader polls the voters itself.
 
-// What can be slow about a member.
+// The parts of a member that can be reported as slow, in Slow.Part.
 const (
 	partDisk = "disk"
 	partLink = "link"
 )
 
 const (
-	// maxSlow bounds the findings in a report, and maxSlowDetail the text of each.
+	// maxSlow limits the number of findings in a report, and maxSlowDetail
+	// limits the length of each finding's text.
 	maxSlow       = 16
 	maxSlowDetail = 512
 
-	// slowReportLasts is how long a report counts. It outlasts one lost poll.
+	// slowReportLasts is how long a report stays valid. It is long enough that
+	// one lost poll does not make the report expire.
 	slowReportLasts = 3 * pollEvery
 )
 
-// Slow is a finding: the disk or the link of a member is slow, or does not work.
+// Slow is one finding of the health checks: a member's disk or network link is
+// slow, or does not work at all.
 type Slow struct {
 	ID     string
 	Part   string // partDisk or partLink
-	Detail string // a sentence that names both
+	Detail string // a sentence for logs and errors that names the member and the part
 }
 
 type slowReport struct {
@@ -51,12 +55,15 @@ func cutLink(id, from string) Slow {
 	return Slow{id, partLink, fmt.Sprintf("the link between %q and %q is cut, while others reach both", id, from)}
 }
 
-// findings returns what a member's stats say is slow.
+// findings returns the slow disk and the broken links that the stats of the
+// member id show.
 func (s serverStats) findings(id string) (list []Slow) {
 	switch {
 	case s.stalled:
 		list = append(list, stalledDisk(id))
-	case s.write >= slowWrite+load.Allowance(s.delay): // a burst slows writes before its first sample
+	// Allow for a busy host, because a burst of CPU load slows writes down
+	// before the load has been measured.
+	case s.write >= slowWrite+load.Allowance(s.delay):
 		detail := fmt.Sprintf("the disk of %q takes %v for a write", id, s.write.Round(10*time.Millisecond))
 		list = append(list, Slow{id, partDisk, detail})
 	case s.snapshotStalled:
@@ -68,7 +75,8 @@ func (s serverStats) findings(id string) (list []Slow) {
 	return list
 }
 
-// compactSlow sorts findings, and keeps the first for each part of a member.
+// compactSlow sorts findings, and keeps only the first finding for each
+// combination of member and part.
 func compactSlow(list []Slow) []Slow {
 	compare := func(a, b Slow) int { return cmp.Or(strings.Compare(a.Part, b.Part), strings.Compare(a.ID, b.ID)) }
 	slices.SortStableFunc(list, compare)
@@ -101,8 +109,9 @@ func readSlow(r *codec.Reader) (list []Slow) {
 	return list
 }
 
-// reportSlow replaces what this member knows of slow disks and links. If there are
-// too many, it keeps those of the voters.
+// reportSlow replaces this member's report of slow disks and links with list.
+// If there are more than maxSlow findings, those about voters are kept in
+// preference to those about observers.
 func (h *health) reportSlow(list []Slow) {
 	list = compactSlow(list)
 	if len(list) > maxSlow {
@@ -113,8 +122,8 @@ func (h *health) reportSlow(list []Slow) {
 	h.slow.Store(&slowReport{time.Now(), list[:min(len(list), maxSlow)]})
 }
 
-// reportedSlow returns the last report, unless it is stale. The caller must not
-// change the list.
+// reportedSlow returns the findings of the latest report, or nil if that report
+// is older than slowReportLasts. The caller must not modify the result.
 func (h *health) reportedSlow() []Slow {
 	if r := h.slow.Load(); r != nil && time.Since(r.at) < slowReportLasts {
 		return r.list
@@ -122,8 +131,9 @@ func (h *health) reportedSlow() []Slow {
 	return nil
 }
 
-// ownCondition returns the part of this member's stats that findings and works read.
-// It may be called during the boot too.
+// ownCondition returns this member's stats with only the fields that
+// serverStats.findings and serverStats.works need. It is safe to call while the
+// member is still starting.
 func (h *health) ownCondition() serverStats {
 	store := h.node.store
 	return serverStats{
@@ -132,11 +142,12 @@ func (h *health) ownCondition() serverStats {
 	}
 }
 
-// cutLinks returns the members that this one could not reach as the leader, and still cannot,
-// although others can.
+// cutLinks returns the members that this member could not reach while it was
+// the leader and still cannot reach, although other members can reach them.
 func (h *health) cutLinks() []string { return *cmp.Or(h.cut.Load(), new([]string)) }
 
-// slowMembers returns the last report, with this member's own disk as it is now.
+// slowMembers returns the findings of the latest report, but replaces any
+// finding about this member's own disk with the disk's current condition.
 func (h *health) slowMembers() []Slow {
 	id := h.node.cfg.ID
 	others := slices.DeleteFunc(slices.Clone(h.reportedSlow()), func(s Slow) bool {

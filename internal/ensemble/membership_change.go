@@ -20,18 +20,22 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// changeGrace is how long a change waits for the one before it. That one is
-// visible a moment before it ends, and a caller may have waited to see it.
+// changeGrace is how long a membership change waits for the previous change to
+// finish before it fails with ErrReconfigInProgress. The result of a change
+// becomes visible shortly before the change finishes, so a caller that has
+// waited for that result could otherwise be rejected.
 const changeGrace = 100 * time.Millisecond
 
-// maxRunningMembers bounds an ensemble. The leader sends each entry to every member,
-// and accepts only so many connections.
+// maxRunningMembers limits the number of running members in an ensemble. There
+// is a limit because the leader sends every entry to every member, and accepts
+// only a limited number of connections.
 const maxRunningMembers = 500
 
-// changer changes the configuration, on the leader.
+// changer runs on the leader, and makes the changes to raft's configuration: it
+// adds, removes, promotes and demotes members.
 //
-// Invariant: one change runs at a time, and none removes a vote that the quorum
-// needs.
+// Invariant: only one change runs at a time, and no change removes a vote that
+// is needed for the quorum.
 type changer struct {
 	node      *node
 	peers     *peers
@@ -42,18 +46,22 @@ type changer struct {
 	maxRunning int // maxRunningMembers, except in tests
 }
 
-// changeState is the changer's part of a leadership.
+// changeState is the state that the changer keeps for the duration of one
+// leadership.
 type changeState struct {
 	mu       sync.Mutex // guards running
 	running  bool
-	removing sync.Map // ids of removed members that do not know it yet
+	removing sync.Map // IDs of members that are being removed and have not been told yet
 
-	// forwarding is held for reading while a forwarded batch is checked and
-	// appended. A member's replacement takes it to drain those of the old replica.
+	// forwarding is read-locked while a batch of writes that another member has
+	// forwarded is checked and appended to the log. When a member is replaced,
+	// the changer takes the write lock to wait for the old replica's batches
+	// that are still in flight.
 	forwarding sync.RWMutex
 }
 
-// begin returns false while another change runs.
+// begin marks a membership change as running. It returns false if another
+// change is already running.
 func (s *changeState) begin() (ok bool) {
 	s.unlessRunning(func() { s.running, ok = true, true })
 	return ok
@@ -65,7 +73,8 @@ func (s *changeState) end() {
 	s.running = false
 }
 
-// unlessRunning calls fn if no change runs, and lets none begin meanwhile.
+// unlessRunning calls fn if no membership change is running, and prevents a
+// change from starting until fn returns.
 func (s *changeState) unlessRunning(fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,7 +119,9 @@ func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
 	if r.Done() != nil || (kind == adminJoin || kind == adminExpect) && (m.ID == "" || len(m.ID) > state.MaxMemberID) {
 		return state.ErrMarshalling
 	}
-	if kind != adminTransfer { // a leader that stops must hand over during another change too
+	// A transfer does not wait for other changes, because a leader that is
+	// stopping must be able to hand over even while a change is running.
+	if kind != adminTransfer {
 		for began := time.Now(); !l.changes.begin(); {
 			if time.Since(began) >= changeGrace || !wait.Sleep(ctx, retryEvery) {
 				return state.ErrReconfigInProgress
@@ -121,18 +132,21 @@ func (c *changer) execute(ctx context.Context, r *codec.Reader) error {
 	return change()
 }
 
-// wantsVoter reports whether a member that asks for a vote gets one. An operator's
-// AddMember names no storage id, and is always obeyed.
+// wantsVoter reports whether a joining member that asks for a vote should get
+// one, given Config.Voters. A request without a storage ID comes from an
+// operator's AddMember, and always gets the vote.
 func (c *changer) wantsVoter(m state.Member) bool {
 	n := c.node
 	return m.Storage == "" || n.cfg.Voters == 0 || len(n.voters()) < n.cfg.Voters || n.isVoter(m.ID)
 }
 
-// changeConfig makes one change in raft, and waits until it is applied and done is
-// true. change gets the index of the configuration that it is to follow.
+// changeConfig makes one change to raft's configuration by calling change,
+// which receives the log index of the current configuration. It then waits
+// until the change is applied and done returns true.
 //
-// /zookeeper/config names a configuration by a zxid, and raft's own entries take
-// none. So a request that does nothing comes first (DM-15).
+// Before the change, changeConfig writes a request that has no effect except to
+// take a new zxid. /zookeeper/config identifies each configuration by a zxid,
+// but raft's configuration entries do not get one themselves (DM-15).
 func (c *changer) changeConfig(
 	ctx context.Context, l *leadership, change func(prev uint64) raft.IndexFuture, done func(*state.State) bool,
 ) error {
@@ -147,24 +161,26 @@ func (c *changer) changeConfig(
 	if err == nil {
 		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
-	// A member's announcement of its address has used the zxid meanwhile.
-	// Another write gives the new configuration a zxid of its own.
+	// If a member has announced its address in the meantime, that announcement
+	// has taken the zxid. Make another write, so that the new configuration
+	// gets a zxid of its own.
 	if err == nil && n.config.Load().sharesZxid {
 		err = c.record(ctx, "reconfigure", n.self())
 	}
 	if err != nil && l.ctx.Err() == nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("%w: %w", state.ErrNoQuorumForConfig, err)
 	}
-	return l.orDeposed(err) // after errNotLeader the caller asks the next leader
+	return l.orDeposed(err) // errNotLeader makes the caller retry with the next leader
 }
 
-// record writes a member's storage id and address into the state.
+// record writes a member's storage ID and address into the replicated state.
 func (c *changer) record(ctx context.Context, op string, m state.Member) error {
 	_, err := c.writes.Request(ctx, op, &state.Request{Kind: state.ReqMember, Member: m})
 	return err
 }
 
-// promote gives a vote to an observer, once that has shown that its disk works.
+// promote makes an observer a voter. It first has the observer write to its
+// disk, and fails if that write does not succeed.
 func (c *changer) promote(ctx context.Context, l *leadership, id string) error {
 	if err := c.health.checkDisk(ctx, id, maxCheckTimeout); err != nil {
 		return l.orDeposed(refusal(state.ErrUnavailable, "%q is unreachable, or its disk takes no write: %v", id, err))
@@ -180,8 +196,10 @@ func (c *changer) demote(ctx context.Context, l *leadership, id string) error {
 	}, func(s *state.State) bool { voter, _ := s.Server(id); return !voter })
 }
 
-// add adds a member as an observer, in place of its previous replica if there is
-// one. If voter is set it then waits for the member to catch up, and promotes it.
+// add adds a member to the ensemble as an observer. If the ID is already listed
+// with another data directory, the new member replaces that previous replica.
+// If voter is true, add then waits until the member has caught up with the log,
+// and promotes it.
 func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter bool) error {
 	n := c.node
 	if m.ID == n.cfg.ID {
@@ -237,21 +255,29 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 	return c.promote(ctx, l, m.ID)
 }
 
-// inspect checks that the leader can reach a new member, and that the member has no
-// log of its own. replaces reports that another data directory is listed under its id.
+// inspect checks that the leader can reach a new member at its address, and
+// that the member does not already have a log from elsewhere. It returns the
+// member's storage ID. replaces is true if the ensemble lists the same member
+// ID with a different data directory.
 func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, replaces bool, err error) {
 	ctx, cancel := c.node.load.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
-	// An empty request tells whoever is there that an operator wants it added. An instance
-	// that asks for itself needs no such word, and its address may be a stranger's.
+	// An empty request tells the instance at that address that an operator
+	// wants it added, so that it trusts this ensemble. If the instance has
+	// asked to join by itself, which m.Storage shows, send onlyLooks instead.
+	// Such an instance needs no permission, and its address might lead to an
+	// instance of another installation.
 	var request []byte
 	if m.Storage != "" {
 		request = []byte{onlyLooks}
 	}
-	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, request) // Poll keeps the connection for checkFormat
+	// Poll keeps the connection open, so that checkFormat can reuse it.
+	b, who, err := c.peers.net.Poll(ctx, m.Addr, kindBootstrap, request)
 	advice := ""
-	if m.Storage != "" && who.Storage != m.Storage { // it has asked, so it runs, but not there
+	// An instance that has asked to join is running. If it was not found at its
+	// address, it probably advertises the wrong one.
+	if m.Storage != "" && who.Storage != m.Storage {
 		advice = "; " + setAdvertise
 	}
 	if err != nil {
@@ -262,14 +288,18 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 		return "", false, fmt.Errorf("%w: %q is running at %s, and not %q%s",
 			state.ErrBadArguments, who.ID, m.Addr, m.ID, advice)
 	}
-	if m.Storage != "" && who.Storage != m.Storage { // the DNS may still have the address of a stranger
+	// A stale DNS answer can lead to an instance of another installation that
+	// has the same member ID.
+	if m.Storage != "" && who.Storage != m.Storage {
 		return "", false, fmt.Errorf("%w: another instance of %q is running at %s", state.ErrUnavailable, m.ID, m.Addr)
 	}
 	known, listed := c.peers.storageOf(m.ID), c.node.isServer(m.ID)
 	differs := known != "" && known != who.Storage
 	if differs || who.Cluster == "" && known == "" && !listed {
 		r, err := readResponse(b)
-		if state.CodeOf(err) == state.ErrUnimplemented { // The first release cannot say whether it has a log.
+		// The first release of zk does not know this call, so it cannot say
+		// whether it has a log.
+		if state.CodeOf(err) == state.ErrUnimplemented {
 			return who.Storage, differs && listed, nil
 		}
 		switch status, err := readStatus(&r, err); {
@@ -287,8 +317,9 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	return who.Storage, differs && listed, nil
 }
 
-// checkFormat rejects a new member that would stop at the first entry, because it
-// does not know the ensemble's format, or minFormat.
+// checkFormat rejects a new member whose release does not support the
+// ensemble's data format, or does not support minFormat. Such a member would
+// stop at the first log entry that it could not read.
 func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member, minFormat uint64) error {
 	b, _, err := c.peers.net.Poll(ctx, m.Addr, kindHealth, nil)
 	if err != nil {
@@ -307,9 +338,13 @@ func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member
 	return nil
 }
 
-// removePreviousReplica frees a member's id for a new data directory. A replica that runs
-// stays, since the new one was then given its id by mistake. One that has only just
-// gone silent may be restarting.
+// removePreviousReplica removes the member that is listed under m.ID, so that
+// an instance with a new data directory can take over the ID.
+//
+// It fails if the listed member still answers, because the new instance must
+// then have been given the same ID by mistake. It also fails if the listed
+// member has only recently stopped answering, because that member may be
+// restarting.
 func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m state.Member) error {
 	if _, err := c.health.probe(ctx, m.ID); err == nil {
 		return errIDInUse(m.ID)
@@ -329,15 +364,17 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	if err := c.remove(ctx, l, m.ID); err != nil {
 		return err
 	}
-	// The lock waits for the forwards under way. After that, each batch of the
-	// old replica is in the log, or never will be.
+	// Taking the lock waits for the forwarded batches that are in flight. After
+	// that, each batch of the old replica is either in the log or will never be
+	// appended.
 	l.changes.forwarding.Lock()
 	defer l.changes.forwarding.Unlock()
 	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)
 	return nil
 }
 
-// mayRun reports whether a member has answered lately, or was never polled.
+// mayRun reports whether a member may still be running, because it has answered
+// a poll within autopilot.StableAfter or has never been polled.
 func (c *changer) mayRun(id string) bool {
 	last := c.health.roster.get(id).contact.Last
 	return last.IsZero() || time.Since(last) < autopilot.StableAfter
@@ -348,7 +385,9 @@ func errIDInUse(id string) error {
 		state.ErrWiped, id)
 }
 
-// newAddress returns raft's address for a member that is added now.
+// newAddress returns the value to use as raft's ServerAddress for a new member.
+// It is not a network address: it is the member's storage ID if that is known
+// and the format allows it, and otherwise the member ID.
 func (c *changer) newAddress(m state.Member) raft.ServerAddress {
 	if c.node.canReplace() && m.Storage != "" {
 		return raft.ServerAddress(m.Storage)
@@ -356,8 +395,10 @@ func (c *changer) newAddress(m state.Member) raft.ServerAddress {
 	return raft.ServerAddress(m.ID)
 }
 
-// checkFleetSize rejects a new member if maxRunning others are running. Those that
-// have crashed stay listed for an hour, and must not keep out their replacements.
+// checkFleetSize rejects a new member if c.maxRunning members are already
+// running. It does not count members that have stopped answering, because a
+// crashed member stays listed for an hour and must not keep its replacement
+// out.
 func (c *changer) checkFleetSize(id string) error {
 	running := 0
 	for _, s := range c.node.servers() {
@@ -372,8 +413,9 @@ func (c *changer) checkFleetSize(id string) error {
 	return nil
 }
 
-// checkRoom rejects a member that the configuration has no room for. Followers
-// would refuse its entry, and no later one could be committed.
+// checkRoom rejects a new member if adding it would make raft's configuration
+// too large. The followers would reject that configuration entry, and no later
+// entry could then be committed.
 func (c *changer) checkRoom(m state.Member) error {
 	listed := raft.Server{ID: raft.ServerID(m.ID), Address: c.newAddress(m), Suffrage: raft.Nonvoter}
 	others := slices.DeleteFunc(slices.Clone(c.node.servers()), func(s raft.Server) bool { return s.ID == listed.ID })
@@ -384,9 +426,11 @@ func (c *changer) checkRoom(m state.Member) error {
 	return nil
 }
 
-// addNonvoter lists a member that the state has a record of. voter only appears in the log message.
+// addNonvoter adds a member to raft's configuration as an observer. The state
+// must already have a record of the member. The voter argument is used only in
+// the log message.
 func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member, voter bool) error {
-	c.peers.net.Forget(m.ID) // the progress of its previous replica does not count
+	c.peers.net.Forget(m.ID) // discard the replication progress of any previous replica with this ID
 	err := c.changeConfig(ctx, l, func(prev uint64) raft.IndexFuture {
 		return c.node.raft.AddNonvoter(raft.ServerID(m.ID), c.newAddress(m), prev, time.Second)
 	}, func(s *state.State) bool { return s.IsServer(m.ID) })
@@ -396,7 +440,7 @@ func (c *changer) addNonvoter(ctx context.Context, l *leadership, m state.Member
 	return err
 }
 
-// expect adds an observer without checking that it runs.
+// expect adds an observer without checking that it is running.
 func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) error {
 	if c.node.isServer(m.ID) {
 		return nil
@@ -404,8 +448,10 @@ func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) err
 	if err := c.checkRoom(m); err != nil {
 		return err
 	}
-	// The state keeps a removed data directory out, and takes two unknown ones for the same.
-	// A member that never ran has none to keep out, so a placeholder replaces its record first.
+	// The state does not let a removed data directory come back, and it treats
+	// two empty storage IDs as the same directory. That would block a member
+	// that was removed before it ever ran, and so had no directory. Overwrite
+	// such a member's record with a placeholder storage ID first.
 	if was := c.node.record(m.ID); was.Removed && was.Storage == "" {
 		if err := c.record(ctx, "expect member", state.Member{ID: m.ID, Storage: "none"}); err != nil {
 			return err

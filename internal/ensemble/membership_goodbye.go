@@ -14,12 +14,17 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// goodbyeTimeout bounds what a goodbye adds to a shutdown.
+// goodbyeTimeout bounds the time that a shutdown spends on sending its goodbye
+// calls.
 const goodbyeTimeout = time.Second
 
-// SayGoodbye tells those that might wait for this member that it is about to stop. For an
-// observer these are the voters, because the leader may be the next to shut down. For a
-// voter they are all members, and it first waits for their jobs.
+// SayGoodbye tells other members that this member is about to stop, so that
+// they don't wait for it during their own shutdown.
+//
+// An observer tells all voters, and not only the leader, because the leader may
+// be the next member to shut down. A voter tells all members. Before it does,
+// it waits for their jobs to finish if its stop would cost the ensemble its
+// quorum (see awaitJobs).
 func (m *Membership) SayGoodbye(ctx context.Context) {
 	n := m.node
 	if !n.isServer(n.cfg.ID) {
@@ -29,12 +34,17 @@ func (m *Membership) SayGoodbye(ctx context.Context) {
 	if n.isVoter(n.cfg.ID) {
 		others = m.peers.others()
 	}
-	// An observer that is still stopping must hear it: it may not know that it has lost its vote.
+	// Skip only the members that have said goodbye themselves. An observer that
+	// is still stopping must get the call, because it may not know that it has
+	// been demoted.
 	others = slices.DeleteFunc(slices.Clone(others), m.isGone)
-	silent := m.awaitJobs(ctx, others) // They must not cost a second timeout.
+	// Members that time out in awaitJobs get no goodbye, so that they don't
+	// cost a second timeout.
+	silent := m.awaitJobs(ctx, others)
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	// If a call fails, this member counts as unreachable.
+	// Errors are ignored. A member that misses the goodbye treats this member
+	// as unreachable.
 	gather(slices.DeleteFunc(without(others, silent), m.isGone), func(id string) (codec.Reader, error) {
 		return m.peers.call(ctx, id, kindGoodbye, nil)
 	})
@@ -50,8 +60,11 @@ func (p *peers) noteGoodbye(from raftnet.Identity) {
 	}
 }
 
-// saidGoodbye reports whether the newest process of a member has said goodbye. Followers
-// seldom meet, so the state may be the first to know of a restart.
+// saidGoodbye reports whether the latest incarnation of a member has said
+// goodbye, which means that the member has not restarted since. It checks the
+// incarnation in the replicated state as well as the one from the last
+// handshake. Followers rarely connect to each other, so the state may show a
+// restart first.
 func (p *peers) saidGoodbye(id string) bool {
 	var recorded uint64
 	p.node.machine.Read(func(st *state.State) {
@@ -65,8 +78,9 @@ func (p *peers) saidGoodbye(id string) bool {
 	return said && incarnation == p.known[id].Incarnation && incarnation >= recorded
 }
 
-// countLeftAsGone changes the result of a poll, so that no shutdown waits to give its
-// vote to a member that has left.
+// countLeftAsGone marks the members in servers that have shut down gracefully
+// as having been silent for autopilot.DemoteAfter. This keeps a stopping member
+// from waiting to hand its vote to a member that has already left.
 func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server {
 	for i, s := range servers {
 		if !s.Responsive && h.hasLeft(s.ID) {
@@ -76,9 +90,13 @@ func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server 
 	return servers
 }
 
-// quorumLeft reports whether so many voters have shut down that the rest are no quorum.
-// A leader also reports voters that are only stopping, and may be staying for this member's
-// jobs. So while it still leads, only their own goodbyes count.
+// quorumLeft reports whether so many voters have shut down that the remaining
+// voters cannot form a quorum.
+//
+// The leader reports a voter as departed as soon as that voter begins to stop,
+// although the voter may keep running until this member's jobs have finished.
+// So while there is still a leader, a voter counts as shut down only if this
+// member has received its goodbye.
 func (t *RoleTracker) quorumLeft() bool {
 	n, voters := t.node, t.node.voters()
 	led := time.Since(t.peers.net.LeaderHeard()) < n.load.Stretch(n.cfg.Heartbeat) && !t.health.hasLeft(n.leader())
@@ -88,8 +106,9 @@ func (t *RoleTracker) quorumLeft() bool {
 	return len(voters) > 0 && len(rest) <= len(voters)/2
 }
 
-// AwaitQuorumLeft returns once so many voters have shut down that the rest are no
-// quorum. It reports false if ctx is canceled first. It polls, so it is for short waits.
+// AwaitQuorumLeft blocks until so many voters have shut down that the remaining
+// voters cannot form a quorum, and then returns true. It returns false if ctx
+// is done first. It works by polling, so use it only for short waits.
 func (t *RoleTracker) AwaitQuorumLeft(ctx context.Context) bool {
 	for attempt := 0; !t.quorumLeft(); attempt++ {
 		if !wait.Sleep(ctx, wait.Backoff(attempt)) {

@@ -14,17 +14,20 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// signalSpread is how much later than this one another instance may be told to stop.
+// signalSpread is how much later than this instance another instance may
+// receive its signal to stop, when both are stopped together.
 const signalSpread = time.Second
 
-// jobsAnswer is the response to kindJobs.
+// jobsAnswer is the response to kindJobs, with which a stopping voter asks
+// another member whether it still has jobs to finish.
 type jobsAnswer struct {
 	stopping    bool
 	jobs        wait.JobState
-	windingDown bool // only sent if true; earlier releases ignore it
+	windingDown bool // the member is in WindDown; sent only if true, and ignored by earlier releases
 }
 
-// hasSessions reports whether the member's jobs can still be acknowledged.
+// hasSessions reports whether the answering member's sessions are still open,
+// so that it can still acknowledge its jobs.
 func (a jobsAnswer) hasSessions() bool { return !a.stopping || a.windingDown }
 
 func appendJobsAnswer(b []byte, a jobsAnswer) []byte {
@@ -39,22 +42,26 @@ func readJobsAnswer(r *codec.Reader) jobsAnswer {
 	return jobsAnswer{r.Bool(), wait.JobState(r.Byte()), r.Len() > 0 && r.Bool()}
 }
 
-// WindDown is for a member whose connections will end before it shuts down. It hands over
-// the vote, and returns when no job that is finishing needs those connections.
+// WindDown prepares for a shutdown in which this member's connections to the
+// other members will be closed before the member itself stops. It hands over
+// the member's vote, and returns once no job that is still finishing, here or
+// on another member, needs those connections.
 func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Workers) {
 	n := m.node
 	m.windingDown.Store(true)
 	defer m.windingDown.Store(false)
 	m.SetStopping(true)
-	// Those that stop with this member must be known first. They cannot dial each other any
-	// more, so a leader among them could not reach the rest.
+	// Wait until the members that are stopping together with this one report
+	// that too. Stopping members can no longer dial each other, so if one of
+	// them became the leader, it could not reach the rest.
 	if n.life.sleep(ctx, signalSpread) != nil {
 		return
 	}
 	if n.cfg.Voters > 0 {
 		handing, cancel := context.WithTimeout(ctx, adminTimeout)
 		defer cancel()
-		m.handOverVote(handing, m.departure(hasDisk)) // If it fails, Depart tries again and reports that.
+		// The error is ignored, because Depart tries again and reports it.
+		m.handOverVote(handing, m.departure(hasDisk))
 	}
 	for attempt := 0; own.State() == wait.FinishingJobs; attempt++ {
 		if n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
@@ -64,8 +71,10 @@ func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Worke
 	m.awaitJobs(ctx, slices.DeleteFunc(slices.Clone(m.peers.others()), m.isGone))
 }
 
-// awaitJobs keeps a voter whose stop would end the quorum, while one of others finishes
-// jobs (D79). It returns those that have not answered in time.
+// awaitJobs delays the shutdown of a voter whose stop would cost the ensemble
+// its quorum, for as long as one of the members in others is finishing jobs and
+// needs the quorum to record their results (D79). It returns the members that
+// did not answer in time.
 func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []string) {
 	n, began := m.node, time.Now()
 	others = slices.Clone(others)
@@ -84,7 +93,9 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 		}
 		now, afterStops := m.hasQuorum(answers)
 		busy := jobs == wait.FinishingJobs || jobs == wait.RunningJobs && time.Since(began) < signalSpread
-		// Once the listeners are closed, only the leader may reach all members, and know of their jobs.
+		// Also keep waiting while the leader is in WindDown. Once the listeners
+		// are closed, the leader may be the only member that can reach all
+		// others and so knows about their jobs.
 		needed := busy && now || answers[n.leader()].windingDown
 		if !needed || afterStops || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			break
@@ -97,8 +108,9 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 	return silent
 }
 
-// KeepQuorum keeps a voter whose stop would end the quorum, until ctx is canceled or all
-// other members are stopping too (D85).
+// KeepQuorum delays the shutdown of a voter whose stop would cost the ensemble
+// its quorum. It returns when ctx is done or all other members are stopping too
+// (D85). It returns immediately if the quorum does not depend on this member.
 func (m *Membership) KeepQuorum(ctx context.Context) {
 	n := m.node
 	for attempt := 0; ctx.Err() == nil && n.isVoter(n.cfg.ID); attempt++ {
@@ -112,8 +124,10 @@ func (m *Membership) KeepQuorum(ctx context.Context) {
 	}
 }
 
-// hasQuorum reports whether this voter, which is stopping, and those that have answered are
-// a quorum, and whether they still are without those that are stopping.
+// hasQuorum is called on a voter that is stopping. now reports whether this
+// voter and the voters that have answered form a quorum. afterStops reports
+// whether a quorum remains once this voter and all other stopping voters are
+// gone.
 func (m *Membership) hasQuorum(answers map[string]jobsAnswer) (now, afterStops bool) {
 	up, staying := 1, 0
 	for id, a := range answers {
@@ -133,7 +147,7 @@ func (m *Membership) askForJobs(ctx context.Context, id string) (jobsAnswer, err
 	defer cancel()
 	r, err := m.peers.call(ctx, id, kindJobs, nil)
 	switch {
-	case state.CodeOf(err) == state.ErrUnimplemented: // an earlier release
+	case state.CodeOf(err) == state.ErrUnimplemented: // earlier releases don't know kindJobs
 		return jobsAnswer{}, nil
 	case err != nil && ctx.Err() != nil:
 		return jobsAnswer{}, context.DeadlineExceeded

@@ -12,24 +12,28 @@ import (
 )
 
 const (
-	// joinWait is how long an instance waits in the queue. It gets its response
-	// before it turns to another member.
+	// joinWait is the longest time for which an instance waits in the join
+	// queue. It is shorter than joinStagger, so that the instance gets a
+	// response before it tries another member.
 	joinWait = joinStagger - time.Second
 
-	// manyJoins is how many instances make the queue long.
+	// manyJoins is the number of waiting instances from which the join queue
+	// counts as long.
 	manyJoins = 4
 )
 
-// joinQueue is where instances wait for a leader to add them, one at a time. If
-// they kept asking instead, a fleet would leave the leader no time to add any.
+// joinQueue holds the join requests that wait on the leader, which adds one
+// member at a time. Without the queue, the instances of a large fleet would
+// keep retrying, and the leader would be too busy answering them to add any.
 type joinQueue struct {
-	adding chan struct{} // full while an instance is being added
-	length atomic.Int32  // how many wait, including the one being added
+	adding chan struct{} // a semaphore that is held while an instance is being added
+	length atomic.Int32  // the number of instances in the queue, including the one being added
 }
 
 func newJoinQueue() *joinQueue { return &joinQueue{adding: make(chan struct{}, 1)} }
 
-// enter waits for the joins before it. Unless it fails, the caller must call leave.
+// enter blocks until the earlier joins have finished, or for at most joinWait.
+// If it returns nil, the caller must call leave.
 func (q *joinQueue) enter(ctx context.Context) (err error) {
 	q.length.Add(1)
 	select {

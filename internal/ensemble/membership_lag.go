@@ -9,13 +9,16 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Lag returns how many requests up to the zxid committed this member has yet to apply.
+// Lag returns the number of requests that this member still has to apply to
+// reach the zxid given as committed.
 func (m *Membership) Lag(ctx context.Context, committed state.Zxid) int64 {
 	return m.countLags(ctx, m.node.leader(), lagRequest{committed, []state.Zxid{m.node.zxid()}})[0]
 }
 
-// countLags answers q. Zxids jump with each leader, so only a member that has applied
-// q.newest can count. If this one has not, it asks the member ahead.
+// countLags returns, for each zxid in q.applied, the number of requests between
+// it and q.newest. Zxids jump whenever the leader changes, so subtracting them
+// is not enough, and only a member that has applied q.newest can count exactly.
+// If this member has not, it asks the member whose ID is given as ahead.
 func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) []int64 {
 	if m.node.zxid() < q.newest && ahead != "" && ahead != m.node.cfg.ID {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -28,8 +31,10 @@ func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) 
 	return m.knownLags(q)
 }
 
-// knownLags answers q from this member's state. Beyond that state it counts every zxid.
-// That is too much if a leader has begun there, but a member that lags never looks current.
+// knownLags is like countLags, but uses only this member's own state. For the
+// zxids that this member has not applied yet, it assumes one request per zxid.
+// That overestimates the lag if the leader has changed in that range, but it
+// never makes a lagging member look up to date.
 func (m *Membership) knownLags(q lagRequest) []int64 {
 	lags := make([]int64, len(q.applied))
 	m.node.machine.Read(func(st *state.State) {
@@ -48,8 +53,9 @@ func (m *Membership) handleLag(r *codec.Reader) []byte {
 	return response(nil, appendVarints(nil, m.knownLags(q)))
 }
 
-// lagRequest is the body of a kindLag call. The response has a count for each of applied:
-// that of the requests after it, up to newest.
+// lagRequest is the body of a kindLag call. For each zxid in applied, the
+// response has the number of requests that follow it, up to and including
+// newest.
 type lagRequest struct {
 	newest  state.Zxid
 	applied []state.Zxid

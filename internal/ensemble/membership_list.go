@@ -13,10 +13,12 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// statusTimeout is how long a question about another member's status may take.
+// statusTimeout bounds the calls that ask another member for its status or for
+// lags.
 const statusTimeout = time.Second
 
-// List returns the members, with what each of them answers in time.
+// List returns the members of the ensemble. It asks each member for its status,
+// and includes the status of those that answer within statusTimeout.
 func (m *Membership) List(ctx context.Context) ([]MemberInfo, error) {
 	var due state.Zxid
 	if l := m.node.leadership.Load(); l != nil {
@@ -77,7 +79,9 @@ func (m *Membership) fetchStatus(ctx context.Context, info *MemberInfo, poll pol
 	}
 }
 
-// fetchStats polls a member. It leaves the roster alone, so that looking changes no decision.
+// fetchStats sends a health poll to a member. It does not record the answer in
+// the roster, so that listing the members has no effect on the leader's
+// decisions.
 func (m *Membership) fetchStats(ctx context.Context, id string, poll pollBody) (serverStats, error) {
 	if id == m.node.cfg.ID {
 		return m.health.own(), nil

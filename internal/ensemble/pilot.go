@@ -16,32 +16,39 @@ import (
 )
 
 const (
-	// pollEvery is how often the leader polls the others. It begins at pollSoon,
-	// because the members of a new ensemble start one after the other.
+	// pollEvery is the interval between the leader's health polls of the other
+	// members. A new leader starts with an interval of pollSoon and doubles it
+	// up to pollEvery, because the members of a new ensemble start one after
+	// the other.
 	pollEvery = 2 * time.Second
 	pollSoon  = 50 * time.Millisecond
 )
 
-// pilot is what the leader does for the ensemble as a whole. It collects facts,
-// asks package autopilot, and acts on the result.
+// pilot is the part of the leader that looks after the ensemble as a whole. It
+// promotes, demotes and removes members, raises the data format, follows the
+// voters' clocks, reports slow members and looks for a split brain. For
+// decisions about members, it collects facts in health polls, passes them to
+// package autopilot, and carries out the result.
 //
-// Invariant: a format is used only once all members know it (D35).
+// Invariant: the ensemble uses a data format only once all members support it
+// (D35).
 type pilot struct {
 	node    *node
 	peers   *peers
 	health  *health
 	changes *changer
 
-	found            *recent                  // other ensembles that are proven to be of this installation
-	rivals           *recent                  // other ensembles that it has found where a member should be
-	withSeeds        *recent                  // other ensembles that have taken its seeds: see callLostSeeds
-	list             atomic.Pointer[[]string] // the last one that was not empty, sorted
+	found            *recent                  // IDs of other ensembles that are proven to be of this installation
+	rivals           *recent                  // ensembles in found that run where one of our members should be
+	withSeeds        *recent                  // other ensembles that contain our seeds; see callLostSeeds
+	list             atomic.Pointer[[]string] // the last non-empty list of addresses from Config or Discover
 	warnedSplitBrain logging.Limit
 }
 
-// startClock begins the timestamps of a leadership. They continue from the last
-// one, and move towards a quorum's clocks. It returns false if the leadership
-// is over.
+// startClock starts the clock from which a new leader stamps its log entries.
+// The clock continues from the last timestamp in the log, and then moves
+// towards the median of the clocks of a quorum of voters. startClock returns
+// false if the leadership has ended in the meantime.
 func (p *pilot) startClock(l *leadership) bool {
 	newest := p.node.newestStamp()
 	for newest == 0 && l.ctx.Err() == nil {
@@ -51,11 +58,14 @@ func (p *pilot) startClock(l *leadership) bool {
 		}
 		wait.Sleep(l.ctx, retryEvery)
 	}
-	// The clock includes the time that has really passed since the last write.
-	// It would otherwise count as a jump, which ages no znode.
+	// Include the time that is known to have passed since the last write.
+	// Otherwise that time would be treated as a jump of the clock, which does
+	// not count towards the age of znodes.
 	l.clock.begin(max(newest, p.node.countedStamp()))
 	ahead, recorded := p.node.newestAhead()
-	if recorded { // the leadership's first entry must already be able to record a clock step
+	// If the log already records clock steps, raise the format now, because
+	// even the first entry of this leadership may have to record one.
+	if recorded {
 		l.raiseFormat(state.FormatClockSteps)
 	}
 	answers := p.health.pollClocks(l.ctx, ahead > 0)
@@ -66,10 +76,12 @@ func (p *pilot) startClock(l *leadership) bool {
 	return l.ctx.Err() == nil
 }
 
-// startEnsemble finds the time and the format of a new ensemble. Its first
-// fencing token must already come from the clock, so it does not wait for
-// absent members to learn which formats they know. It fails without a quorum of
-// answers.
+// startEnsemble chooses the initial time and the data format of a new ensemble.
+// It returns false unless a quorum of voters answers.
+//
+// It picks the newest format that the answering members support, without
+// waiting for absent members, because even the ensemble's first fencing token
+// must be derived from the clock, which the oldest format does not do.
 func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 	answers, _ := p.health.poll(l.ctx)
 	voters := p.node.voters()
@@ -82,19 +94,22 @@ func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 		format = min(format, s.format)
 	}
 	l.raiseFormat(format)
-	if now, ok = p.health.medianClock(answers); !ok { // the first release reports no clock
+	// Members of the first release of zk don't report their clocks, so fall
+	// back to the local clock if too few are known.
+	if now, ok = p.health.medianClock(answers); !ok {
 		now = p.node.cfg.Now().UnixMilli()
 	}
 	return now, true
 }
 
-// run polls and acts until the leadership ends.
+// run is the pilot's main loop. It polls the members and acts on their answers
+// until the leadership ends.
 func (p *pilot) run(l *leadership) {
 	var logDue map[Slow]time.Time
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
 		answers, failures := p.health.poll(l.ctx)
-		// The search begins after the first poll, so that it can leave out the
-		// members that have answered.
+		// Start the search for other ensembles only after the first poll, so
+		// that the search can skip the members that have answered.
 		if pause == pollSoon {
 			p.node.life.Spawn(func() { p.watchHistories(l) })
 		}
@@ -107,15 +122,18 @@ func (p *pilot) run(l *leadership) {
 	}
 }
 
-// raiseFormat goes to the newest format that all members know, observers too.
-// It does nothing during a change of members, which checks a new member against
-// the present format.
+// raiseFormat raises the ensemble's data format to the newest one that all
+// members support, including the observers. It does nothing while a membership
+// change is running, because that change checks a new member against the
+// current format.
 func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
 	l.changes.unlessRunning(func() { l.raiseFormat(p.health.commonFormat(answers, "")) })
 }
 
-// steerClock follows the voters' clocks. Members learn the time only from writes, so
-// it makes one if what they know is off by more than drift.
+// steerClock moves the leader's clock towards the median of the voters' clocks.
+// The other members learn of a correction from the timestamps of writes, so
+// steerClock makes an empty write if the correction is larger than ordinary
+// drift (gapMillis).
 func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 	clocks, voters := p.health.voterClocks(answers)
 	goal, ok := median(clocks, voters)
@@ -133,23 +151,31 @@ func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 	}
 }
 
-// reconcile makes the next change towards Config.Voters voters that work, or
-// else towards the members' lists.
+// reconcile makes at most one membership change after a health poll. If
+// Config.Voters is set, the change works towards that number of healthy voters.
+// Otherwise it works towards the list of Peers on which the members agree (see
+// followLists).
 func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failures map[string]error) {
 	n, config := p.node, p.node.configIndex()
 	servers := p.health.observe(l, answers)
 	for i, s := range servers {
-		servers[i].Displaced = displaced(failures[s.ID], n.isVoter) // the new one has joined as an observer
+		// A voter counts as displaced even if the instance at its address is a
+		// member, because the replacement may already have joined as an
+		// observer.
+		servers[i].Displaced = displaced(failures[s.ID], n.isVoter)
 	}
-	if n.superseded() { // a member that was left behind takes no write, and each change begins with one
+	// If the quorum was recovered without this leader, it accepts no writes,
+	// and every membership change begins with a write.
+	if n.superseded() {
 		return
 	}
 	if n.cfg.Voters == 0 {
 		p.followLists(l, config, servers, answers)
 		return
 	}
-	// A new leader first watches the members for a while, to check what it was
-	// told of them. A leader that is stopping leaves changes to the next.
+	// A new leader first polls the members for a while, to verify what the
+	// previous leader told it about them. A leader that is stopping leaves all
+	// changes to its successor.
 	if time.Since(l.began) < autopilot.StableAfter || p.health.stopping.Load() {
 		return
 	}
@@ -165,7 +191,7 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 	switch a.Kind {
 	case autopilot.Promote:
 		if stats, err := p.health.probe(l.ctx, a.ID); err != nil || !stats.eligible {
-			return // it has begun to stop since the poll
+			return // the observer has become unreachable or has begun to stop since the poll
 		}
 		if err = p.changes.promote(l.ctx, l, a.ID); err == nil {
 			n.log.Info("observer promoted to voter", "member", a.ID)
@@ -180,7 +206,8 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 		}
 	case autopilot.Remove:
 		level := slog.LevelWarn
-		// No warning, because every deployment leaves departed members behind.
+		// Don't warn about a member that has shut down gracefully, because
+		// every deployment leaves such members behind.
 		if p.health.roster.get(a.ID).departed != nil {
 			level = slog.LevelInfo
 		}

@@ -18,35 +18,50 @@ import (
 )
 
 // Instances that could not discover each other may have bootstrapped two
-// ensembles, which both grant the same lock: a split brain. Only an operator
-// knows which data to keep, so both keep theirs. Once it knows, the smaller one is
-// not ready, and gives no session a lease: see Leases.Withheld. A stray
-// instance therefore never takes a healthy service out of rotation.
+// ensembles, which can then both grant the same lock. This is a split brain,
+// and this file lets the leader detect it. The other ensemble is called a
+// rival.
+//
+// Both ensembles keep their data, because only an operator can decide which
+// data to keep. Once the smaller ensemble knows of the larger one, it yields:
+// it reports that it is not ready, and gives no session a lease (see
+// Leases.Withheld). Because only the smaller ensemble yields, a single stray
+// instance never takes a healthy service out of rotation.
 
 // splitBrainEvery is how often a leader looks for another ensemble.
 const splitBrainEvery = 10 * time.Second
 
 const (
-	// resumeAfter is how long an ensemble goes on yielding once it has become the larger
-	// one. The other grants locks until its next look, which may come two periods later
-	// than this one's last.
+	// resumeAfter is how long an ensemble keeps yielding in a split brain after
+	// it has become the larger of the two. The other ensemble keeps granting
+	// locks until its own next check, which may come up to two periods of
+	// splitBrainEvery after this ensemble's last check.
 	resumeAfter = 3 * splitBrainEvery
 
-	// callBackAfter gives a caller the time to read that it has reached another ensemble.
+	// callBackAfter is how long the leader waits before it calls back a member
+	// of another ensemble. The delay gives that member time to read the
+	// rejection of its own call, which tells it that it has reached a different
+	// ensemble.
 	callBackAfter = 100 * time.Millisecond
 )
 
 const twoEnsembles = "there are two ensembles: stop the members of the one to discard, " +
 	"empty their directories, and start them again"
 
-// whichToKeep warns against simply keeping the larger ensemble. New servers
-// that bootstrap without the old one outnumber it, but lack its data.
+// whichToKeep warns the operator against simply keeping the larger ensemble of
+// a split brain. If new servers have bootstrapped without an old member, they
+// outnumber that member but don't have its data.
 const whichToKeep = "each has writes that the other lacks, and the smaller one may have the data that you want, " +
 	"so back up both first"
 
-// watchHistories looks for other ensembles and generations until the leadership ends.
+// watchHistories periodically looks for a second ensemble of this installation,
+// and for a recovery of the quorum that this ensemble has missed. It makes this
+// ensemble yield while a larger one exists, and returns when the leadership
+// ends.
 func (p *pilot) watchHistories(l *leadership) {
-	outnumberedAt := time.Now() // the last leader may have found this ensemble outnumbered just now
+	// Assume the worst, because the previous leader may have found a larger
+	// ensemble just before this leadership began.
+	outnumberedAt := time.Now()
 	for {
 		members, sizes := p.probeEnsembles(l)
 		if l.ctx.Err() != nil {
@@ -74,9 +89,11 @@ func (p *pilot) watchHistories(l *leadership) {
 	}
 }
 
-// probeEnsembles returns the addresses of the running members of this ensemble and its
-// rivals. It calls only the addresses that the last health poll has not reached. sizes
-// has what each says of itself.
+// probeEnsembles looks for other ensembles of this installation. It calls only
+// the addresses that the last health poll did not reach. Both results are keyed
+// by ensemble ID and include this ensemble: members has the addresses of the
+// running members that were found, and sizes has the size that each ensemble
+// reports for itself.
 func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
 	ctx, cancel := context.WithTimeout(l.ctx, p.node.load.Stretch(5*time.Second))
 	defer cancel()
@@ -84,13 +101,18 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	listed, known := union(at.given), p.found.list()
 	if len(listed) > 0 {
 		p.list.Store(new(listed))
-	} else if last := p.list.Load(); last != nil && len(known) > 0 { // A failed lookup ends no split brain.
+	} else if last := p.list.Load(); last != nil && len(known) > 0 { // a failed lookup must not end a split brain
 		listed, at.given = *last, slices.Clone(*last)
 	}
 	callers := p.health.strangers.list()
-	// In a fleet an address may pass to another service, so only a list finds a rival. That
-	// rival's leader is among the callers if it has found this ensemble too. Until there is a
-	// rival, a caller gets one call a minute: with more, two neighbours would call each other for ever.
+	// With Discover, a member's old address may since have been given to
+	// another service, so look for rivals only at the discovered addresses.
+	// Also call back the members of other ensembles that have called us,
+	// because a rival's leader is among them if it has found this ensemble too.
+	//
+	// Until a rival is known, call each of those callers back only once a
+	// minute. If it were more often, two unrelated ensembles would keep calling
+	// each other back forever.
 	if cfg.Discover != nil {
 		at.members = nil
 		if len(known) == 0 && p.health.splitBrainReason() == "" {
@@ -102,7 +124,7 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
 	}
 	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
-	found := map[string]map[string]sighting{} // by ensemble and address
+	found := map[string]map[string]sighting{} // by ensemble ID, then by address
 	mutual := map[string]bool{}
 	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
 	if cfg.Discover != nil {
@@ -133,25 +155,38 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	return members, sizes
 }
 
-// related reports whether one of two ensembles lists a member of the other. With Discover,
-// where a member's address may pass to another service, only seeds count.
+// related reports whether a sighting shows that the other ensemble is connected
+// with this one, because one of the two lists a member of the other. With
+// Discover, a member's address may be reused by another service, so the only
+// evidence that counts there is that the other ensemble has lost its seeds to
+// this one.
 func (p *pilot) related(s sighting) bool {
 	return s.rival.lostSeeds != 0 || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
 }
 
-// wasEmptied reports whether a member has bootstrapped anew, and has generated another id. Only its
-// address is left to go by. Any neighbour may have got that, so it counts only while it is alone,
-// and never makes this ensemble yield.
+// wasEmptied reports whether the sighted instance looks like one of our members
+// that has lost its data directory, generated a new ID, and bootstrapped an
+// ensemble of its own.
+//
+// The only evidence is its address, which an unrelated instance could also have
+// been given. The sighting therefore counts only while that instance runs alone
+// and this ensemble is larger, so that it can never make this ensemble yield.
 func (p *pilot) wasEmptied(s sighting) bool {
 	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && p.peers.lastAddr(id) == s.who.Addr }
 	return s.rival.running == 1 && p.running() > 1 &&
 		raftstore.IsGenerated(s.who.ID) && slices.ContainsFunc(p.peers.others(), hadAddr)
 }
 
-// weigh decides whether an ensemble is a rival, or a stranger at a stale address. found
-// has its members by address. size is what it says of itself, if it has found this one too, or
-// has members of it. A neighbour that knows nothing of this ensemble must not stop it.
+// weigh decides whether another ensemble is a rival, meaning a second ensemble
+// of this installation, or an unrelated ensemble at a stale address. found has
+// the sightings of its members by address, and mutual is true if it has found
+// this ensemble too.
+//
+// size is the number of running members that the rival reports. That number is
+// used only if the rival has found this ensemble too or, without Discover, if
+// the two have members in common. Otherwise size is 0, because a large ensemble
+// that knows nothing of this one must not be able to stop it.
 func (p *pilot) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
 	n := p.node
 	var members []raftnet.Identity
@@ -184,9 +219,13 @@ func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]
 	}
 }
 
-// checkNotReplaced runs before a leader serves. One that was elected right after its
-// start may have missed a recovery while it was down. checkNotLeftBehind comes too
-// late for a lone voter, and does not ask those that its own recovery has left out.
+// checkNotReplaced runs before a new leader begins to serve. A leader that is
+// elected right after it starts may have missed a recovery of the quorum while
+// it was down, so it asks at all addresses that it knows.
+//
+// bootstrapper.checkNotLeftBehind does not cover two cases, which this check
+// handles. It comes too late for a lone voter, and it does not ask the members
+// that this ensemble's own recovery has left out.
 func (p *pilot) checkNotReplaced(l *leadership) {
 	n := p.node
 	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0

@@ -11,12 +11,14 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// With Config.FollowPeers each member reports its Peers in the health poll, and
-// the leader changes the configuration to the list that they agree on (D58).
+// With Config.FollowPeers, each member reports its Config.Peers in the health
+// poll, and the leader changes raft's configuration to match the list on which
+// the members agree (D58).
 
-// peerList is a member's list. A poll names the digest that it expects, and the
-// response has the list only if that is another. Otherwise the leader would
-// read n lists of n members in each poll (D57).
+// peerList is the Config.Peers that a member reports, together with a hash of
+// it. A health poll carries the hash that the leader expects, and the response
+// includes the full list only if its hash is different. Otherwise every poll of
+// n members would make the leader read n lists of n entries (D57).
 type peerList struct {
 	*autopilot.List        // nil without Config.FollowPeers
 	digest          uint64 // 0 without Config.FollowPeers, or if the member is of an earlier release
@@ -24,8 +26,9 @@ type peerList struct {
 
 func (h *health) ownList() peerList { return *cmp.Or(h.list.Load(), new(peerList)) }
 
-// expectedList returns the list that a member has last reported. Without one it
-// guesses this member's own, so that a new leader need not fetch them all.
+// expectedList returns the list of peers that the member id reported last. If
+// it has reported none, expectedList guesses that it has the same list as this
+// member, so that a new leader does not have to fetch every member's list.
 func (h *health) expectedList(id string) peerList {
 	if last := h.roster.get(id).lastAnswer().list; last.digest != 0 {
 		return last
@@ -48,8 +51,9 @@ func readList(r *codec.Reader) *autopilot.List {
 	return &autopilot.List{Voters: state.ReadIDs(r), Observers: state.ReadIDs(r), Dropped: state.ReadIDs(r)}
 }
 
-// followLists makes the next change towards the list that the members agree on.
-// config is the index of the configuration that servers describes.
+// followLists makes at most one membership change towards the list of peers on
+// which the members agree. config is the log index of the configuration that
+// servers describes. No change is made if the configuration has changed since.
 func (p *pilot) followLists(l *leadership, config uint64, servers []autopilot.Server, answers map[string]serverStats) {
 	n := p.node
 	lists := map[string]*autopilot.List{n.cfg.ID: p.health.ownList().List}

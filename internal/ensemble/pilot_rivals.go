@@ -13,27 +13,37 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// A member that was given no list of the others bootstraps an ensemble of its own if
-// its directory is emptied. It knows no address at which to find the old one, but that
-// one still calls it. So its leader calls back, and hears in the health poll who has
-// called the others (D26).
+// This file lets two ensembles of one installation learn about each other
+// (D26). For example, a member that has no list of the other members bootstraps
+// an ensemble of its own if its directory is emptied. It knows no address of
+// the old ensemble, but the old ensemble still calls it. The leader of the new
+// ensemble therefore calls such callers back. Its own members tell it in the
+// health poll who has called them.
 //
-// Members of two ensembles get no further than the handshake. The text of the
-// refusal therefore says how large an ensemble is, and whether it lists the
-// caller or another member on the caller's side. An ensemble that lists none of
-// them may be unrelated, and only have had a member at this address once.
+// A connection between members of different ensembles is rejected during the
+// handshake, so the text of the rejection has to carry the information. It says
+// how large the rejecting ensemble is, and whether that ensemble lists the
+// caller or another member of the caller's ensemble. An ensemble that lists
+// none of them may be unrelated, and may merely have had a member at this
+// address in the past.
 
-// rival is what the refusal of another ensemble's member says of that ensemble.
+// rival describes another ensemble. A member of that ensemble sends it as part
+// of the text with which it rejects a handshake. In the field comments, "it" is
+// the rejecting ensemble.
 type rival struct {
-	running     int // 0 if it has no leader, or is of an earlier release
+	running     int // its running members; 0 if it has no leader or runs an earlier release
 	listsCaller bool
-	foundCaller bool // it takes the caller's ensemble for a rival; only its leader knows
-	twin        bool // one of its running members has the caller's id
+	foundCaller bool // it regards the caller's ensemble as a rival; only its leader knows that
+	twin        bool // one of its running members has the same ID as the caller
 
-	lostSeeds uint64 // the digest of its list, if that has led to the caller's ensemble for a minute, and to no member
+	// lostSeeds is the hash of the rejecting ensemble's discovered addresses.
+	// It is set only if those addresses lead to none of that ensemble's own
+	// members, and have led to the caller's ensemble for a minute.
+	lostSeeds uint64
 }
 
-// Other members read these parts of a refusal, so they must not change.
+// These strings are parts of the text with which a handshake is rejected. Other
+// members parse them, so they must not change.
 const (
 	lostSeedsText   = "; its seeds are in the caller's ensemble: "
 	foundText       = "; it has found the caller's ensemble"
@@ -42,8 +52,9 @@ const (
 	listsCallerText = ", and it lists the caller"
 )
 
-// admit is peers.admit, but takes note of a member of another ensemble, and describes
-// this one to it.
+// admit checks a peer's handshake with peers.admit. If the peer belongs to
+// another ensemble, admit also records its address, so that the leader can call
+// it back, and appends a description of this ensemble to the error (see rival).
 func (p *pilot) admit(remote raftnet.Identity) error {
 	n, err := p.node, p.peers.admit(remote)
 	if !errors.Is(err, state.ErrClusterMismatch) {
@@ -67,15 +78,19 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 	return fmt.Errorf("%w%v", err, r)
 }
 
-// running is the size of this ensemble in a split brain. Each side counts only its own members,
-// and takes the other's word, so both compare the same two numbers.
+// running returns the number of running members of this ensemble, which decides
+// who yields in a split brain. Each side counts only its own members and trusts
+// the count of the other side, so that both compare the same two numbers.
 func (p *pilot) running() int {
 	return max(len(p.node.servers())-len(p.health.roster.unreachable()), len(p.node.selfAndLeader()))
 }
 
-// String returns the end of a refusal.
+// String encodes r as the text that is appended to the rejection of a
+// handshake.
 func (r rival) String() (text string) {
-	if r.lostSeeds != 0 { // earlier releases read the parts from the end, so a new one comes first
+	// Earlier releases parse the parts from the end of the text, so newer parts
+	// must come first.
+	if r.lostSeeds != 0 {
 		text += lostSeedsText + strconv.FormatUint(r.lostSeeds, 16)
 	}
 	if r.foundCaller {
@@ -91,7 +106,8 @@ func (r rival) String() (text string) {
 	return text
 }
 
-// readRival decodes the error of a call.
+// readRival extracts the description of another ensemble from the error of a
+// call that it has rejected. For any other error, it returns the zero value.
 func readRival(err error) (r rival) {
 	if refused, ok := errors.AsType[*raftnet.RefusedError](err); ok {
 		before, text, _ := strings.Cut(refused.Reason, runningText)

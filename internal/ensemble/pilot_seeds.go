@@ -10,15 +10,24 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
-// Seeds are the few instances that Discover returns in place of all. If all of them come back
-// empty, no list leads to the ensemble any more, and only its leader can tell them of it (D26).
+// Discover may return only a few fixed instances, called seeds, instead of all
+// instances. If all seeds restart with empty directories, no discovered address
+// leads to the ensemble any more, and only the ensemble's leader can tell the
+// seeds that it exists (D26). There are two cases:
 //
-// A seed without an ensemble gets a probe, and joins. Seeds that have bootstrapped another
-// ensemble refuse all calls. Their leader calls back, and reads it in this one's refusal.
-// Either takes a minute, because the list may be stale and lead to a neighbour.
+//   - A seed that has no ensemble yet is probed by the leader, and then joins.
+//   - Seeds that have already bootstrapped a second ensemble reject all calls
+//     from this one. Their leader calls back, and learns from the text of our
+//     rejection that it has our seeds.
+//
+// Both cases take a minute, because the discovered addresses may be stale and
+// lead to another installation.
 
-// callLostSeeds acts if the sorted list of seeds leads to no member. own has the addresses of
-// the members that answer, and sightings what runs at the others.
+// callLostSeeds handles the case in which none of the discovered addresses
+// leads to a member of this ensemble. It probes the seeds that have no
+// ensemble, and records the ensembles of the other seeds in p.withSeeds. seeds
+// has the discovered addresses, sorted. own has the addresses of the members
+// that answer, and sightings says what was found at the other addresses.
 func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sightings map[string]sighting) {
 	isMember := func(addr string) bool {
 		return slices.Contains(own, addr) || sightings[addr].who.Cluster == p.peers.cluster()
@@ -43,14 +52,17 @@ func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sighting
 	}
 }
 
-// partialList tells seeds from a list of all instances, which leaves one out only briefly, as in a rollout.
+// partialList tracks whether Discover returns only seeds or all instances. A
+// list of seeds leaves out running members permanently, whereas a list of all
+// instances leaves one out only briefly, for example during a rollout.
 type partialList struct {
-	addrs   []string  // what Discover has returned, sorted
-	leftOut []string  // the addresses of running members that addrs does not lead to
-	since   time.Time // from when it has returned addrs, and left out members
+	addrs   []string  // the latest result of Discover, sorted
+	leftOut []string  // the addresses of the running members to which addrs does not lead
+	since   time.Time // since when Discover has returned addrs and has left out members
 }
 
-// update takes the arguments of callLostSeeds.
+// update records the result of one search. Its arguments are the same as those
+// of callLostSeeds.
 func (l *partialList) update(addrs, own []string, sightings map[string]sighting) {
 	reached := slices.Clone(addrs)
 	for _, addr := range addrs {
@@ -62,13 +74,25 @@ func (l *partialList) update(addrs, own []string, sightings map[string]sighting)
 	l.addrs, l.leftOut = addrs, without(own, reached)
 }
 
-// couldBeSeeds reports whether this ensemble could have begun with the seeds that a rival has
-// lost. If its own list is another, one of its members only has a seed's old address. If that
-// list has all its members, the rival may have been given it by mistake.
+// couldBeSeeds reports whether this ensemble could have been bootstrapped by
+// the seeds that another ensemble says it has lost. lost is the hash of that
+// ensemble's discovered addresses, and l describes our own. The claim is
+// rejected in two cases:
+//
+//   - This ensemble discovers different addresses. Then one of its members
+//     merely has the old address of a seed.
+//   - The discovered addresses include all members of this ensemble, so they
+//     are not a list of seeds. The other ensemble may have been given them by
+//     mistake.
 func (p *pilot) couldBeSeeds(l partialList, lost uint64) bool {
-	if self := []string{p.node.cfg.Advertise}; lost != listDigest(l.addrs) { // a list may leave out who asks
+	// Discover may leave out the instance that calls it, so also try the list
+	// with our own address added.
+	if self := []string{p.node.cfg.Advertise}; lost != listDigest(l.addrs) {
 		l.addrs, l.leftOut = union(l.addrs, self), without(l.leftOut, self)
 	}
-	lasts := time.Since(l.since) >= staleFor || p.health.splitBrainReason() != "" // a new leader goes on yielding
+	// The list must have left out members for a minute. If this ensemble
+	// already yields, a new leader keeps yielding without waiting for that
+	// minute.
+	lasts := time.Since(l.since) >= staleFor || p.health.splitBrainReason() != ""
 	return lost == listDigest(l.addrs) && len(l.leftOut) > 0 && lasts
 }

@@ -16,20 +16,23 @@ import (
 )
 
 const (
-	// slowLogAfter is how long a disk or link must be slow before the leader logs
-	// it, and slowLogEvery how often it repeats that.
+	// slowLogAfter is how long a disk or a network link must be slow before the
+	// leader logs it. slowLogEvery is how often the leader repeats the message.
 	slowLogAfter = latencyWindow + time.Second
 	slowLogEvery = time.Minute
 )
 
-// standstill says since when a member has answered polls, and taken none of the
-// entries that follow matched.
+// standstill records that a member answers health polls but makes no progress
+// in replication. Its log has ended at the index matched since the given time,
+// although the leader has more entries.
 type standstill struct {
 	matched uint64
 	since   time.Time
 }
 
-// reportSlow records the round trips of a poll, and reports what it shows to be slow.
+// reportSlow records the round-trip times of a health poll, works out which
+// disks and links are slow, and stores that report for the next poll to
+// distribute.
 func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]error) {
 	trips := p.roundTrips(answers, failures)
 	for _, id := range p.peers.others() {
@@ -46,9 +49,10 @@ func (p *pilot) reportSlow(answers map[string]serverStats, failures map[string]e
 	p.health.reportSlow(append(p.findSlow(answers, trips), slowLinks...))
 }
 
-// roundTrips returns the round trips of a poll, without the time that busy
-// hosts have added. A member that accepts heartbeats, but answers no poll in
-// time, has a slow link too.
+// roundTrips returns the round-trip time of each member in a health poll, minus
+// the delay that is explained by a shortage of CPU at either end. A member that
+// accepts raft's heartbeats but does not answer the poll in time is included
+// with at least pollTimeout, so that its link counts as slow.
 func (p *pilot) roundTrips(answers map[string]serverStats, failures map[string]error) autopilot.Trips {
 	trips, own := autopilot.Trips{}, p.node.load.Allowance()
 	for _, id := range p.peers.others() {
@@ -76,18 +80,20 @@ func (p *pilot) findSlow(answers map[string]serverStats, trips autopilot.Trips) 
 	return list
 }
 
-// findLowBandwidthLinks returns the links that carry less than is written. If that is true
-// of all of several, it blames the leader.
+// findLowBandwidthLinks returns a finding for each member whose link is too
+// slow to keep up with the writes. If there are several other members and all
+// of their links are that slow, it reports the leader's own link instead.
 func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Slow) {
 	others, crawling := p.peers.others(), 0
 	for _, id := range others {
-		// A request may also wait for the leader's disk, or for a long round trip.
+		// Don't blame the bandwidth if something else can explain slow
+		// replication, such as a slow disk, a busy host or a long round trip.
 		s, answered := answers[id]
 		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= rank.BusyDelay ||
 			!answered || s.roundTrip >= autopilot.SlowTrip || p.node.load.Allowance() > 0
-		// A member whose requests time out is not among the laggards. So one
-		// whose log stands still counts as a laggard that has received no
-		// bytes.
+		// A member whose append requests time out does not appear in
+		// node.laggards. To cover that case, treat a member whose log does not
+		// advance as a laggard that has received no bytes.
 		lag, lags := p.node.laggards.get(id)
 		matched := p.peers.net.Matched(id)
 		stuck := !otherCause && !lags && matched < p.node.raft.LastIndex()
@@ -101,14 +107,17 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 			}
 			lag.since, lags = m.still.since, true
 		})
-		// Writers wait for a quorum, so its members never fall far behind. For
-		// them the rate of the last request shows a low-bandwidth link.
+		// The members of the quorum never fall far behind, because writers wait
+		// for them. For those members, a low-bandwidth link shows only in the
+		// transfer rate of the last append request.
 		bytes, sending := p.peers.net.LastAppend(id)
 		if lags && !otherCause && sending >= slowAppend && float64(bytes)/sending.Seconds() < minSendRate {
 			crawling++
 		}
 		took := time.Since(lag.since)
-		// A distant member is a laggard even while it keeps up, so that the leader keeps its log.
+		// A distant member is listed as a laggard even while it keeps up, so
+		// that the leader retains the log entries that it needs. Don't report
+		// such a member.
 		keepsUp := !stuck && p.peers.allowedLag(id) > maxLag && p.peers.caughtUp(id)
 		if otherCause || !lags || keepsUp || took < slowLogAfter {
 			continue
@@ -124,7 +133,8 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 	return list
 }
 
-// findSlowSenders returns the members whose writes wait because they come in slowly.
+// findSlowSenders returns a finding for each member whose writes are delayed
+// because its link carries them to the leader too slowly.
 func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
 	for id, s := range answers {
 		if !s.choked || !s.idle() || p.node.load.Allowance() > 0 {
@@ -139,7 +149,9 @@ func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
 	return list
 }
 
-// logSlow logs the findings that are due, and returns when each is due next.
+// logSlow logs each reported slow disk or link whose time in wasDue has come.
+// It returns the time at which each current finding is to be logged next, which
+// the caller passes as wasDue in the next call.
 func (p *pilot) logSlow(wasDue map[Slow]time.Time) map[Slow]time.Time {
 	now, due := time.Now(), map[Slow]time.Time{}
 	for _, s := range p.health.reportedSlow() {

@@ -13,14 +13,16 @@ import (
 
 const offlineAdvice = "create a new ensemble from a survivor, with Recover (zkctl recover), or with Backup and Restore"
 
-// RecoveryRequest has the fields of zk.QuorumOptions.
+// RecoveryRequest is a request to recover the quorum. Its fields are documented
+// in zk.QuorumOptions.
 type RecoveryRequest struct {
 	Lost       []string
 	MaxTimeout time.Duration
 	DryRun     bool
 }
 
-// RecoveryPlan has the fields of zk.RecoveredQuorum.
+// RecoveryPlan describes what a recovery of the quorum does. Its fields are
+// documented in zk.RecoveredQuorum.
 type RecoveryPlan struct {
 	Source                  string
 	Survivors, Voters, Lost []string
@@ -54,15 +56,18 @@ func readRecoveryPlan(r *codec.Reader) (RecoveryPlan, error) {
 	return p, r.Err()
 }
 
-// plan says what a recovery does, on the survivor with the newest log.
+// plan checks a recovery request against the probed survivors, and returns what
+// the recovery would do. It runs on the survivor with the newest log, and
+// changes nothing.
 func (r *Recoverer) plan(v *probeRound, q RecoveryRequest) (RecoveryPlan, error) {
 	n := r.node
 	if !n.hasFormat(state.FormatRecovery) {
 		return RecoveryPlan{}, refusal(state.ErrUnimplemented,
 			"not all members had been upgraded when the quorum was lost: %s", offlineAdvice)
 	}
-	// The others could still finish the bootstrap under another id, and would then
-	// not know that this recovery has left them behind.
+	// Don't recover an ensemble that has no ID yet. The missing members could
+	// still finish the bootstrap under a different ensemble ID, and would then
+	// never learn that this recovery has left them out.
 	if r.peers.cluster() == "" {
 		return RecoveryPlan{}, refusal(state.ErrNotMember, "no survivor has seen the bootstrap finish, so they have "+
 			"no data: start the other members, or if those are lost, bootstrap anew with empty directories")
@@ -76,8 +81,9 @@ func (r *Recoverer) plan(v *probeRound, q RecoveryRequest) (RecoveryPlan, error)
 		Source: n.cfg.ID, Voters: v.pickVoters(cmp.Or(n.cfg.Voters, len(n.voters()))), Lost: v.silent,
 		Time: time.UnixMilli(n.newestStamp()),
 	}
-	// The log's stamps count too, because survivors that have restarted have
-	// applied only their snapshots.
+	// Also take the zxid from the stamps in the log, because a survivor that
+	// has restarted has applied only its snapshot and none of the later
+	// entries.
 	for stamp := range n.stamps() {
 		p.Zxid = stamp.Check.Zxid
 		if p.Zxid > 0 {

@@ -11,18 +11,19 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// survivor is what a member says of itself before a recovery.
+// survivor is what a running member reports about itself before a recovery of
+// the quorum. In the field comments, "it" is that member.
 type survivor struct {
-	id              string // not encoded
+	id              string // not sent; filled in by the caller
 	leader          string
-	generation      uint64   // its own, or a later one that has left it behind
-	index, lastTerm uint64   // of its last entry
-	voters          []string // as it knows them; none if it could not lead and serve
+	generation      uint64   // its own generation, or a later one that it knows was formed without it
+	index, lastTerm uint64   // the index and the term of its last log entry
+	voters          []string // the voters in its configuration; empty if it could not lead and serve
 	applied         state.Zxid
 	mayVote         bool
 	zone            string
 	clock           int64 // its wall clock, in milliseconds
-	maxTimeout      int64 // of a session, in milliseconds
+	maxTimeout      int64 // its longest session timeout, in milliseconds
 }
 
 func appendSurvivor(b []byte, s survivor) []byte {
@@ -44,21 +45,25 @@ func readSurvivor(r *codec.Reader, id string) (survivor, error) {
 	return s, r.Err()
 }
 
-// compareLogs orders two logs as raft's voters do.
+// compareLogs compares the logs of two survivors as raft does in an election:
+// by the term of the last entry, and then by its index. The result is positive
+// if a has the newer log.
 func compareLogs(a, b survivor) int {
 	return cmp.Or(cmp.Compare(a.lastTerm, b.lastTerm), cmp.Compare(a.index, b.index))
 }
 
-// probeRound is who has answered, of the members that one member knows. Its methods
-// are pure.
+// probeRound is the result of Recoverer.probe: which of the members that this
+// member knows have answered, and which have not. Its methods do no I/O and use
+// no other state.
 type probeRound struct {
-	survivors []survivor // the newest log first
-	silent    []string   // sorted
-	gone      []string   // silent too, and already left out by an unfinished recovery
+	survivors []survivor // the members that have answered, newest log first
+	silent    []string   // the IDs of the members that have not answered, sorted
+	gone      []string   // silent members that an unfinished recovery has already left out
 }
 
-// sort orders the survivors in the same way on every member: the newest log
-// first, and among equal logs one that may vote.
+// sort puts the survivors in an order that is the same on every member. The
+// newest log comes first. Among equal logs, survivors that may vote come first,
+// and the ID breaks any remaining tie.
 func (v *probeRound) sort() {
 	slices.Sort(v.silent)
 	slices.SortFunc(v.survivors, func(a, b survivor) int {
@@ -74,8 +79,10 @@ func (v *probeRound) sort() {
 	})
 }
 
-// checkQuorumLost fails if a survivor has a leader, or could be elected. Each goes
-// by its own configuration, which may be stale.
+// checkQuorumLost fails with ErrHasQuorum if no recovery is needed, because a
+// survivor has a leader or could be elected by the other survivors. Each
+// survivor is judged by its own configuration, even though that may be out of
+// date.
 func (v *probeRound) checkQuorumLost() error {
 	for _, s := range v.survivors {
 		if s.leader != "" {
@@ -104,13 +111,15 @@ func errLed(id, leader string) error {
 	return refusal(state.ErrHasQuorum, "%q knows the leader %q", id, leader)
 }
 
-// refusal is an error whose text does not repeat its code.
+// refusal returns an error with the given code and message. Unlike an error
+// that wraps the code, its text does not include the code's own text.
 func refusal(code state.Code, format string, args ...any) error {
 	return &remoteError{code, fmt.Sprintf(format, args...)}
 }
 
-// pickVoters returns at most want voters, sorted. The newest survivor is among
-// them, because it has to lead. The others are spread over the zones.
+// pickVoters chooses at most want survivors as the new voters, and returns
+// their sorted IDs. The survivor with the newest log is always chosen, because
+// it has to become the leader. The other voters are spread over the zones.
 func (v *probeRound) pickVoters(want int) []string {
 	voters, inZone := []string{v.survivors[0].id}, map[string]int{v.survivors[0].zone: 1}
 	left := slices.DeleteFunc(slices.Clone(v.survivors[1:]), func(s survivor) bool { return !s.mayVote })
@@ -124,8 +133,9 @@ func (v *probeRound) pickVoters(want int) []string {
 	return voters
 }
 
-// clock returns the median of the survivors' clocks. Of two it takes the later,
-// because the new zxids must be above the lost ones.
+// clock returns the median of the survivors' wall clocks. With an even number
+// of survivors it takes the later of the two middle values, because the new
+// zxids are derived from this time and must be higher than the lost zxids.
 func (v *probeRound) clock() int64 {
 	var clocks []int64
 	for _, s := range v.survivors {
@@ -135,11 +145,14 @@ func (v *probeRound) clock() int64 {
 	return clocks[len(clocks)/2]
 }
 
-// nextTerm returns the first term of a generation after those of all survivors.
+// nextTerm picks a new generation that is later than the generation of every
+// survivor, and returns its first term.
 //
-// Two sides of a partition that both recover must not pick the same one, or neither
-// would yield. So the members share the numbers out by their rank, and chance is only
-// needed where the sides know different members.
+// If both sides of a partition recover, they must not pick the same generation,
+// or neither side would yield to the other. Each member therefore picks only
+// generations whose remainder, modulo the number of members, equals its
+// position among the sorted member IDs. The random step matters only if the two
+// sides have different lists of members.
 func (v *probeRound) nextTerm(random uint64) uint64 {
 	newest := slices.MaxFunc(v.survivors, func(a, b survivor) int { return cmp.Compare(a.generation, b.generation) })
 	ids := slices.Concat(v.silent, v.gone)

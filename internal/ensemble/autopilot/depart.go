@@ -4,23 +4,24 @@ package autopilot
 
 import "slices"
 
-// minDurableVoters is how many voters an ensemble with disks keeps when it has
-// no more members than that.
+// minDurableVoters is the number of members with disks that keep their votes in
+// a shutdown when no other members remain to take the votes over.
 const minDurableVoters = 3
 
-// Departure is a member that shuts down.
+// Departure describes a member that is shutting down.
 type Departure struct {
 	ID      string
-	Durable bool // it has a disk, so it may come back
+	Durable bool // the member's data outlives its process, so it may come back
 }
 
-// Depart returns the next step that lets a member shut down without costing the
-// ensemble its quorum, or None when the member may go. want is the number of
-// voters to aim for.
+// Depart returns the next change that is needed before a member can shut down
+// without costing the ensemble its quorum. It returns an Action of kind None
+// once the member may stop. want is the desired number of voters.
 //
-// A member cannot know whether it will come back, so it gives up its vote. The
-// last three members with disks keep theirs: they could only hand them to each
-// other, and then a restart would depend on the member that stopped last.
+// A voter normally gives up its vote, because it cannot know whether it will
+// come back. The last three members with disks are an exception and keep their
+// votes. They could only hand the votes to each other, and the ensemble could
+// then not restart without the member that stopped last.
 func Depart(servers []Server, d Departure, want int) Action {
 	i := slices.IndexFunc(servers, func(s Server) bool { return s.ID == d.ID })
 	if i < 0 || !servers[i].Voter {
@@ -39,9 +40,13 @@ func Depart(servers []Server, d Departure, want int) Action {
 	if staying == 0 {
 		return Action{Kind: Wait}
 	}
-	// Voters that do not work go first, because each change needs a quorum.
+	// Some other voters may have to be demoted before the departing member,
+	// starting with those that don't work, because each change needs a quorum.
+	// goFirst selects those voters, in order of priority.
 	var goFirst []func(Server) bool
-	if d.mayKeepVote(servers) { // the ensemble has a vote too many, so a member that has left loses it
+	// The member may keep its vote, but the ensemble has too many voters. Take
+	// the vote from a member that is already gone instead.
+	if d.mayKeepVote(servers) {
 		goFirst = append(goFirst, func(s Server) bool { return s.gone() && !s.works() })
 	}
 	if staying <= (voters-1)/2 {
@@ -57,8 +62,9 @@ func Depart(servers []Server, d Departure, want int) Action {
 	return Action{Demote, d.ID}
 }
 
-// NeedsLeader reports whether a voter that knows no leader should wait for one:
-// whether a leader would find somebody else for its vote.
+// NeedsLeader reports whether a departing voter that knows no leader should
+// wait for one to be elected. It should if a leader could hand its vote to
+// another member.
 func (d Departure) NeedsLeader(servers []Server) bool {
 	remains := func(voter bool) bool {
 		return slices.ContainsFunc(servers, func(s Server) bool { return d.leavesBehind(s) && s.Voter == voter })
@@ -66,28 +72,31 @@ func (d Departure) NeedsLeader(servers []Server) bool {
 	return !d.mayKeepVote(servers) || remains(true) && remains(false)
 }
 
-// CanElect reports whether a majority of the voters answers, and is not stopping.
+// CanElect reports whether a majority of the voters is working and not
+// stopping, and so could elect a leader.
 func CanElect(servers []Server) bool {
 	return 2*count(servers, func(s Server) bool { return s.Voter && s.staying() }) >
 		count(servers, func(s Server) bool { return s.Voter })
 }
 
-// mayKeepVote reports whether too few members remain for the vote to be worth
-// handing over.
+// mayKeepVote reports whether the departing member may keep its vote, because
+// too few members remain for a handover to be useful.
 func (d Departure) mayKeepVote(servers []Server) bool {
 	remaining := count(servers, d.leavesBehind)
 	return remaining == 0 || d.Durable && remaining < minDurableVoters
 }
 
-// leavesBehind reports whether s remains after the departure, and votes or could.
-// Members that are only silent count, since they may be back soon.
+// leavesBehind reports whether s remains in the ensemble after the departure,
+// and either is a voter or could become one. A member that has only recently
+// stopped answering still counts, because it may be back soon.
 func (d Departure) leavesBehind(s Server) bool {
 	return s.ID != d.ID && !s.Stopping && !s.gone() && (s.Voter || !s.Ineligible)
 }
 
-// Substitute picks the observer that is to take the vote of a member that
-// leaves: one in the zone with the fewest voters, and of those the newest. The
-// list must not have the member that leaves. It returns "" if there is none.
+// Substitute returns the ID of the observer that should take over the vote of a
+// departing member, or "" if no observer can be promoted. It picks an observer
+// in the zone with the fewest voters, and among those the one that was added
+// last. servers must not include the departing member.
 func Substitute(servers []Server) (id string) {
 	fewest, voters := 0, votersOf(servers)
 	for _, s := range servers {

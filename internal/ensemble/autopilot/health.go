@@ -8,35 +8,36 @@ import (
 )
 
 const (
-	DemoteAfter = time.Minute      // how long a voter must fail to work before it may lose its vote
-	StableAfter = 10 * time.Second // how long an observer must work before it may get a vote
+	DemoteAfter = time.Minute      // how long a voter must be silent or degraded before it may be demoted
+	StableAfter = 10 * time.Second // how long an observer must be healthy before it may be promoted
 	RemoveAfter = time.Hour        // how long an observer must be silent before it is removed
 
-	// maxGap is the silence that does not interrupt a member's stable time. One
-	// answer may be late, or lost.
+	// maxGap is how long a member may fail to answer without restarting the
+	// count of Server.Stable. It allows for one answer that is late or lost.
 	maxGap = 5 * time.Second
 )
 
-// Report is what a member says of itself in a health poll.
+// Report is what a member reports about itself in a health poll.
 type Report struct {
 	Zone                 string
 	Ineligible, Stopping bool
-	Degraded             bool // it answers, but does not work
+	Degraded             bool // the member answers, but its disk is stalled or it is behind
 }
 
-// Contact is how one member has answered the leader's polls. The zero value is a
-// member that was never polled.
+// Contact is the history of one member's answers to the leader's health polls.
+// The zero value describes a member that has never been polled.
 type Contact struct {
-	Last time.Time // when it has last answered
+	Last time.Time // when the member last answered
 
 	report   Report
-	stable   time.Time // since when it has worked; zero if it does not
-	degraded time.Time // since when it has reported that it is degraded; zero if it is not
+	stable   time.Time // since when the member has been healthy; zero if it is not
+	degraded time.Time // since when the member has reported Degraded; zero if it does not
 }
 
-// Record notes the result of a poll, and describes the member. r is nil if it has
-// not answered. One that has never answered counts as absent from its first poll
-// on. The caller fills in Voter, Leader and CaughtUp.
+// Record adds the result of one health poll to c, and returns the resulting
+// description of the member. r is nil if the member did not answer. A member
+// that has never answered counts as silent since its first poll. The caller
+// must fill in the Voter, Leader and CaughtUp fields of the result.
 func (c *Contact) Record(now time.Time, id string, r *Report) Server {
 	switch {
 	case r == nil:
@@ -44,7 +45,9 @@ func (c *Contact) Record(now time.Time, id string, r *Report) Server {
 		if now.Sub(c.Last) > maxGap {
 			c.stable = time.Time{}
 		}
-	case r.Stopping: // the leader need not wait a minute to know that it is gone
+	// Backdate the last contact, so that a member that is shutting down counts
+	// as gone without the usual wait of DemoteAfter.
+	case r.Stopping:
 		*c = Contact{report: *r, Last: now.Add(-DemoteAfter)}
 	case r.Degraded:
 		*c = Contact{report: *r, Last: now, degraded: cmp.Or(c.degraded, now)}

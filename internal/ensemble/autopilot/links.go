@@ -9,41 +9,46 @@ import (
 )
 
 const (
-	// SlowTrip is the round trip from which a link is slow.
+	// SlowTrip is the round-trip time from which a link counts as slow.
 	SlowTrip = 200 * time.Millisecond
 
-	// tripSamples is how many polls count. Their median ignores one or two late
-	// answers.
+	// tripSamples is the number of polls that a TripHistory remembers. The
+	// median of five samples is not affected by one or two late answers.
 	tripSamples = 5
 )
 
-// Trips has the round trips from one member to those others that it reaches.
+// Trips holds the round-trip times from one member to each member that it can
+// reach, by member ID.
 type Trips map[string]time.Duration
 
-// TripHistory has the round trips of the last polls of one member.
+// TripHistory holds the round-trip times of the latest health polls of one
+// member.
 type TripHistory [tripSamples]time.Duration
 
-// Add takes the round trip of a poll.
+// Add records the round-trip time of a poll, and drops the oldest sample.
 func (h *TripHistory) Add(trip time.Duration) {
 	copy(h[1:], h[:])
 	h[0] = trip
 }
 
-// Median is 0 until there have been three polls.
+// Median returns the median of the recorded round-trip times. It is 0 until
+// three polls have been recorded.
 func (h *TripHistory) Median() time.Duration {
 	sorted := *h
 	slices.Sort(sorted[:])
 	return sorted[tripSamples/2]
 }
 
-// Reaches reports whether a member has answered.
+// Reaches reports whether t has a round-trip time for the member id.
 func (t Trips) Reaches(id string) bool {
 	_, ok := t[id]
 	return ok
 }
 
-// SlowLinks returns the members to blame for the leader's slow round trips. If all
-// of several are slow, that is the leader.
+// SlowLinks returns the members whose links are slow, with their round-trip
+// times, given that t was measured by the leader. If t has several members and
+// all of them are slow, the leader's own link is the likely cause, so SlowLinks
+// returns only the leader.
 func (t Trips) SlowLinks(leader string) Trips {
 	slow := maps.Clone(t)
 	maps.DeleteFunc(slow, func(_ string, trip time.Duration) bool { return trip < SlowTrip })

@@ -4,11 +4,11 @@ package autopilot
 
 import "slices"
 
-// List is the list of members that one of them was started with. Its ids are
-// sorted.
+// List is the list of peers with which one member was started. The IDs in
+// Voters and Observers are sorted.
 type List struct {
 	Voters, Observers []string
-	Dropped           []string // the ids that were on an earlier list of that member, and are not on this one
+	Dropped           []string // IDs that were on an earlier list of the same member, but are not on this one
 }
 
 func (l *List) equal(o *List) bool {
@@ -20,13 +20,23 @@ func has(sorted []string, id string) bool {
 	return ok
 }
 
-// Follow returns the next change that brings the ensemble to the list that its
-// members agree on (D58). lists has those of the members that answer, by id.
+// Follow returns the next change that makes the ensemble match the list of
+// peers on which its members agree (D58). lists has the list of each member
+// that answers, by member ID.
 //
-// It promotes first. Then it demotes those that do not answer, so that the voters that
-// answer keep a quorum. Those with another list come next, so that the list keeps its
-// majority. Among equals the leader comes last. A dropped member observes for as long as it
-// runs. One that was never on a list has joined in another way, and stays.
+// Follow first promotes the observers that the agreed list names as voters. It
+// then demotes the voters that the list no longer names as voters, in this
+// order:
+//
+//  1. Voters that don't answer, so that the voters that do answer keep a
+//     quorum.
+//  2. Voters that have a different list, so that the agreed list keeps its
+//     majority.
+//  3. All other voters.
+//
+// Within each group, the leader is demoted last. A member that was dropped from
+// the list remains an observer for as long as it runs, and is then removed. A
+// member that was never on a list has joined in another way, and is left alone.
 func Follow(servers []Server, lists map[string]*List) Action {
 	want := agreed(servers, lists)
 	if want == nil {
@@ -75,10 +85,11 @@ func Follow(servers []Server, lists map[string]*List) Action {
 	return Action{}
 }
 
-// agreed returns the list that counts, or nil. Every member on that list that
-// answers must have it. Those members must be a majority of the list's voters,
-// and also of the present voters. Otherwise one member that lists only itself
-// would outvote all others.
+// agreed returns the list of peers that the ensemble should follow, or nil if
+// the members don't agree on one. Every member that is named on the list and
+// answers must have that same list. Those members must also be a majority both
+// of the list's voters and of the current voters. Without the last condition, a
+// single member that lists only itself would overrule all others.
 func agreed(servers []Server, lists map[string]*List) *List {
 	voters := len(votersOf(servers))
 	var tried []*List

@@ -2,18 +2,30 @@
 
 package autopilot
 
-// Plan returns the next change that brings the ensemble to want voters that
-// work (D38).
+// Plan returns the next change that moves the ensemble towards having want
+// working voters (D38). It also removes observers that have been silent for
+// RemoveAfter.
 //
-// It demotes a lost voter before it promotes an observer. In the other order the
-// ensemble would stop if the new voter failed at once. If no observer can take
-// over, a single lost voter keeps its vote, because an even number of voters is
-// no better. Of two lost voters both are demoted. A voter that is stopping counts as
-// lost, but it keeps its vote while the others that work are no quorum.
+// # Lost voters
 //
-// It promotes in the zone that has the fewest voters. While all voters answer, a
-// zone that has two more than an observer's gives up one. Then it promotes first,
-// since both members are there. The leader keeps its own vote.
+// A voter is lost if it has been silent or degraded for DemoteAfter. Plan
+// demotes a lost voter before it promotes an observer. In the opposite order,
+// the ensemble would lose its quorum if the new voter failed right after its
+// promotion.
+//
+// If no observer can take over, a single lost voter keeps its vote, because the
+// even number of voters that would remain tolerates no more failures. If two
+// voters are lost, both are demoted. A voter that is stopping counts as lost,
+// but it keeps its vote as long as the other working voters would not form a
+// quorum.
+//
+// # Zones
+//
+// Plan promotes an observer in the zone that has the fewest voters. While all
+// voters are working, it also moves a vote out of any zone that has at least
+// two more voters than an observer's zone. For such a move it promotes first
+// and demotes afterwards, because both members are running. The leader is never
+// demoted to balance the zones.
 func Plan(servers []Server, want int) Action {
 	var lost, crowded, candidate, stale Server
 	voting := votersOf(servers)

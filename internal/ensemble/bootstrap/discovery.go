@@ -10,32 +10,42 @@ import (
 	"time"
 )
 
-// An instance without a list probes the addresses that it discovers (round.go).
-// If it finds an ensemble, it joins. Otherwise the instance that has waited
-// longest bootstraps one (D26).
+// This file has the bootstrap protocol for instances that have no fixed list of
+// members, and only discover addresses (D26). An instance probes those
+// addresses (see round.go). If it finds an ensemble, it joins that ensemble.
+// Otherwise, the instance that has waited longest bootstraps a new one.
 //
-// Each instance endorses one bootstrapper at a time, at first itself. It turns
-// to another only if that one has stepped back or has been silent for Timeout,
-// and then never votes for it. A bootstrapper needs the endorsement of every
-// instance that it discovers, and of as many as are to vote. So two instances
-// cannot both bootstrap if they both discover any third. Nor can they if an
-// endorser of one has found an endorser of the other: see Links.
+// To agree on that instance, each instance endorses one candidate at a time,
+// starting with itself. After it has endorsed another instance, it switches
+// only if that instance withdraws or has been silent for Timeout, and it then
+// never votes for the abandoned instance.
 //
-// An address that does not answer stops the bootstrap, however long that takes.
-// A member may be paused there, and one member can be a whole ensemble.
+// An instance may bootstrap only if every instance that it discovers endorses
+// it, and there are enough endorsers to fill the configured number of voters.
+// Two instances therefore cannot both bootstrap if there is a third instance
+// that both of them discover. They also cannot both bootstrap if an endorser of
+// one has found an endorser of the other (see View.Links).
+//
+// An address that does not answer blocks the bootstrap indefinitely. A paused
+// member may be running at that address, and a single member can be a whole
+// ensemble.
 
-// Endorsement names the instance that another one wants to bootstrap.
+// Endorsement names the instance that should bootstrap the ensemble, in the
+// opinion of the instance that sends the endorsement.
 type Endorsement struct {
-	Ticket  string // see Ticket; "" endorses no instance
-	Addr    string // of the endorsed instance
-	MayVote bool   // the endorsing instance may be a voter
+	Ticket  string // the endorsed instance's ticket (see Ticket); "" if no instance is endorsed
+	Addr    string // the address of the endorsed instance
+	MayVote bool   // the instance that gives the endorsement is allowed to be a voter
 }
 
-// ticketTime is the length of the time at the front of a ticket.
+// ticketTime is the number of hex digits of the timestamp with which a ticket
+// begins.
 const ticketTime = 16
 
-// Ticket is an instance's claim to bootstrap: since when it waits, and its
-// storage id. The lowest ticket wins. One that may not vote sorts last.
+// Ticket returns the string with which an instance competes for the right to
+// bootstrap. It consists of the time at which the instance began to wait and
+// the instance's storage ID. The lowest ticket wins. The ticket of an instance
+// that may not vote sorts after all others.
 func Ticket(since time.Time, storage string, mayVote bool) string {
 	if !mayVote {
 		return "~" + storage
@@ -43,7 +53,7 @@ func Ticket(since time.Time, storage string, mayVote bool) string {
 	return fmt.Sprintf("%0*x%s", ticketTime, since.UnixNano(), storage)
 }
 
-// Storage returns the storage id of the endorsed instance.
+// Storage returns the storage ID of the endorsed instance.
 func (e Endorsement) Storage() string {
 	if storage, ok := strings.CutPrefix(e.Ticket, "~"); ok {
 		return storage
@@ -51,41 +61,45 @@ func (e Endorsement) Storage() string {
 	return e.Ticket[min(len(e.Ticket), ticketTime):]
 }
 
-// Withheld returns an endorsement that leads others to the same instance, but does not count for it.
+// Withheld returns a copy of e that still tells other instances where the
+// endorsed instance is, but does not count as support for that instance's
+// bootstrap.
 func (e Endorsement) Withheld() Endorsement {
 	e.Ticket = withheldTime + e.Storage()
 	return e
 }
 
-// withheldTime stands in for the time of a ticket.
+// withheldTime replaces the timestamp in the ticket of a withheld endorsement.
 const withheldTime = "----------------"
 
-// Instance is what the handshake says of the instance at an address.
+// Instance identifies the instance at an address, as reported in its handshake.
 type Instance struct {
 	ID, Storage, Addr string
 	Incarnation       uint64
-	Cluster           string // "" unless it belongs to an ensemble
+	Cluster           string // the ID of its ensemble; "" if it has none
 }
 
-// Probe is the result of probing one address.
+// Probe is the result of probing one address. In the field comments, "it" is
+// the instance at that address.
 type Probe struct {
 	Addr string
 	Status
 	Report
-	Instance  Instance // known even if it has then refused the connection
+	Instance  Instance // known even if it rejected the connection after the handshake
 	Endorses  Endorsement
-	Duplicate bool // another instance has its id
-	Unproven  bool // it may be of another installation, at a stale address
-	Stranger  bool // and nothing shows that its list leads to this instance
-	Settled   bool // it has had its address for longer than a list can be stale
+	Duplicate bool // another instance has the same ID
+	Unproven  bool // it may belong to another installation, reached through a stale address
+	Stranger  bool // it is Unproven, and nothing shows that it has discovered this instance
+	Settled   bool // it has had its address for longer than a stale lookup result can last
 	Err       error
 
-	Misadvertised string // what is wrong with the address that it advertises; "" if nothing
+	Misadvertised string // what is wrong with the address that it advertises; "" if nothing is
 }
 
 const withholdsText = "waits for an address that only it has found: see its log"
 
-// Obstacle says why the instance keeps the others from bootstrapping.
+// Obstacle returns a message that explains why the probed instance keeps the
+// others from bootstrapping.
 func (p *Probe) Obstacle() string {
 	text := "waiting for a different instance to bootstrap"
 	if p.Duplicate {
@@ -109,17 +123,23 @@ func (p *Probe) endorsesItself() bool {
 	return p.Err == nil && p.Endorses.Ticket != "" && strings.HasSuffix(p.Endorses.Ticket, p.Instance.Storage)
 }
 
-// reportOfOthers returns the report without the address at which the instance was reached.
-// Its endorsers must go on probing there, because the one that it advertises may not work.
+// reportOfOthers returns p.Report with p.Addr removed from Covers. The
+// endorsers of the probed instance skip the addresses in Covers, but they must
+// keep probing the instance at p.Addr, because the address that it advertises
+// may not work.
 func (p *Probe) reportOfOthers() Report {
 	r := p.Report
 	r.Covers = slices.DeleteFunc(slices.Clone(r.Covers), func(addr string) bool { return addr == p.Addr })
 	return r
 }
 
-// Deduplicate keeps one probe for each instance other than self, and marks
-// instances that share an id. It drops a silent address that only an answering
-// instance has named as its own: that instance was reached elsewhere.
+// Deduplicate reduces probes to one probe per instance, drops any probe of
+// self, and sets Duplicate on instances that share an ID.
+//
+// It also drops the probe of a silent address if that address was not
+// discovered, and an instance that answered at another address advertises it.
+// That instance has been reached, so the silent address need not block a
+// bootstrap.
 func Deduplicate(self Instance, probes []Probe, discovered []string) []Probe {
 	ids, announced := map[string]bool{self.ID: true}, map[string]bool{}
 	for i := range probes {
@@ -140,24 +160,26 @@ func Deduplicate(self Instance, probes []Probe, discovered []string) []Probe {
 	})
 }
 
-// View sorts the other instances by their answers.
+// View summarizes one round of probes, by grouping the other instances
+// according to their answers.
 type View struct {
-	Established []string // addresses of members of an ensemble
+	Established []string // the addresses of instances that belong to an ensemble
 	Silent      []*Probe
-	Dissenting  []*Probe    // they endorse another instance or none, share an id, or advertise a wrong address
+	Dissenting  []*Probe    // they endorse another instance or none, share an ID, or advertise a wrong address
 	Agreeing    []Peer      // they endorse the same instance as this one, and may vote
-	Oldest      Endorsement // the lowest ticket of those that endorse themselves
+	Oldest      Endorsement // the lowest ticket among the instances that endorse themselves
 
-	EndorsedAnswers bool // the instance that this one endorses has answered,
-	EndorsedStands  bool // and still endorses itself
+	EndorsedAnswers bool // the instance that this one endorses has answered
+	EndorsedStands  bool // the endorsed instance has answered, and still endorses itself
 
 	OldestReport, EndorsedReport Report
-	Leader                       string // an address, if an established member knows it
+	Leader                       string // the leader's address, if a member in Established knows it
 
 	probes []Probe
 }
 
-// Observe builds the view of an instance that gives this endorsement.
+// Observe builds a View from one round of probes. own is the current
+// endorsement of the instance that has made the probes.
 func Observe(own Endorsement, probes []Probe) (v View) {
 	v.probes = probes
 	for i := range probes {
@@ -185,9 +207,13 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 	return v
 }
 
-// Links reports whether an instance with this endorsement is the only link to another group:
-// it has found an ensemble, a silent address, or an instance that endorses another, where the
-// endorsed one does not probe. It must withhold its endorsement, or both groups could bootstrap.
+// Links reports whether this instance is the only link between its own group of
+// instances and another group. own is this instance's endorsement, and covered
+// has the addresses that the endorsed instance probes.
+//
+// This instance is such a link if, at an address outside covered, it has found
+// an ensemble, no answer, or an instance that endorses a different candidate.
+// It must then withhold its endorsement, or both groups could bootstrap.
 func (v *View) Links(own Endorsement, covered []string) bool {
 	return slices.ContainsFunc(v.probes, func(p Probe) bool {
 		apart := p.Instance.Cluster != "" || p.Endorses.Storage() != own.Storage()
@@ -196,19 +222,22 @@ func (v *View) Links(own Endorsement, covered []string) bool {
 	})
 }
 
-// Step is what an instance does next.
+// Step is the next action of an instance that has no log, as returned by
+// View.Decide.
 type Step int
 
 const (
 	Wait          Step = iota
-	Join               // the ensemble of the established members
-	EndorseOldest      // in place of itself
-	EndorseSelf        // again, with a new ticket
-	Bootstrap          // with the agreeing instances
+	Join               // join the ensemble of the members in View.Established
+	EndorseOldest      // endorse View.Oldest instead of itself
+	EndorseSelf        // endorse itself again, with a new ticket
+	Bootstrap          // bootstrap an ensemble with the instances in View.Agreeing
 )
 
-// Decide returns the next step of an instance. self says that it endorses
-// itself, and timedOut that the endorsed instance has been silent for Timeout.
+// Decide returns the next step for an instance whose current endorsement is
+// own. self is true if the instance endorses itself, and timedOut is true if
+// the endorsed instance has been silent for Timeout. voters is the number of
+// voters that a new ensemble needs.
 func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 	switch {
 	case len(v.Established) > 0:
@@ -225,8 +254,9 @@ func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 	return Wait
 }
 
-// JoinThrough returns a few addresses of established members, the leader's first.
-// The others forward to it.
+// JoinThrough returns up to three addresses to which a join request can be
+// sent. The leader's address comes first, if it is known, because the other
+// members only forward the request to the leader.
 func (v *View) JoinThrough() (addrs []string) {
 	for _, addr := range slices.Concat([]string{v.Leader}, v.Established) {
 		if addr != "" && len(addrs) < 3 && !slices.Contains(addrs, addr) {
@@ -236,11 +266,15 @@ func (v *View) JoinThrough() (addrs []string) {
 	return addrs
 }
 
-// maxObstacles is how many instances a Reason names.
+// maxObstacles is the largest number of instances that View.Reason lists by
+// address.
 const maxObstacles = 10
 
-// Reason says why an instance still waits. The endorsed instance knows best,
-// because it probes all the others, unless an endorser has found more.
+// Reason returns a message that explains why this instance is still waiting. It
+// prefers the reason that the endorsed instance reports, because that instance
+// probes all others. The exception is when the endorsed instance is waiting for
+// a withheld endorsement, which means that an endorser has found an obstacle
+// that only the endorser can describe.
 func (v *View) Reason(voters int) string {
 	if v.EndorsedStands && v.EndorsedReport.Reason != "" && !strings.Contains(v.EndorsedReport.Reason, withholdsText) {
 		return v.EndorsedReport.Reason
@@ -262,7 +296,8 @@ func (v *View) Reason(voters int) string {
 	return why
 }
 
-// Ensembles returns the probes of the members of each ensemble, by its id.
+// Ensembles groups the probes by the ID of the ensemble to which each probed
+// instance belongs. It leaves out instances that have no ensemble.
 func Ensembles(probes []Probe) map[string][]Probe {
 	members := map[string][]Probe{}
 	for _, p := range probes {
@@ -273,8 +308,10 @@ func Ensembles(probes []Probe) map[string][]Probe {
 	return members
 }
 
-// Abandoned reports whether so many first voters lack the log of self that no
-// ensemble can come of it.
+// Abandoned reports whether the bootstrap that gave the instance self its log
+// can no longer succeed. That is the case if so many of the initial voters have
+// no log, or belong to an ensemble without self, that the remaining voters
+// cannot form a quorum.
 func Abandoned(self string, voters []string, probes []Probe) bool {
 	lacking := 0
 	for _, p := range probes {
@@ -286,8 +323,10 @@ func Abandoned(self string, voters []string, probes []Probe) bool {
 	return lacking > (len(voters)-1)/2
 }
 
-// Largest returns the ensemble with the most members. It breaks a tie by the ids,
-// so that both sides pick the same. reported has what some say of their own size.
+// Largest returns the ID of the ensemble with the most members. The size of an
+// ensemble is the number of its addresses in members, or the size that it has
+// reported for itself if that is larger. A tie goes to the lowest ID, so that
+// both sides of a split brain pick the same ensemble.
 func Largest(members map[string][]string, reported map[string]int) (largest string) {
 	size := func(id string) int { return max(len(members[id]), reported[id]) }
 	for id := range members {

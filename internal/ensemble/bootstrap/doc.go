@@ -1,14 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bootstrap decides whether an instance without a log waits, joins an
-// ensemble, or bootstraps one. To bootstrap is to write the first entry of the
-// log, the configuration. The functions here are pure: the caller probes the
-// others, asks for a decision, and acts on it.
+// Package bootstrap decides whether an instance that has no log should wait,
+// join an existing ensemble, or bootstrap a new one. To bootstrap is to write
+// the first entry of the log, which lists the initial members. The functions in
+// this package are pure: the caller probes the other instances, asks for a
+// decision, and acts on it.
 //
-// Invariant: instances that can see each other bootstrap one ensemble.
+// Invariant: instances that can reach each other bootstrap only one ensemble.
 //
-// There are two protocols, and members of earlier releases speak both. peers.go
-// is for a fixed list of first members, and discovery.go for instances that know
-// only addresses. met.go holds for both. So does evidence.go, which tells an
-// instance of this installation from a stranger.
+// There are two protocols, both of which members of earlier releases also
+// speak:
+//
+//   - peers.go is for instances that have a fixed list of the initial members.
+//   - discovery.go and round.go are for instances that only discover addresses.
+//
+// Two more files apply to both protocols. met.go keeps an instance that has
+// seen an ensemble from bootstrapping another. evidence.go decides whether a
+// peer belongs to this installation, or is a stranger that was reached through
+// a stale address.
 package bootstrap

@@ -7,21 +7,25 @@ import (
 	"strings"
 )
 
-// An instance that has met an ensemble knows that there is data. That stays true
-// when the ensemble falls silent, or is no longer discovered: its members may only
-// be restarting. So the instance neither bootstraps nor lets others count on it,
-// until all members of that ensemble say at once that they have no data.
+// Once an instance has seen an ensemble, it knows that data exists. That
+// remains true if the ensemble stops answering or is no longer discovered,
+// because its members may only be restarting. Such an instance therefore does
+// not bootstrap, and does not count towards the bootstrap of other instances,
+// until all members of that ensemble report in the same round of probes that
+// they have no data.
 
-// waitsSuffix is added to Status.Members by an instance that has met an ensemble.
-// Earlier releases take it for another list, and so do not bootstrap either.
+// waitsSuffix is appended to Status.Members by an instance that has seen an
+// ensemble. To earlier releases, the result looks like a different list of
+// peers, so they don't bootstrap either.
 const waitsSuffix = " (has met an ensemble)"
 
-// Waiting returns the status of an instance without a log that has met an ensemble.
+// Waiting returns the Status that an instance reports if it has no log, but has
+// seen an ensemble and is waiting for it.
 func Waiting(peers []Peer) Status {
 	return Status{Members: List(peers) + waitsSuffix, Peers: List(peers)}
 }
 
-// ids returns the ids in Members.
+// ids returns the member IDs in s.Members.
 func (s Status) ids() []string {
 	if s.Members == "" {
 		return nil
@@ -29,8 +33,10 @@ func (s Status) ids() []string {
 	return strings.Split(strings.ReplaceAll(s.Members, observerSuffix, ""), ", ")
 }
 
-// Met returns the sorted ids of the members that may have an ensemble's data. before
-// is its last result, and answers are those of one round, by id.
+// Met returns the sorted IDs of the members of all ensembles that this instance
+// has seen. It returns nil once all of those members answer in the same round
+// that they have no data. before is the previous result of Met, and answers has
+// the statuses from one round of probes, by member ID.
 func Met(before []string, answers map[string]Status) []string {
 	met := slices.Clone(before)
 	for id, s := range answers {
@@ -49,9 +55,12 @@ func Met(before []string, answers map[string]Status) []string {
 	return slices.Compact(met)
 }
 
-// Answers returns what probes have found, for Met. A log that names no ensemble yet
-// has no data, and its bootstrap may still be aborted. A handshake that names one
-// counts without a response, which a member does not give while it starts.
+// Answers converts probes into the statuses that Met takes, by member ID.
+//
+// An instance whose log has no ensemble ID yet counts as having no data,
+// because its bootstrap may still be aborted. An instance whose handshake names
+// an ensemble counts as having data even if it did not answer the probe,
+// because a member answers no calls while it is starting.
 func Answers(probes []Probe) map[string]Status {
 	answers := map[string]Status{}
 	for _, p := range probes {

@@ -8,21 +8,25 @@ import (
 	"time"
 )
 
-// The voters of a fixed list bootstrap when each of them has answered that it
-// has no log, and was given the same list. A silent voter may have a log with
-// acknowledged writes, so the others wait for it. Only a majority of the list
-// goes ahead after Timeout: without them, no ensemble of this list can have
-// acknowledged anything.
+// This file has the bootstrap protocol for a fixed list of peers. The voters on
+// the list bootstrap once each of them has answered that it has no log and was
+// given the same list.
 //
-// The first entry is the same for all members with the same list. So it does not
-// matter which of them writes it, or how often. The first leader gives the
-// ensemble its id.
+// A voter that does not answer may have a log with acknowledged writes, so the
+// others wait for it. After Timeout they go ahead without it, but only if they
+// are a majority of the listed voters. That is safe because no ensemble with
+// this list can have acknowledged a write without at least one of them.
+//
+// All members with the same list write an identical first entry, so it does not
+// matter which of them writes it, or how many do. The ensemble gets its ID
+// later, from its first leader.
 
-// Timeout is how long a majority of a fixed list waits for the others, and how
-// long an instance waits for a silent bootstrapper.
+// Timeout is how long a majority of the voters on a fixed list waits for the
+// remaining voters before it bootstraps without them. With discovery, it is how
+// long an instance keeps endorsing an instance that does not answer.
 const Timeout = 10 * time.Second
 
-// Peer is a member's id and address.
+// Peer is a member's ID and address, and says whether the member is a voter.
 type Peer struct {
 	ID, Addr string
 	Voter    bool
@@ -30,23 +34,26 @@ type Peer struct {
 
 // Status is an instance's answer to a probe.
 type Status struct {
-	LastIndex uint64 // 0 is no log, and 1 nothing but the first entry
-	Members   string // the List of its configuration, or else of its Peers
-	Peers     string // the List of its Peers; earlier releases leave it out
+	LastIndex uint64 // 0 if the instance has no log, and 1 if it has only the first entry
+	Members   string // its configuration, or its Peers if it has no log, formatted by List
+	Peers     string // its Peers, formatted by List; earlier releases don't send this field
 }
 
 const observerSuffix = " (observer)"
 
-// Alone reports whether Members has only one.
+// Alone reports whether s.Members names exactly one member.
 func (s Status) Alone() bool { return len(s.ids()) == 1 }
 
-// Blocks reports whether the instance keeps the voters of a List from bootstrapping.
+// Blocks reports whether the instance with this status prevents a bootstrap
+// with the given list, which is a result of List. It does so if it already
+// belongs to an ensemble, or reports a different list.
 func (s Status) Blocks(list string) bool {
 	return s.LastIndex > 1 || s.Members != "" && s.Members != list
 }
 
-// List names members the way instances compare them. It leaves out addresses,
-// which can be spelled in several ways.
+// List formats peers as a canonical string, which instances compare to check
+// that they were given the same list. The string leaves out the addresses,
+// because the same address can be written in several ways.
 func List(peers []Peer) string {
 	names := make([]string, 0, len(peers))
 	for _, p := range peers {
@@ -60,9 +67,12 @@ func List(peers []Peer) string {
 	return strings.Join(names, ", ")
 }
 
-// ToProbe returns whom self probes after it has waited for so long. A voter probes
-// all. An observer never bootstraps, and only looks for an ensemble. So it probes the
-// voters, and Few observers, which are other ones in each second.
+// ToProbe returns the peers that the instance self should probe, given how long
+// it has been waiting. A voter probes all peers.
+//
+// An observer never bootstraps, and only needs to find an existing ensemble. It
+// therefore probes all voters but at most Few observers, and moves on to other
+// observers every second.
 func ToProbe(peers []Peer, self string, waited time.Duration) []Peer {
 	voters := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return !p.Voter })
 	observers := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool { return p.Voter })
@@ -76,16 +86,18 @@ func ToProbe(peers []Peer, self string, waited time.Duration) []Peer {
 	return voters
 }
 
-// Tally sorts the members of a fixed list by their answers.
+// Tally summarizes one round of probes, by grouping the members of a fixed list
+// according to their answers.
 type Tally struct {
-	Present, Silent []string // voters that have answered, and those that have not
+	Present, Silent []string // the voters that have answered, and those that have not
 	Established     []string // members that belong to an ensemble
-	Inviting        int      // how many of those have the same list, as Peers or as members
-	Waiting         []string // members without a log that have met an ensemble
-	Differing       []string // members that were given another list, with that list
+	Inviting        int      // how many of Established have our list, as their Peers or as their members
+	Waiting         []string // members that have no log, but have seen an ensemble
+	Differing       []string // members that were given a different list, each followed by that list
 }
 
-// Count tallies the answers, which are by id.
+// Count builds the Tally for peers from their answers, which are keyed by
+// member ID.
 func Count(peers []Peer, answers map[string]Status) (t Tally) {
 	list := List(peers)
 	for _, p := range peers {
@@ -109,12 +121,14 @@ func Count(peers []Peer, answers map[string]Status) (t Tally) {
 	return t
 }
 
-// MayBootstrap reports whether the voters are to bootstrap. timedOut says that
-// the same ones have been present for Timeout, with nothing in their way.
+// MayBootstrap reports whether the voters should bootstrap now. timedOut is
+// true if the same voters have been present for Timeout, and no answer has
+// blocked the bootstrap during that time.
 func (t *Tally) MayBootstrap(timedOut bool) bool {
 	enough := len(t.Silent) == 0 || timedOut && len(t.Present) > len(t.Silent)
 	return enough && !t.Blocked()
 }
 
-// Blocked reports whether an answer forbids a bootstrap.
+// Blocked reports whether any answer rules out a bootstrap: a member belongs to
+// an ensemble, has seen one, or was given a different list.
 func (t *Tally) Blocked() bool { return len(t.Established)+len(t.Waiting)+len(t.Differing) > 0 }

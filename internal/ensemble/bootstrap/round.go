@@ -4,55 +4,66 @@ package bootstrap
 
 import "slices"
 
-// If all instances probed each other, a fleet would spend its processors on
-// handshakes. So an instance probes in waves, and leaves an address to the
-// instance that it endorses if that one probes it anyway.
+// This file limits the number of probes during discovery. If every instance
+// probed every other, a large fleet would spend its CPU time on handshakes. An
+// instance therefore probes in batches of growing size, called waves, and skips
+// the addresses that the instance that it endorses probes anyway.
 //
-// That loses nothing. The endorsed instance finds an ensemble at that address
-// as well, and cannot bootstrap without an endorsement from there. An instance
-// that is to bootstrap endorses no other, and so leaves out no address.
+// Skipping those addresses is safe. The endorsed instance would find any
+// ensemble at such an address too, and it cannot bootstrap without an
+// endorsement from the instance there. The instance that bootstraps endorses
+// only itself, and so skips no address.
 
 const (
-	// Few is how many addresses are simply all probed.
+	// Few is the largest number of addresses that are all probed together, in a
+	// single wave.
 	Few = 4
 
-	// Among more, the first wave is small, since most instances find an older one
-	// in it. The waves grow fast, since a silent address delays each.
+	// With more than Few addresses, the first wave has firstWave addresses, and
+	// each further wave is waveGrowth times as large. The first wave is small
+	// because most instances already find an older instance to endorse in it.
+	// The waves grow quickly because one silent address delays its whole wave.
 	firstWave, waveGrowth = 2, 4
 )
 
-// Report is what an instance says to spare its caller some probes. Earlier
-// releases send no report, so their callers probe every address themselves.
+// Report is the part of the answer to a probe that lets the caller skip some of
+// its own probes. Earlier releases send no report, so an instance that probes
+// them probes every address itself.
 type Report struct {
-	// An instance that endorses itself sets these.
-	Covers []string // the addresses of its present round
-	Reason string   // why it waits
+	// These fields are set by an instance that endorses itself.
+	Covers []string // the addresses that it probes in its current round
+	Reason string   // why it is still waiting
 
-	// A member of an ensemble sets these.
-	Ensemble string // its id, which a handshake may be too old to have
-	Prevails bool   // its ensemble has met no larger one
+	// These fields are set by a member of an ensemble.
+	Ensemble string // the ensemble's ID, which is missing from a handshake made before the member had it
+	Prevails bool   // the ensemble has not found a larger ensemble in a split brain
 	Leader   string // the leader's address, or ""
 }
 
-// A Round decides which addresses an instance without a log probes.
+// A Round decides which addresses an instance without a log probes in one round
+// of discovery. The caller probes each wave that Next returns, until Next
+// returns no more addresses.
 type Round struct {
 	Own  Endorsement
-	Self bool // it endorses itself
+	Self bool // this instance endorses itself
 
-	// Pending has the addresses that are left, that of the likeliest
-	// bootstrapper first. The order of the others should differ between instances.
+	// Pending has the addresses that have not been probed yet, starting with
+	// the address of the instance that is most likely to bootstrap. The
+	// remaining addresses should be in a different order on each instance.
 	Pending []string
 
-	// Covered is what the endorsed instance has last reported. It counts while
-	// that one is silent, because otherwise all its endorsers would probe each
-	// other at once.
+	// Covered has the addresses that the endorsed instance last reported that
+	// it probes. They are skipped even while that instance does not answer,
+	// because otherwise all of its endorsers would start to probe each other at
+	// the same time.
 	Covered []string
 
-	size int // of the last wave
+	size int // the size of the last wave
 }
 
-// Next returns the next wave, given all probes so far. It is empty when the
-// instance knows enough.
+// Next returns the addresses to probe in the next wave, given the results of
+// all probes of this round so far. It returns no addresses once the instance
+// knows enough to decide on its next step.
 func (r *Round) Next(probes []Probe) []string {
 	if r.size == 0 {
 		r.size = firstWave
@@ -62,7 +73,8 @@ func (r *Round) Next(probes []Probe) []string {
 		return r.take()
 	}
 	for _, members := range Ensembles(probes) {
-		// A single unproven member may be a stranger at a stale address.
+		// Don't end the round because of a single unproven member, which may
+		// belong to another installation.
 		trusted := len(members) > 1 || !members[0].Unproven
 		if trusted && slices.ContainsFunc(members, func(p Probe) bool { return p.Prevails }) {
 			return nil
@@ -72,9 +84,9 @@ func (r *Round) Next(probes []Probe) []string {
 		return leads
 	}
 	switch v := Observe(r.Own, probes); {
-	case len(v.Established) > 0: // no address is left out, because there may be a second ensemble
+	case len(v.Established) > 0: // skip no address, because there may be a second ensemble
 	case !r.Self && v.EndorsedAnswers && !v.EndorsedStands:
-		return nil // the endorsed instance has stepped back, so this one chooses again
+		return nil // the endorsed instance has withdrawn, so this instance must choose again
 	case !r.Self && v.EndorsedAnswers:
 		r.leaveOut(v.EndorsedReport.Covers)
 	case !r.Self:
@@ -92,8 +104,9 @@ func (r *Round) take() (wave []string) {
 	return wave
 }
 
-// takeLeads returns the pending addresses where others have found an older
-// instance, or an ensemble.
+// takeLeads removes from r.Pending, and returns, the addresses that other
+// instances have pointed to: the address of an ensemble's leader, or of an
+// endorsed instance that has waited longer than our own candidate.
 func (r *Round) takeLeads(probes []Probe) (leads []string) {
 	for _, p := range probes {
 		lead := p.Leader

@@ -17,10 +17,12 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// applier is raft's state machine. It decodes committed entries, has the Machine
-// apply them, and hands the outcomes to their callers. It runs on raft's goroutine.
+// applier implements raft's FSM interface. It decodes committed entries, has
+// the Machine apply them, and delivers the outcomes to the callers that wait
+// for them. It runs on raft's goroutine.
 //
-// Invariant: it never panics, and after its first error it changes nothing.
+// Invariant: the applier never panics, and after its first error it no longer
+// changes the state.
 type applier struct {
 	node      *node
 	peers     *peers
@@ -31,10 +33,10 @@ type applier struct {
 	onConfig  func([]state.Server)
 	onEpoch   func(term uint64)
 
-	onRecovery func(r *state.Recovery, index uint64) // runs before the state applies r
+	onRecovery func(r *state.Recovery, index uint64) // called before the state applies r
 
 	failed error
-	unsent *raft.Log // the newest committed entry, until the others have its commit notice
+	unsent *raft.Log // the latest committed entry; nil once its commit notice has been sent
 }
 
 // Apply is never called, because raft prefers ApplyBatch.
@@ -63,10 +65,13 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 	return make([]any, len(logs))
 }
 
-// sendCommitNotice has the leader tell the others what is committed, before any
-// caller gets an outcome (D13). The origin of the batch comes last, so that its
-// callers find their writes on other members too. The notice names the term that
-// this member has won, so it stays true if leadership is lost meanwhile.
+// sendCommitNotice tells the other members how far the log is committed, if
+// this member is the leader. It runs before any caller gets its outcome (D13).
+// The member that sent the batch, origin, is notified last, so that its callers
+// also find their writes when they read on other members.
+//
+// The notice carries the term that this member won, so it remains true even if
+// the member has lost the leadership in the meantime.
 func (a *applier) sendCommitNotice(origin string) {
 	last, l := a.unsent, a.node.leadership.Load()
 	a.unsent = nil
@@ -160,8 +165,8 @@ func (a *applier) applyBatch(data []byte, stamp state.Stamp) error {
 		}
 		a.sendCommitNotice(f.Origin)
 		if w.Own {
-			// This member has applied its own batch, so it has every write that
-			// was acknowledged before it sent that.
+			// Having applied its own batch, this member also has every write
+			// that was acknowledged before it sent the batch.
 			a.reads.markCurrent()
 			a.writes.proposer.Applied(f.Number, first, w.Outcomes[first:], w.Gone, w.Over)
 		} else if own {
@@ -172,7 +177,8 @@ func (a *applier) applyBatch(data []byte, stamp state.Stamp) error {
 	return nil
 }
 
-// Snapshot freezes the state. Raft writes it later, while entries are applied.
+// Snapshot captures the current state. Raft writes the snapshot to the store
+// later, while further entries are being applied.
 func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	if a.failed != nil {
 		return nil, a.failed
@@ -180,13 +186,15 @@ func (a *applier) Snapshot() (raft.FSMSnapshot, error) {
 	return a.snapshots.freeze()
 }
 
-// Restore replaces the state by a snapshot. It builds and checks the new state
-// first, so after an error the old one stays, and the member stops. Callers whose
-// batches are in the snapshot get their outcomes from it.
+// Restore replaces the state with a snapshot. If the snapshot includes batches
+// that this member sent, their callers get their outcomes from the snapshot.
+//
+// Restore builds and checks the new state before it installs it. If that fails,
+// the old state remains in place, and the member stops.
 func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	defer rc.Close()
 	if a.failed != nil {
-		return a.failed // without this check, raft would go on with an older snapshot
+		return a.failed // otherwise raft would continue with an older snapshot
 	}
 	n := a.node
 	defer func() {
@@ -198,8 +206,9 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 			n.life.fail(err)
 		}
 	}()
-	// With the old state and the new one, the member now needs the most memory. The
-	// cache may be full of entries that the snapshot makes needless.
+	// Memory use peaks now, because the member holds both the old and the new
+	// state. Make room by evicting the cached log entries that the snapshot
+	// covers, which may fill the whole cache.
 	raftstore.Retention{Store: n.store.Store}.Uncache(n.store.Covered())
 	st, err := readSnapshot(rc)
 	if err != nil {
@@ -214,8 +223,9 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 	a.snapshots.peak.Store(st.Memory())
 	n.machine.Replace(st)
 	wait.Signal(a.snapshots.applied)
-	// The snapshot may hold a newer configuration, and raft would reject a
-	// change that names the index of the old one.
+	// Forget the index of the last applied configuration. The snapshot may
+	// contain a newer configuration, and raft would reject a membership change
+	// that refers to the old index.
 	n.config.Store(nil)
 	for _, k := range kept {
 		a.reads.markCurrent()

@@ -9,10 +9,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// clock makes the leader's timestamps. It is a timeline with a lock and a
-// monotonic clock (D19).
+// clock produces the timestamps that the leader adds to log entries (D19). The
+// logic is in [timeline], to which clock adds a lock and a monotonic time
+// source.
 //
-// Invariant: timestamps never go back.
+// Invariant: timestamps never decrease.
 type clock struct {
 	began time.Time
 
@@ -20,32 +21,37 @@ type clock struct {
 	line timeline
 }
 
-// newClock begins at a full millisecond of the wall clock. Otherwise a timestamp could
-// be reached before the wall clock has reached it.
+// newClock returns a clock whose origin is aligned with a whole millisecond of
+// the wall clock. Otherwise the timestamps could advance to the next
+// millisecond before the wall clock does.
 func newClock() *clock {
 	now := time.Now()
 	return &clock{began: now.Add(-time.Duration(now.Nanosecond()) % time.Millisecond)}
 }
 
-// with calls fn under the lock, with the monotonic time in milliseconds.
+// with calls fn while holding the lock, and passes it the monotonic time in
+// milliseconds.
 func (c *clock) with(fn func(line *timeline, now int64)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fn(&c.line, time.Since(c.began).Milliseconds())
 }
 
-// begin starts the time of a leadership at the newest timestamp of the log.
+// begin resets the clock for a new leadership, so that it continues from
+// newest, the latest timestamp in the log.
 func (c *clock) begin(newest int64) {
 	c.with(func(line *timeline, now int64) { *line = timeline{since: now, stamp: newest, first: newest} })
 }
 
-// raise keeps later timestamps at or above one that was found in the log.
+// raise makes sure that all future timestamps are at least newest, a timestamp
+// that was found in the log.
 func (c *clock) raise(newest int64) {
 	c.with(func(line *timeline, now int64) { line.raise(now, newest) })
 }
 
-// steer moves the timestamps towards the voters' clocks, and reports whether they
-// have jumped.
+// steer moves the timestamps towards goal, the median of the voters' clocks,
+// and reports whether they jumped forward. fastest is the time on the voter's
+// clock that is furthest ahead.
 func (c *clock) steer(goal, fastest int64) (jumped bool) {
 	c.with(func(line *timeline, now int64) {
 		line.spread = fastest - goal
@@ -54,18 +60,20 @@ func (c *clock) steer(goal, fastest int64) (jumped bool) {
 	return jumped
 }
 
-// resume is timeline.resume as of now.
+// resume calls timeline.resume with the current time.
 func (c *clock) resume(goal, ahead, witnessed int64) {
 	c.with(func(line *timeline, now int64) { line.resume(now, goal, ahead, witnessed) })
 }
 
-// restored keeps the time since a backup was taken from aging its znodes.
+// restored adjusts the clock after a restore, so that the time since the backup
+// was taken does not count towards the age of its znodes.
 func (c *clock) restored(taken, newest int64) {
 	c.with(func(line *timeline, now int64) { line.restore(now, taken, newest) })
 }
 
-// stamp returns the times for an entry that is proposed now. applied is the state's
-// timestamp.
+// stamp returns a Stamp with the time fields for an entry that is proposed now.
+// applied is the latest timestamp that the state has applied. The Stamp
+// includes the clock's latest jump until the state has passed that jump.
 func (c *clock) stamp(applied int64) (stamp state.Stamp) {
 	c.with(func(line *timeline, now int64) {
 		stamp.Now, stamp.Ahead = line.at(now), line.ahead(now)
@@ -79,8 +87,9 @@ func (c *clock) stamp(applied int64) (stamp state.Stamp) {
 	return stamp
 }
 
-// effectiveNow returns timeline.effectiveNow as of now, for use without the
-// lock.
+// effectiveNow returns a function that computes timeline.effectiveNow for the
+// moment of this call. The function works on a copy of the timeline, so it
+// needs no lock.
 func (c *clock) effectiveNow(past state.ClockSteps) (of func(mtime int64) int64) {
 	c.with(func(line *timeline, now int64) {
 		copied := *line

@@ -10,24 +10,33 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Idle time ages a TTL znode and downtime does not (DM-82), but the log cannot tell
-// them apart, because an idle ensemble appends nothing. So each voter keeps a marker.
-// A lost marker only makes znodes late, so unlike others it stops no member.
+// Time in which the ensemble is idle counts towards the age of a TTL znode,
+// whereas time in which the ensemble is down does not (DM-82). The log cannot
+// tell the two apart, because an idle ensemble appends nothing. Each voter
+// therefore records the idle time in a marker, which is a value stored outside
+// the log.
+//
+// If this marker is lost, znodes merely expire late. Unlike with other markers,
+// a failure to read or write it does not stop the member.
 
 const (
 	idleMarker = "idle"
 
-	// idleMarkerEvery is how much idle time a crash of all voters may lose.
+	// idleMarkerEvery is how often the marker is written, and therefore how
+	// much idle time can be lost if all voters crash.
 	idleMarkerEvery = time.Minute
 )
 
-// idleTime says how far a member had counted on from the newest timestamp, and when.
+// idleTime is a member's record of how long the ensemble has been idle. newest
+// is the latest timestamp in the log, and counted is that timestamp plus the
+// idle time, as of the moment at.
 type idleTime struct {
 	newest, counted int64
 	at              time.Time
 }
 
-// loadIdleTime returns the count of the last run, to be continued from started.
+// loadIdleTime returns the idle time that the member recorded before it was
+// restarted. Counting resumes at the time started.
 func (n *node) loadIdleTime(started time.Time) *idleTime {
 	newest := n.newestStamp()
 	counted := newest
@@ -37,8 +46,9 @@ func (n *node) loadIdleTime(started time.Time) *idleTime {
 	return &idleTime{newest, counted, started}
 }
 
-// countedStamp is presentStamp with the idle time from before a restart, and the wait
-// for an election since then.
+// countedStamp is like presentStamp, but also includes the idle time from
+// before this member's restart, and the time that the member has waited for an
+// election since then.
 func (n *node) countedStamp() int64 {
 	if idle := n.idleAtStart.Load(); idle != nil && idle.newest != 0 && idle.newest >= n.appliedStamp() {
 		return idle.counted + time.Since(idle.at).Milliseconds()
@@ -46,7 +56,9 @@ func (n *node) countedStamp() int64 {
 	return n.presentStamp()
 }
 
-// keepIdleMarker keeps the marker until the member stops, and then writes it once more.
+// keepIdleMarker periodically stores the idle time, and does so one last time
+// when the member stops. Only voters store it, and only while there are TTL
+// znodes.
 func (n *node) keepIdleMarker() {
 	for running := !n.store.InMemory; running; {
 		running = wait.Sleep(n.life.ctx, idleMarkerEvery)

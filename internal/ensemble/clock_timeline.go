@@ -4,57 +4,69 @@ package ensemble
 
 import "slices"
 
-// timeline steers a leader's timestamps towards the voters' clocks (D19). It is
-// pure: the caller passes in a monotonic time, with any origin. All is in
-// milliseconds.
+// timeline computes a leader's timestamps, and steers them towards the voters'
+// clocks (D19). It reads no clock itself: the caller passes in a monotonic
+// time, whose origin does not matter. All values are in milliseconds.
 //
-// Invariant: timestamps never go back. If they are behind the clocks they jump
-// ahead. If they are ahead they run a thousandth slower until the clocks have
-// caught up. Until a quorum of clocks is known they continue from the last
-// timestamp of the log.
+// Invariant: timestamps never decrease. They follow the voters' clocks like
+// this:
+//
+//   - Timestamps that are behind the clocks jump forward.
+//   - Timestamps that are ahead run 0.1% slower until the clocks have caught
+//     up.
+//   - Until the clocks of a quorum are known, the timestamps continue from the
+//     last timestamp in the log.
 type timeline struct {
 	since int64 // the monotonic time at which stamp and goal were true
 	stamp int64
-	goal  int64 // the voters' time
+	goal  int64 // the median of the voters' clocks
 	known bool  // whether goal is set
 
-	spread int64 // how far the voters' fastest clock is ahead of goal
+	spread int64 // how far the fastest voter's clock is ahead of goal
 
-	first int64 // the timestamp from which gaps has the jumps; the state has earlier ones
-	gaps  []gap // of this leadership
-	last  gap   // the newest of them, for the state
-	seen  bool  // whether last has happened after the clocks were known
+	first int64 // gaps lists the jumps since this timestamp; the state records earlier jumps
+	gaps  []gap // the jumps during this leadership
+	last  gap   // the latest jump, which stamps pass on to the state
+	seen  bool  // whether the latest jump happened after the voters' clocks were known
 
-	// A leader that inherits timestamps from the future may not know when they
-	// jumped. Znodes with an mtime before suspect may predate that jump.
+	// A new leader may inherit timestamps that are ahead of the voters' clocks,
+	// without knowing when they jumped ahead. Znodes whose mtime is less than
+	// suspect may have been written before that jump. suspect is 0 if there is
+	// no such jump.
 	suspect int64
 }
 
-// gap is a jump of the timestamps. It does not count towards the age of a
-// znode.
+// gap is a forward jump of the timestamps. The skipped time does not count
+// towards the age of a znode.
 type gap struct{ from, by int64 }
 
-// pastGaps are those of earlier leaderships, as in state.ClockSteps.
+// pastGaps describes the jumps of the timestamps under earlier leaders.
+// state.ClockSteps implements it.
 type pastGaps interface {
 	VoidBetween(from, to int64) int64
 	Explain(since, ahead int64) bool
 }
 
 const (
-	// gapMillis is the smallest gap. A shorter jump only corrects drift.
+	// gapMillis is the threshold above which a jump is recorded as a gap. A
+	// shorter jump only corrects clock drift.
 	gapMillis = 1000
 
-	// gapsKept bounds the list. The two oldest gaps merge, at the later position.
+	// gapsKept limits the length of timeline.gaps. Beyond the limit, the two
+	// oldest gaps are merged into one, at the position of the later gap.
 	gapsKept = 32
 
-	// slewEvery is how often timestamps that are ahead lose a millisecond. All
-	// delays, TTLs and rates are measured in them, so they must not slow down much.
+	// slewEvery sets how much timestamps slow down while they are ahead of the
+	// voters' clocks: they lose one millisecond in every slewEvery
+	// milliseconds. The slowdown must be small, because all delays, TTLs and
+	// rates are measured with these timestamps.
 	slewEvery = 1000
 )
 
-// median returns the median of the voters' clocks, the earlier of two, if more
-// than half of them are known: a single fast clock cannot move it, and a slow
-// one can only hold it back.
+// median returns the median of the voters' clocks, or the earlier of the two
+// middle values if their number is even. ok is false unless the clocks of more
+// than half of the voters are known. A single fast clock therefore cannot move
+// the result forward, and a slow clock can only hold it back.
 func median(clocks []int64, voters int) (goal int64, ok bool) {
 	if len(clocks) <= voters/2 {
 		return 0, false
@@ -63,7 +75,8 @@ func median(clocks []int64, voters int) (goal int64, ok bool) {
 	return clocks[(len(clocks)-1)/2], true
 }
 
-// at returns the timestamp of what is written now.
+// at returns the timestamp for an entry that is written at the monotonic time
+// now.
 func (t *timeline) at(now int64) int64 {
 	passed := now - t.since
 	if !t.known {
@@ -73,8 +86,8 @@ func (t *timeline) at(now int64) int64 {
 	return max(t.stamp+passed-lost, t.goal+passed)
 }
 
-// steer takes the voters' present time as the goal. It reports whether the
-// timestamps have jumped.
+// steer sets the goal, which is the current time on the voters' clocks. It
+// reports whether the timestamps jumped forward as a result.
 func (t *timeline) steer(now, goal int64) (jumped bool) {
 	t.raise(now, 0)
 	t.skip(t.stamp, goal)
@@ -87,11 +100,15 @@ func (t *timeline) steer(now, goal int64) (jumped bool) {
 	return goal-t.stamp > gapMillis
 }
 
-// resume adds the time without a leader, which steer misses if the timestamps were
-// ahead of the clocks. witnessed is the latest time that a voter has counted up to.
+// resume advances a new leader's timestamps by the time for which the ensemble
+// had no leader. steer does not add that time if the timestamps were ahead of
+// the voters' clocks. ahead is by how much they were ahead, and witnessed is
+// the latest timestamp that any voter has counted up to by itself.
 //
-// Beyond that only the clocks can tell. If they have made up much of the difference,
-// they may have been behind and be correct now, so the difference is not kept.
+// For the time after witnessed, the only evidence is the voters' clocks, so
+// resume restores the old lead over those clocks. It does not do so if the
+// clocks have made up half of that lead or more, because they may then have
+// been slow before and be correct now.
 func (t *timeline) resume(now, goal, ahead, witnessed int64) {
 	t.raise(now, min(witnessed, goal+ahead))
 	if goal+ahead-t.stamp < ahead/2 {
@@ -100,8 +117,8 @@ func (t *timeline) resume(now, goal, ahead, witnessed int64) {
 	}
 }
 
-// ahead returns how far the timestamps are ahead of every voter's clock, or 0 if that
-// is only drift.
+// ahead returns how far the timestamps are ahead of the fastest voter's clock.
+// It returns 0 if the difference is small enough to be drift.
 func (t *timeline) ahead(now int64) int64 {
 	if by := t.at(now) - (t.goal + t.spread + now - t.since); t.known && by > gapMillis {
 		return by
@@ -109,29 +126,30 @@ func (t *timeline) ahead(now int64) int64 {
 	return 0
 }
 
-// restore continues with the znodes of a backup, which keep the age that they had
-// when it was taken.
+// restore adjusts the timeline after a backup has been restored, so that the
+// backup's znodes keep the age that they had when the backup was taken.
 func (t *timeline) restore(now, taken, newest int64) {
-	if newest < t.first { // the log of an earlier leadership is being applied
+	if newest < t.first { // the restore is an entry from an earlier leadership
 		return
 	}
 	t.raise(now, newest)
 	t.first, t.gaps, t.suspect = taken, nil, 0
 	t.skip(taken, t.stamp)
-	t.last = gap{} // the state records a restore's clock step by itself
+	t.last = gap{} // the state itself records the jump that a restore causes
 	if t.known && taken-t.goal > gapMillis {
 		t.suspect = t.goal
 	}
 }
 
-// raise keeps all later timestamps at or above newest.
+// raise makes sure that all future timestamps are at least newest.
 func (t *timeline) raise(now, newest int64) {
 	stamp := max(t.at(now), newest)
 	t.goal += now - t.since
 	t.stamp, t.since = stamp, now
 }
 
-// skip records a gap between two timestamps.
+// skip records that the timestamps jumped between from and to, unless the jump
+// is small enough to be drift.
 func (t *timeline) skip(from, to int64) {
 	if to-from <= gapMillis {
 		return
@@ -145,9 +163,10 @@ func (t *timeline) skip(from, to int64) {
 	}
 }
 
-// effectiveNow returns the present time for the expiry of a znode that was
-// written at mtime. It leaves out the gaps since then. For a znode that may
-// predate an unknown gap, it is no later than the voters' clocks.
+// effectiveNow returns the time to use as the present when deciding whether a
+// znode that was written at mtime has expired. This is the current timestamp
+// minus the jumps since mtime. If the znode may be older than a jump that was
+// not recorded, the result is no later than the voters' clocks.
 func (t *timeline) effectiveNow(now, mtime int64, past pastGaps) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	recorded := past.Explain(mtime, stamp-goal)

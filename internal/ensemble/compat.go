@@ -14,28 +14,33 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// This file serves only ensembles in which a member of an earlier release still
-// runs. The format stays as low as that member needs (D35).
+// The code in this file is needed only while the ensemble still has a member of
+// an earlier release. The data format then stays at a version that this member
+// supports (D35), so the features of newer formats are not available.
 
 const (
-	// drainEvery is how often a drain tells the state that its restore is still
-	// running.
+	// drainEvery is how often restore.drain tells the state that the restore is
+	// still in progress.
 	drainEvery = 10 * time.Second
 
-	// drainRounds is how often a drain kills all sessions. The second round
-	// takes those whose opening was under way. There are no more rounds,
-	// because new sessions may never stop coming if the leader and other
-	// members are of a release before f698658.
+	// drainRounds is how many times restore.drain kills all sessions. The
+	// second pass catches the sessions that were being opened during the first.
+	// There are no further passes, because new sessions may keep arriving
+	// forever if the leader and other members run a release before f698658.
 	drainRounds = 2
 
-	// oldMaxEntries is how many entries the releases up to 2026-12-28 take at once.
+	// oldMaxEntries is how many log entries the releases up to 2026-12-28
+	// accept in one request.
 	oldMaxEntries = 1024
 )
 
-// drain kills all sessions, and waits until they have expired. It stands in for
-// format 6, which releases before f698658 lack, and uses only requests that
-// they know. It begins with an empty part, which keeps new sessions out: see
-// state.State.Draining.
+// drain kills all sessions before a restore, and waits until they have expired.
+// From format 6 on, the state itself waits for the sessions' leases, but
+// releases before f698658 lack that format. drain therefore uses only requests
+// that those releases know.
+//
+// It first sends an empty part of the backup, which tells the members not to
+// open new sessions (see state.State.Draining).
 func (r *restore) drain(ctx context.Context) error {
 	if err := r.send(ctx, state.ReqPart, nil); err != nil {
 		return err
@@ -70,8 +75,9 @@ func (r *restore) sessions() (ids []state.SessionID) {
 	return ids
 }
 
-// awaitEnd waits until the sessions are gone. It sends empty parts meanwhile,
-// because the state drops a restore that stands still.
+// awaitEnd waits until the given sessions have ended. In the meantime it keeps
+// sending empty parts of the backup, because the state discards a restore that
+// makes no progress.
 func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
 	gone := func(st *state.State) bool {
 		for len(ids) > 0 && st.Session(ids[0]) == nil {
@@ -89,10 +95,13 @@ func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
 	}
 }
 
-// checkDrain refuses a batch that would open a session during a drain. Members
-// of a release before f698658 may not hold such a batch back, and they send it
-// again later. The restoring member's own batches pass, or its restore would
-// wait behind them.
+// checkDrain makes the leader reject a batch that would open a session while a
+// restore is waiting for all sessions to end. Members of a release before
+// f698658 may not hold such a batch back themselves. They resend the rejected
+// batch later.
+//
+// Batches from the member that runs the restore are accepted, because the
+// restore's own requests would otherwise be stuck behind them.
 func checkDrain(m Machine, b *state.Batch) (err error) {
 	if !slices.ContainsFunc(b.Requests, state.Opens) {
 		return nil
@@ -106,22 +115,25 @@ func checkDrain(m Machine, b *state.Batch) (err error) {
 	return err
 }
 
-// canReplace reports whether the format lets a new data directory take a member's
-// place. That is format 3, which releases before 2026-12-23 lack.
+// canReplace reports whether the ensemble's format allows a new data directory
+// to take the place of an existing member. This needs format 3, which releases
+// before 2026-12-23 lack.
 func (n *node) canReplace() (can bool) {
 	n.machine.Read(func(st *state.State) { can = st.Format >= state.FormatSuccessors })
 	return can
 }
 
-// mayReplace reports whether the format lets a new data directory take the place of the
-// member id, or can be raised so that it does. It cannot while another member
-// may be of a release before format 3.
+// mayReplace reports whether a new data directory may take the place of member
+// id, either in the current format or after raising the format. The format
+// cannot be raised while another member might run a release that lacks format
+// 3.
 func (c *changer) mayReplace(id string) bool {
 	return c.node.canReplace() || c.health.commonFormat(c.health.roster.answers(), id) >= state.FormatSuccessors
 }
 
-// mayForget reports whether the members that remain know the format in which a
-// removed member can come back. Those of a release before format 3 do not.
+// mayForget reports whether all members that will remain in the ensemble
+// support format 3, in which a removed member can come back. Earlier releases
+// do not support it.
 func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map[string]serverStats) bool {
 	tooOld := func(s autopilot.Server) bool {
 		remains := s.Voter || s.Silent < autopilot.RemoveAfter
@@ -130,8 +142,11 @@ func (p *pilot) mayForget(l *leadership, servers []autopilot.Server, answers map
 	return p.node.canReplace() || l.format.Load() >= state.FormatSuccessors || !slices.ContainsFunc(servers, tooOld)
 }
 
-// tryLegacyVoters steps down for a voter of a release up to 634f3b9f, which has no rank. The
-// leader must be degraded, or miss a member that this voter reaches. It then goes by its own rules.
+// tryLegacyVoters lets the leader step down in favour of a voter that runs a
+// release up to 634f3b9f. Such a voter reports no rank, so package rank never
+// chooses it. The leader steps down for it only if the leader is degraded, or
+// cannot reach a member that the voter can reach. Once that voter leads, the
+// rules of its own release apply.
 func (h *handover) tryLegacyVoters(l *leadership, v rank.View, ids []string) {
 	ids = slices.DeleteFunc(ids, func(id string) bool { return !v.Peers[id].Legacy })
 	h.impaired = streak(h.impaired, len(ids) > 0 && (!v.Own.Healthy || len(v.Silent) > 0))
@@ -158,7 +173,8 @@ func (h *handover) tryLegacyVoters(l *leadership, v rank.View, ids []string) {
 	})
 }
 
-// handleReach tells a leader of such a release this voter's round trips to some members.
+// handleReach answers a leader that runs a release up to 634f3b9f. It reports
+// this voter's round-trip times to the members that the leader asks about.
 func (h *health) handleReach(ctx context.Context, r *codec.Reader) []byte {
 	asked := union(state.ReadIDs(r))
 	answers, _ := h.probeAll(ctx, without(h.peers.others(), without(h.peers.others(), asked)))

@@ -16,9 +16,9 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Config is a member's configuration, with all defaults filled in. A field means
-// the same as the one of that name in zk.Config. The parts share it, and never
-// change it.
+// Config is a member's configuration, with all defaults filled in. Each field
+// has the same meaning as the field of the same name in zk.Config. The parts
+// share one Config, and never modify it.
 type Config struct {
 	ID, Dir, Advertise      string
 	Zone                    string
@@ -28,9 +28,9 @@ type Config struct {
 	FollowPeers             bool
 	EphemeralDir            bool
 	Voters                  int
-	Discover                Gathering         // nil if Peers and Join name the others
-	DiscoverNames           []string          // what the user has written into discover.Names
-	Transport               raftnet.Transport // nil for none
+	Discover                Gathering         // nil if Peers and Join list the other members
+	DiscoverNames           []string          // the names that the user passed to discover.Names
+	Transport               raftnet.Transport // nil if the member has no transport
 	Resolve                 func(ctx context.Context, id string) (string, error)
 	Heartbeat, Election     time.Duration
 	MaxTimeout              time.Duration
@@ -38,7 +38,7 @@ type Config struct {
 	MaxQueuedWrites         int
 	MaxQueuedBytes          int
 	SnapshotBytes           int64 // 0 lets the snapshotter choose
-	MaxDataBytes            int64 // 0 for no limit but the disk and the memory
+	MaxDataBytes            int64 // 0 means that only disk and memory limit the data
 	ReapInterval            time.Duration
 	EnforceQuota, RefuseTTL bool
 	DisableCommitNotice     bool
@@ -46,45 +46,51 @@ type Config struct {
 	Log                     *slog.Logger
 	Hooks                   Hooks
 
-	// Margin returns how long before a session's timeout its lease ends.
+	// Margin returns the safety margin for a session with the given timeout.
+	// The session's lease ends this much earlier than the timeout.
 	Margin func(timeout time.Duration) time.Duration
 
 	// Memory returns how much memory the process may use now.
 	Memory func() hostmemory.Limit
 
-	// Yield waits until a processor is free. Nil is runtime.Gosched.
+	// Yield blocks until a CPU is free. If it is nil, runtime.Gosched is used.
 	Yield func()
 }
 
-// Gathering looks up the addresses of the instances. Users see it as an opaque
-// value, which package discover makes.
+// Gathering is a function that looks up the addresses of the service's
+// instances. Package discover creates such functions, and users see them as
+// opaque values.
 type Gathering func(context.Context) ([]string, error)
 
-// Hooks are how an ensemble notifies its member. They must return at once.
+// Hooks are the callbacks through which an Ensemble notifies its member. They
+// must return immediately.
 type Hooks struct {
-	Stop func() // the member has to stop, and Lifecycle.Failure says why
+	Stop func() // the member must stop; Lifecycle.Failure returns the reason
 	Led  func() // the leader, or the result of Leases.Withheld, may have changed
 
-	// Swept reports that the leader has expired a session or reaped a znode.
+	// Swept reports the outcome of a cleanup request that this member made: the
+	// expiry of a session, the deletion of expired znodes, or the release of a
+	// lease.
 	Swept func(q *state.Request, gone []string, out state.Outcome)
 
-	// These may be nil.
+	// The remaining hooks may be nil.
 	RoleChanged    func(RoleInfo)
 	MembersChanged func([]Peer)
 	SnapshotDone   func(SnapshotInfo)
 	OpDone         func(OpInfo)
 }
 
-// Store is a member's log, votes and snapshots, and the identity that they give it.
+// Store holds a member's log, votes and snapshots, together with the identity
+// that belongs to that data.
 type Store struct {
 	*raftstore.Store
 	Snapshots raft.SnapshotStore
-	Room      func(bytes int64) error // fails if another snapshot does not fit
-	InMemory  bool                    // the log and the snapshots end with the process
+	Room      func(bytes int64) error // fails if there is no space for another snapshot
+	InMemory  bool                    // the log and the snapshots are lost when the process exits
 
-	ID          string // of the member
-	StorageID   string // of the directory
-	Incarnation uint64 // grows with each start
+	ID          string // the member's ID
+	StorageID   string // the ID of the data directory
+	Incarnation uint64 // increases each time the member starts
 }
 
 // Fresh reports whether the store has no term, no log and no snapshot.
@@ -97,61 +103,72 @@ func (s *Store) Fresh() (fresh bool, err error) {
 	return fresh && err == nil, err
 }
 
-// Machine owns the state and its lock, applies what is committed, and notifies
-// watchers. One goroutine calls Freeze and the methods that change the state, in
-// the order of the log.
+// Machine owns the replicated state and its lock. It applies committed entries
+// to the state, and notifies watchers. Freeze and the methods that change the
+// state are called by a single goroutine, in log order.
 type Machine interface {
 	// Read calls fn under the read lock.
 	Read(fn func(*state.State))
 
-	// Wait returns once reached is true. It calls reached under the read lock
-	// after every change. Closing stop ends it with ErrClosed.
+	// Wait blocks until reached returns true. It calls reached under the read
+	// lock after every change of the state. If stop is closed first, Wait
+	// returns ErrClosed.
 	Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error
 
-	// Wake makes every Wait check its condition again.
+	// Wake makes every blocked call of Wait check its condition again.
 	Wake()
 
-	// Lead applies the first entry of a leadership.
+	// Lead applies an epoch, which is the first entry of a new leader.
 	Lead(state.Epoch, state.Stamp)
 
-	// Configure applies a configuration. sharesZxid reports that the config
-	// znode has already had another one under the same zxid.
+	// Configure applies a raft configuration. sharesZxid is true if the config
+	// znode has already shown a different configuration under the same zxid.
 	Configure([]state.Server) (sharesZxid bool)
 
-	// Apply applies the next part of a batch. After an error the state cannot be
-	// trusted.
+	// Apply applies the next part of a batch, and sets Work.Over when none is
+	// left. If Apply returns an error, the state can no longer be trusted.
 	Apply(*Work) error
 
-	// Replace installs the state of a snapshot.
+	// Replace replaces the state with one that was loaded from a snapshot.
 	Replace(*state.State)
 
-	// Freeze begins a snapshot, and Release releases the old content kept for it.
+	// Freeze captures the current state for a snapshot. Release frees the old
+	// versions of the data that were kept for that snapshot.
 	Freeze() *state.Frozen
 	Release(*state.View)
 
 	// Checkpoint returns the newest digest of the state.
 	Checkpoint() state.Checkpoint
 
-	// Now returns the newest stamp, advanced by the local clock.
+	// Now returns the latest applied timestamp, plus the time that has passed
+	// on the local clock since then.
 	Now() int64
 
-	// HeardTime takes the leader's present time, or 0 if the leader does not tell it.
+	// HeardTime records the current time as the leader has reported it. now is
+	// 0 if the leader did not report a time.
 	HeardTime(now int64)
 }
 
-// Work is a batch that is being applied. The Machine applies a part at a time,
-// so that readers never wait long for the lock.
+// Work tracks the progress of a batch that is being applied. The Machine
+// applies a batch in several steps, so that readers never wait long for the
+// state's lock.
 type Work struct {
 	Batch *state.Batch
 	Stamp state.Stamp
-	Own   bool // callers on this member wait for it; Apply clears it for a repeat
+	Own   bool // callers on this member wait for the batch; Apply clears Own if it ignores the batch
 
-	Outcomes []state.Outcome  // of the requests applied so far
-	Gone     map[int][]string // what sweeps have deleted; for the audit log, the ephemerals of ended sessions too
-	Over     bool             // nothing is left to apply
+	Outcomes []state.Outcome // the outcomes of the requests applied so far
+
+	// Gone lists, by the index of the request, the znodes that a sweep for
+	// expired znodes has deleted. For the audit log, it also lists the
+	// ephemeral znodes of sessions that have ended.
+	Gone map[int][]string
+
+	Over bool // nothing is left to apply
 }
 
-// tick is the time between two heartbeats of the leader to a member.
+// tick returns the interval at which the leader sends heartbeats to each
+// member.
 func (c *Config) tick() time.Duration { return c.Heartbeat / 4 }
 
 // givenAddrs returns the addresses in Join and Peers.
@@ -170,10 +187,11 @@ func (c *Config) inPeers(id string) bool {
 // wantsVote reports whether this member asks for a vote when it joins.
 func (c *Config) wantsVote() bool { return c.isFirstVoter() || len(c.Peers) == 0 && !c.NonVoter }
 
-// expectsVote reports whether it then gets one, however many voters there are.
+// expectsVote reports whether this member asks for a vote when it joins, and
+// gets the vote no matter how many voters the ensemble already has.
 func (c *Config) expectsVote() bool { return c.wantsVote() && c.Voters == 0 }
 
-// isFirstVoter reports whether Peers gives this member a vote.
+// isFirstVoter reports whether Peers lists this member as a voter.
 func (c *Config) isFirstVoter() bool {
 	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID && p.Voter })
 }

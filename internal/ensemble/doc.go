@@ -1,45 +1,74 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package ensemble is how members agree: who bootstraps an ensemble or joins
-// it, who leads, and how a write gets into the log and back. What they agree on
-// is package state. The state's lock and its watchers belong to a [Machine].
+// Package ensemble implements consensus between zk's members, on top of
+// hashicorp/raft. It decides whether a member bootstraps an ensemble or joins
+// one, which member leads, and how a write gets into the log and its outcome
+// back to the caller. The data that the members agree on is defined by package
+// state. A [Machine], which the member supplies, owns that state, its lock and
+// its watchers.
 //
-// [Ensemble] only builds the parts, starts them, and routes raft's events and
-// the calls of other members to them. Each part owns its fields and its lock,
-// and holds just the parts that it needs. config.go, info.go and stats.go
-// have what the parts share, and compat.go what serves earlier releases. A file on
-// one subject, such as goodbyes, may have methods of several parts. Its name begins
-// with the main one:
+// To use the package, a member calls [New], opens its store, and calls
+// [Ensemble.Start]. From then on, the exported methods are safe for concurrent
+// use. Not every error that they return is a [zkerr.Error], so use
+// [state.CodeOf] to get an error's code. [Replay] rebuilds the state from a
+// store without an Ensemble.
 //
-//	lifecycle     goroutines, and why the member stops
-//	node          raft, the store, the configuration and the markers
-//	transport     what raft sends, before raftnet gets it
-//	peers         who the others are, who is a stranger, and calls to them
-//	role          the member's role and its leader
-//	leadership    one term as the leader
-//	clock         the leader's timestamps
-//	writer        writes, up to the leader; with package proposer
-//	applier       committed entries, down to the Machine
-//	readindex     linearizable reads, and bounded staleness
-//	leases        heartbeats, expiry, reaping and restores; with package lease
-//	snapshot      compaction
-//	space         the size limit
-//	health        health polls, and one record of how each member is doing
-//	handover      probes, and when a degraded leader has to go; with package rank
-//	transfer      transfers of leadership
-//	membership    requests for changes, and the leader's changes of the configuration
-//	pilot         votes, formats, clocks, other histories, and who is slow; with package autopilot
-//	recovery      a new quorum from the survivors
-//	failover      quick elections
-//	bootstrapper  bootstrapping and joining; with package bootstrap
-//	discovery     the same with Discover
+// # The path of a write
 //
-// An epoch is the first entry of a leadership. A storage id identifies a data
-// directory, and an incarnation is one start of a member on it. A generation lasts
-// from one recovery of the quorum to the next.
+// The [Writer] of the caller's member packs waiting requests into a numbered
+// batch, and sends the batch to the leader. The leader adds a timestamp, and
+// appends the batch to raft's log. Once the entry is committed, the applier on
+// each member passes it to the Machine. The member that sent the batch returns
+// the outcomes to its callers when it has applied the batch itself.
 //
-// A member calls [New], opens its store, and calls Start. From then on the
-// exported methods are safe for concurrent use. Not every error is a
-// [zkerr.Error]: use [state.CodeOf] to get its code. [Replay] reads a store
-// without an Ensemble.
+// # Parts
+//
+// The package is divided into parts. [Ensemble] only builds the parts, starts
+// them, and routes raft's events and the calls from other members to them. Each
+// part owns its fields and its lock, and refers only to the parts that it
+// needs.
+//
+// The name of a file begins with the part that the file belongs to. A file
+// about one subject, such as goodbyes, may contain methods of several parts,
+// and is then named after the main one. These are the parts:
+//
+//	lifecycle     tracks the member's goroutines, and records why the member stops
+//	node          holds raft, the store, raft's configuration and the markers
+//	transport     handles raft's outgoing messages before they reach package raftnet
+//	peers         identifies the other members, detects outsiders, and makes calls
+//	role          publishes the member's role and its current leader
+//	leadership    represents one term in which this member is the leader
+//	clock         produces the leader's timestamps
+//	writer        carries writes to the leader and into the log (with package proposer)
+//	applier       passes committed entries to the Machine
+//	readindex     provides linearizable reads, and reads with bounded staleness
+//	leases        renews and expires sessions, deletes expired znodes, and restores
+//	              backups (with package lease)
+//	snapshot      takes snapshots and compacts the log
+//	space         enforces the size limit
+//	health        polls the members, and keeps one health record for each
+//	handover      probes the voters, and replaces a degraded leader (with package rank)
+//	transfer      transfers leadership to another voter
+//	membership    handles requests to change the members, and changes raft's
+//	              configuration on the leader
+//	pilot         on the leader, assigns votes, raises the format, checks clocks, and
+//	              looks for diverged histories and slow members (with package autopilot)
+//	recovery      forms a new quorum from the surviving members
+//	failover      starts an early election when the leader fails
+//	bootstrapper  bootstraps or joins an ensemble (with package bootstrap)
+//	discovery     bootstraps or joins when Config.Discover is set
+//
+// The types that the parts share are in config.go, info.go and stats.go. Some
+// of the code that supports members of earlier releases is in compat.go, and
+// the rest is next to the code that it affects.
+//
+// # Terms
+//
+//   - An epoch is the first log entry that a new leader appends.
+//   - A storage ID identifies a data directory, and an incarnation is one start
+//     of a member on that directory.
+//   - A generation is the period from one recovery of a lost quorum to the
+//     next.
+//   - The allowance is the extra time that timeouts get while hosts are short
+//     of CPU. Package load computes it.
 package ensemble

@@ -10,13 +10,14 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// followTick is how often follow does its housekeeping, and looks for a missing
-// leader.
+// followTick is how often the follow loop does its housekeeping, and checks
+// whether the member is without a leader.
 const followTick = time.Second
 
-// follow routes raft's changes of role and leader to the parts. It is the only
-// goroutine that begins and ends leaderships, and it lets one end before the
-// next begins.
+// follow is the event loop that tells the parts when raft's role or leader
+// changes. It runs until the member stops. It is the only goroutine that begins
+// and ends leaderships, and it waits for one leadership to end before it begins
+// the next.
 func (e *Ensemble) follow() {
 	n := e.node
 	observed := make(chan raft.Observation, 1)
@@ -67,8 +68,9 @@ func (e *Ensemble) follow() {
 		case <-e.Life.done():
 			return
 		}
-		// LeaderCh reports a lost leadership only once the disk has the next
-		// term, which may take long.
+		// Raft reports a lost leadership on LeaderCh only after it has stored
+		// the next term, which can take long on a slow disk. Check here as
+		// well, so that the leadership ends sooner.
 		if l != nil && !l.current() {
 			n.stopLeading(l)
 		}
@@ -79,7 +81,8 @@ func (e *Ensemble) follow() {
 	}
 }
 
-// startLeading begins a leadership. last is the one before, or nil.
+// startLeading begins this member's leadership of term, and starts the leader's
+// goroutines. last is the member's previous leadership, or nil.
 func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
 	e.node.timer.refresh()
 	e.node.laggards.reset()

@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// handle routes a call of another member to the part that responds to it. It
-// runs on the goroutine of that member's connection.
+// handle routes a call from another member to the part that answers it. It runs
+// on the goroutine that serves the calling member's connection.
 func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte, request []byte) []byte {
 	if kind == kindHello {
 		if e.peers.compareGenerations(from, request) {
@@ -82,7 +82,8 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	return response(state.ErrUnimplemented, nil)
 }
 
-// admitRaft decides whether a request of another member reaches raft.
+// admitRaft filters the raft requests that arrive from other members. If it
+// returns an error, the request does not reach raft.
 func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 	if err := e.peers.admitRaft(from, rpc); err != nil {
 		return err
@@ -96,7 +97,9 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 	case *raft.RequestVoteRequest:
 		return e.handover.transfers.admitVote(q)
 	case *raft.TimeoutNowRequest:
-		// TimeoutNow has no term, so raft would obey one that a former leader sent long ago.
+		// A TimeoutNow request carries no term, so raft would obey even a
+		// request that a former leader sent long ago. Accept it only from the
+		// latest leader.
 		if !e.hasLedLast(from) {
 			return errNotLeader
 		}
@@ -109,21 +112,23 @@ func (e *Ensemble) admitRaft(from raftnet.Identity, rpc any) error {
 	return nil
 }
 
-// isLeader reports whether a peer leads this member. A leader that a recovery has
-// left behind may have the same id.
+// isLeader reports whether from is this member's current leader. It checks the
+// storage ID as well as the member ID, because a former leader that a quorum
+// recovery has excluded may have the same member ID.
 func (e *Ensemble) isLeader(from raftnet.Identity) bool {
 	return from.ID == e.Roles.Role().Leader && e.peers.checkStorage(from) == nil
 }
 
-// hasLedLast is like isLeader, but goes by the last leader that this member has
-// heard. So it stays true while raft has given up on a leader behind a slow
-// link.
+// hasLedLast is like isLeader, but compares from with the last leader that this
+// member has heard from. Unlike isLeader, it stays true if raft has timed out
+// on a leader whose link is slow.
 func (e *Ensemble) hasLedLast(from raftnet.Identity) bool {
 	id, _, term := e.peers.net.Leader()
 	return from.ID == id && term >= e.node.store.Term() && e.peers.checkStorage(from) == nil
 }
 
-// isOwnJoin reports whether an unknown peer asks to become a member itself.
+// isOwnJoin reports whether a call is a request to add the caller itself to the
+// ensemble. Such a call is accepted from a peer that is not a member yet.
 func isOwnJoin(kind byte, r codec.Reader, from raftnet.Identity) bool {
 	return kind == kindAdmin && r.Byte() == adminJoin && state.ReadMember(&r).ID == from.ID
 }

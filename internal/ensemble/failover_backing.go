@@ -12,7 +12,9 @@ import (
 
 var errBacksAnother = errors.New("this voter expects a request for its vote from another candidate")
 
-// backing is the candidate that a slow voter expects to vote for. The zero value has none.
+// backing records the one candidate to which a voter with a slow disk or a busy
+// host currently grants pre-votes. The zero value means that there is no such
+// candidate.
 type backing struct {
 	mu    sync.Mutex // guards the fields below
 	id    string
@@ -20,13 +22,15 @@ type backing struct {
 	until time.Time
 }
 
-// admitPreVote has a voter with a slow disk or a busy host back one candidate at a time
-// (D60). If that one is as slow, it needs seconds before it asks for votes. Meanwhile
-// other voters would campaign too, and split the vote.
+// admitPreVote makes a voter with a slow disk or a busy host grant pre-votes to
+// only one candidate at a time (D60). If that candidate is equally slow,
+// seconds pass between its pre-vote and its request for real votes. Without
+// this limit, other voters would start campaigns in that time, and split the
+// vote.
 func (f *failover) admitPreVote(candidate string, q *raft.RequestPreVoteRequest) error {
 	log := logEnd{q.LastLogIndex, q.LastLogTerm}
 	if f.node.leader() != "" || f.node.logEnd().newerThan(log) {
-		return nil // raft refuses a leader's rival, and an older log
+		return nil // raft itself rejects the pre-vote if there is a leader, or the candidate's log is older
 	}
 	if !f.back(candidate, log) {
 		return errBacksAnother
@@ -34,8 +38,11 @@ func (f *failover) admitPreVote(candidate string, q *raft.RequestPreVoteRequest)
 	return nil
 }
 
-// back returns false if this voter is slow and backs another candidate. One with a
-// newer log takes that one's place, because it may be the only one that can win.
+// back reports whether this voter may grant a pre-vote to candidate. A slow
+// voter reserves its pre-vote for one candidate for as long as a vote is likely
+// to take, and back returns false for other candidates during that time. A
+// candidate with a newer log takes over the reservation, because it may be the
+// only candidate that can win.
 func (f *failover) back(candidate string, log logEnd) bool {
 	voteTime := f.node.load.Lasting()
 	if write := f.health.writeTime(); write >= slowWrite {

@@ -11,20 +11,23 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// silence measures for how long the leader has sent nothing.
+// silence measures how long this member has received nothing from the leader.
 //
-// Invariant: it counts only time in which this member ran. After a pause of its
-// own, the leader's requests may be waiting unread, or the leader was paused too.
+// Invariant: only time in which this member was running counts. If the member's
+// own process was paused, the leader's requests may be waiting unread, or the
+// leader may have been paused as well.
 type silence struct {
-	slack time.Duration // a timer that is later than this shows a pause
+	slack time.Duration // if a timer fires more than this late, the process was paused
 	load  *load.Meter
 
 	mu      sync.Mutex // guards the fields below
-	due     time.Time  // a member that runs calls measure by then
+	due     time.Time  // when measure will next be called, unless the process is paused
 	resumed time.Time  // when this member's last pause ended
 }
 
-// measure returns the length of a silence that began at heard.
+// measure returns how long the leader has been silent, given that it was last
+// heard from at the time heard. The count restarts after a pause of this
+// process.
 func (s *silence) measure(heard time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -35,7 +38,8 @@ func (s *silence) measure(heard time.Time) time.Duration {
 	return min(now.Sub(heard), now.Sub(s.resumed))
 }
 
-// sleep is wait.Sleep, and lets measure notice if that takes too long.
+// sleep is like wait.Sleep, but records when the sleep should end, so that
+// measure can detect a pause of the process.
 func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 	s.mu.Lock()
 	s.due = time.Now().Add(d)
@@ -43,57 +47,71 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 	return wait.Sleep(ctx, d)
 }
 
-// silenceLeft returns how much longer the leader must stay silent before a voter
-// may replace it. votes is false for a member that has no vote.
+// silenceLeft returns how much longer the leader must remain silent before the
+// given voter may try to replace it. votes is false if that member is not a
+// voter.
 //
-// The silence must outlast raft's leader lease, which is Config.Heartbeat on idle hosts. So a
-// leader for which a quorum confirms it has lost that quorum, and steps down anyway
-// if it runs. A fifth is added, because the last heartbeat came before the fault.
+// The required silence is longer than raft's leader lease, which is
+// Config.Heartbeat on idle hosts. If a quorum confirms such a silence, the
+// leader has therefore lost its quorum, and will step down anyway if it is
+// still running. A fifth is added to the lease, because the last heartbeat
+// arrived some time before the fault.
 //
-// The voter's delay is part of the silence, also for those that confirm it. That
-// keeps the voters apart even if they last heard the leader at different times.
+// The voter's campaignDelay is added to the required silence, and the voters
+// that confirm the silence apply the same delay. This keeps the campaigns
+// staggered even if the voters last heard from the leader at different times.
 func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes bool) {
 	allowance := f.silenceAllowance(voter, leader)
 	delay, votes := f.campaignDelay(voter, leader, allowance)
 	return f.node.cfg.Heartbeat*6/5 + allowance + delay - f.silence.measure(f.peers.net.LeaderHeard()), votes
 }
 
-// silenceAllowance returns how much of a silence busy hosts may explain (D73). Only this host
-// and the leader's can delay a heartbeat, so a third voter's load does not count.
+// silenceAllowance returns how much of the leader's silence may be due to busy
+// hosts rather than to a failure (D73). Only this host and the leader's host
+// can delay a heartbeat, so the load of other voters is ignored.
 //
-// A voter that only confirms a silence allows just for reading a heartbeat late. The voter
-// that asks has already waited as long as its own host needs. So an idle voter goes first.
+// If this member is only confirming the silence for another voter, it allows
+// just for the time that it may need to read a heartbeat. The asking voter has
+// already waited as long as its own host requires. As a result, an idle voter
+// campaigns before a busy one.
 func (f *failover) silenceAllowance(voter, leader string) time.Duration {
 	n := f.node
-	if n.load.Allowance() == 0 { // as at nearly every call, which then needs no view
+	if n.load.Allowance() == 0 { // the usual case, which avoids the cost of building a view
 		return 0
 	}
 	own := load.Allowance(n.load.Delay())
 	if voter != n.cfg.ID {
 		own /= 4
 	}
-	// Idle voters do not wait for a leader that alone is busy.
+	// The result is capped at the member's general allowance, so that idle
+	// voters do not wait longer for a leader whose host is the only busy one.
 	return min(max(own, load.Allowance(f.view().Peers[leader].Delay)), n.load.Allowance())
 }
 
-// silentFor reports whether the leader has been silent for long enough that a voter
-// may replace it.
+// silentFor reports whether the leader has been silent for so long that the
+// given voter may try to replace it.
 func (f *failover) silentFor(voter, leader string) bool {
 	left, votes := f.silenceLeft(voter, leader)
 	return votes && left <= 0
 }
 
-// watchLeader notices a leader that falls silent, until the member stops. When a
-// host vanishes, no connection breaks. A voter tries once in each silence, and leaves
-// the rest to raft: after a partition, voters that kept trying would all campaign
-// at the same moment. It tries once more if it turns out to be the only one that can
-// win, because a cut link may have made its silence begin before the others'.
+// watchLeader tries to replace a leader that has stopped sending. This covers
+// the loss of the leader's machine, which breaks no connection. It runs until
+// the member stops.
+//
+// A voter makes one attempt in each period of silence, and then leaves the
+// election to raft. If the voters kept trying, they would all campaign at the
+// same moment when a partition heals. A voter makes one more attempt if it
+// turns out to be the only one that can win, because a broken link may have
+// made it notice the silence before the other voters did.
 func (f *failover) watchLeader() {
 	n, net := f.node, f.peers.net
-	var tried time.Time // the beginning of the last silence that was acted on
+	var tried time.Time // the start of the last silence during which this voter made an attempt
 	var triedAhead bool
 	for {
-		// A pause that could pass for a silence makes even the longer sleep end late.
+		// Sleep longer if the leader was heard recently. A pause of this
+		// process that could be mistaken for a silent leader is long enough to
+		// make even this longer sleep end late, so measure still detects it.
 		heard := net.LeaderHeard()
 		pause := max(wait.UntilTick(n.cfg.tick()), time.Until(heard.Add(3*n.cfg.tick())))
 		leader, incarnation, term := net.Leader()

@@ -17,16 +17,31 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// These count rounds of probes, and not time, so a voter's own pause counts for nothing.
+// These limits are counted in rounds of probes rather than in time, so that a
+// pause of the voter's own process does not count towards them.
 const (
-	patience     = 8  // until a leader steps down, or a veto holds; twice that for speed alone
-	replaceAfter = 12 // until the healthy voters replace a leader that has not stepped down
-	alarmLasts   = 20
-	vetoLasts    = 24 // without a leader; after that any is better than none
+	// patience is how many rounds a finding must persist before the leader
+	// steps down or a veto takes effect. The leader waits twice as long if its
+	// successor would only be faster.
+	patience = 8
+
+	// replaceAfter is how many rounds the healthy voters wait before they
+	// replace a degraded leader that has not stepped down.
+	replaceAfter = 12
+
+	// alarmLasts is how many rounds the voters keep probing after the last
+	// symptom.
+	alarmLasts = 20
+
+	// vetoLasts is how many rounds vetoes remain in force while there is no
+	// leader. After that, any leader is better than none.
+	vetoLasts = 24
 )
 
-// cooldown is how long it counts against a voter that it was a poor leader. Sessions
-// can expire in between, also with the longest timeout that is allowed by default.
+// cooldown is how long a voter is less eligible for the leadership after it has
+// stepped down, or has led while degraded. The period is long enough for
+// sessions to expire between changes of leader, even with the longest session
+// timeout that is allowed by default.
 const cooldown = 5 * time.Minute
 
 var errVetoed = errors.New("a healthy majority can elect a better leader")
@@ -38,11 +53,17 @@ var stepDownWarnings = map[rank.Reason]string{
 	rank.SlowLink: "slow link: transferring leadership to a voter with better links",
 }
 
-// handover keeps leadership inside a healthy majority (D36). The voters probe each other, and
-// rank themselves. A leader steps down for a better voter. If a degraded one cannot, the
-// healthy voters replace it as if it were silent.
+// handover moves the leadership away from a degraded leader, such as one with a
+// slow disk, a busy host or a bad link, and into a healthy majority of the
+// voters (D36).
 //
-// Invariant: it only begins elections and refuses pre-votes, so safety is raft's alone.
+// When a voter notices a symptom, the voters probe each other, and each
+// computes its own rank (see package rank). The leader steps down if another
+// voter is better. If a degraded leader cannot step down, the healthy voters
+// veto it, and replace it in the same way as a silent leader.
+//
+// Invariant: handover only starts elections and rejects pre-votes, so safety
+// depends on raft alone.
 type handover struct {
 	node      *node
 	peers     *peers
@@ -52,26 +73,29 @@ type handover struct {
 	failover  *failover
 	prober    *prober
 
-	alarmed atomic.Int32  // for so many more rounds
-	wake    chan struct{} // capacity 1: another voter has raised the alarm
-	acting  atomic.Bool   // a transfer or a campaign runs
+	alarmed atomic.Int32  // how many more rounds of probes to run
+	wake    chan struct{} // capacity 1; signals that another voter has asked this one to probe
+	acting  atomic.Bool   // whether a transfer or a campaign is in progress
 
-	// Only run uses these. The numbers are rounds in a row.
+	// Only the goroutine of the run method uses these fields. Each int counts
+	// the consecutive rounds in which its condition has held.
 	sent     awaitedEntry   // see entriesWait
-	leader   string         // the last one that was known
-	better   map[string]int // each voter is better than the leader
+	leader   string         // the last known leader
+	better   map[string]int // by voter ID: that voter would be a better leader
 	degraded int            // the leader is outside the healthy majority
 	unled    int            // there is no leader
 	impaired int            // see tryLegacyVoters
-	cutFor   int            // a link is cut
+	cutFor   int            // this voter cannot reach a member that another voter reaches
 
 	mu        sync.Mutex // guards the fields below
 	seen      symptoms
-	vetoed    map[string]int       // for how many rounds in a row
-	stepDowns map[uint64]time.Time // by term; see rank.Report
+	vetoed    map[string]int       // by voter ID, for how many consecutive rounds this voter has objected to it
+	stepDowns map[uint64]time.Time // by term, when this voter last stepped down or led while degraded
 }
 
-// run probes while there is an alarm, until the member stops.
+// run is the handover's main loop, which runs until the member stops. While
+// there is an alarm, meaning that some voter has recently noticed a symptom, it
+// probes the other voters and acts on the results.
 func (h *handover) run() {
 	for pause := wait.UntilTick(load.Every); ; {
 		select {
@@ -86,7 +110,9 @@ func (h *handover) run() {
 		h.node.load.Raise(shared)
 		h.prober.busyAlone.Store(v.Own.Delay >= load.Busy && shared < load.Busy)
 		pause = wait.UntilTick(load.Every)
-		if alarm { // busy voters learn of each other late, so their patience lasts longer
+		// Busy voters take longer to hear from each other, so slow the rounds
+		// down. This extends the limits that are counted in rounds.
+		if alarm {
 			pause = wait.UntilTick(roundEvery) + load.Allowance(shared)/patience
 		}
 		h.publish(v)
@@ -98,7 +124,8 @@ func (h *handover) run() {
 	}
 }
 
-// probe begins a round if there is an alarm, and reports whether there is.
+// probe looks for symptoms, and starts a round of probes if there is an alarm.
+// It reports whether it started a round.
 func (h *handover) probe() bool {
 	n := h.node
 	if !n.isVoter(n.cfg.ID) || len(n.voters()) < 2 {
@@ -109,7 +136,9 @@ func (h *handover) probe() bool {
 	h.mu.Lock()
 	h.seen = s
 	h.mu.Unlock()
-	// All voters probe the observers that any of them misses, or their ranks would not compare.
+	// If any voter cannot reach an observer, all voters probe that observer.
+	// Otherwise their ranks would be based on different members, and could not
+	// be compared.
 	cut := h.health.cutLinks()
 	ids, alarm, test := union(n.otherVoters(), s.missed, cut), s.alarm || len(cut) > 0, s.waits
 	reached, _ := h.prober.results()
@@ -130,7 +159,9 @@ func (h *handover) probe() bool {
 	return true
 }
 
-// handleProbe answers with this member's report, and returns the padding.
+// handleProbe answers another voter's probe with this member's report, and
+// echoes the probe's padding. If the probe carries an alarm, this member starts
+// probing too.
 func (h *handover) handleProbe(r *codec.Reader) []byte {
 	q := readRankProbe(r)
 	if r.Err() != nil {
@@ -140,14 +171,15 @@ func (h *handover) handleProbe(r *codec.Reader) []byte {
 		wait.Signal(h.wake)
 	}
 	answer := probeAnswer{Report: h.view().Own}
-	answer.Delay = h.node.load.LastingDelay() // the caller may raise its own timeouts by it
+	answer.Delay = h.node.load.LastingDelay() // ignores a single pause, as the caller may extend its timeouts by it
 	h.mu.Lock()
 	answer.waits, answer.missed = h.seen.waits, h.seen.missed
 	h.mu.Unlock()
 	return response(nil, appendProbeAnswer(nil, answer, q.padding))
 }
 
-// view returns what this voter knows now.
+// view returns what this voter currently knows about itself and the members
+// that it probes, including its own rank.
 func (h *handover) view() rank.View {
 	reached, silent := h.prober.results()
 	v := rank.View{Self: h.node.cfg.ID, Voters: h.node.voters(), Peers: map[string]rank.Peer{}, Silent: silent}
@@ -163,8 +195,12 @@ func (h *handover) view() rank.View {
 	return v
 }
 
-// writeTime returns how long this voter's disk takes. One slow write does not count once it
-// has ended. While it runs, it counts sooner against a successor than against the leader.
+// writeTime returns how long a write to this voter's disk takes, for use in its
+// rank. A single slow write is ignored once it has finished.
+//
+// A slow write that is still in progress does count. On the leader it counts
+// only after shortLag, whereas on a possible successor it counts as soon as it
+// is slow.
 func (h *handover) writeTime() time.Duration {
 	if h.health.diskStalled() {
 		return rank.StalledWrite
@@ -176,14 +212,17 @@ func (h *handover) writeTime() time.Duration {
 	return write
 }
 
-// vetoes reports whether this voter has found another one degraded for long enough.
+// vetoes reports whether this voter objects to voter id as the leader, because
+// it has found that voter degraded for long enough. A vetoed voter does not get
+// this voter's pre-vote.
 func (h *handover) vetoes(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.vetoed[id] >= patience
 }
 
-// streak counts the rounds in a row in which something holds.
+// streak updates a count of the consecutive rounds in which a condition has
+// held.
 func streak(rounds int, holds bool) int {
 	if holds {
 		return rounds + 1
@@ -199,12 +238,15 @@ func streaks(rounds map[string]int, ids []string, holds func(id string) bool) ma
 	return next
 }
 
-// publish tells the other parts whom this voter vetoes, and which links are cut.
+// publish records which voters this voter vetoes and which of its links are
+// cut, for the other parts to read.
 func (h *handover) publish(v rank.View) {
 	h.unled = streak(h.unled, h.node.leader() == "")
 	h.cutFor = streak(h.cutFor, len(v.Own.Cut) > 0)
-	// One voter notices a crash or a restart a moment before another. And only a leader may blame
-	// the other end, because it reaches a quorum.
+	// Report a newly cut link only after several rounds, because one voter may
+	// notice a crash or a restart slightly before another. Also, only the
+	// leader reports new cuts: it reaches a quorum, so it can blame the other
+	// end of the link.
 	cut := v.Own.Cut
 	if h.cutFor < patience/2 || !h.node.leading() {
 		cut = without(cut, without(cut, h.health.cutLinks()))
@@ -215,19 +257,26 @@ func (h *handover) publish(v rank.View) {
 	h.vetoed = streaks(h.vetoed, v.Voters, func(id string) bool { return v.Vetoes(id) && h.unled < vetoLasts })
 }
 
-// testDisk writes something, because an idle disk does not show how it is doing. A quick one
-// is tested before a move, since cloud volumes stall together. A slow one may have recovered.
+// testDisk starts a test write when one is due, because an idle disk gives no
+// measurements. There are two cases:
+//
+//   - A fast disk is tested before the leadership moves (beforeMove), because
+//     cloud volumes tend to stall at the same time.
+//   - A slow disk is tested because it may have recovered.
 func (h *handover) testDisk(v rank.View, beforeMove bool) {
 	due := beforeMove
 	if v.Own.Write >= slowWrite {
-		due = len(v.Peers) > 0 && h.health.latency.median() == 0 && h.node.leader() != "" // see health.refresh
+		// If there is no leader, health.refresh tests the slow disk instead.
+		due = len(v.Peers) > 0 && h.health.latency.median() == 0 && h.node.leader() != ""
 	}
 	if due {
 		h.health.startWrite()
 	}
 }
 
-// judge counts one round for a leader, and returns its best successor.
+// judge updates the counts of consecutive rounds in which the leader was
+// degraded, and in which each voter was better than the leader. It returns the
+// best successor among the candidates, if there is one.
 func (h *handover) judge(v rank.View, leader string, degraded bool, candidates []string) rank.Move {
 	if leader != h.leader {
 		h.leader, h.better, h.degraded = leader, nil, 0
@@ -237,7 +286,8 @@ func (h *handover) judge(v rank.View, leader string, degraded bool, candidates [
 	return v.Successor(leader, candidates...)
 }
 
-// lead steps down for a voter that has been better for long enough.
+// lead evaluates one round on the leader. It steps down if another voter has
+// been better for long enough.
 func (h *handover) lead(l *leadership, v rank.View) {
 	caughtUp := slices.DeleteFunc(h.node.otherVoters(), func(id string) bool {
 		return h.peers.net.Matched(id)+maxAppendSmall < h.node.raft.CommitIndex()
@@ -259,9 +309,10 @@ func (h *handover) lead(l *leadership, v rank.View) {
 	}
 }
 
-// follow replaces a degraded leader that has not stepped down.
+// follow evaluates one round on a follower. It tries to replace a leader that
+// has been degraded for long enough and has not stepped down.
 func (h *handover) follow(v rank.View) {
-	leader, incarnation, term := h.peers.net.Leader() // raft gives up on a leader behind a slow link
+	leader, incarnation, term := h.peers.net.Leader() // raft itself forgets a leader whose link is slow
 	move := h.judge(v, leader, v.Vetoes(leader) && v.Own.Available(), v.Voters)
 	h.testDisk(v, max(h.better[move.To], h.degraded) >= patience/2)
 	if h.degraded >= replaceAfter {
@@ -273,7 +324,8 @@ func (h *handover) follow(v rank.View) {
 	}
 }
 
-// act runs one action at a time, beside the probes.
+// act runs action in the background, so that probing continues. It does nothing
+// if an earlier action is still running.
 func (h *handover) act(action func()) {
 	if h.acting.CompareAndSwap(false, true) {
 		h.node.life.run(func() {
@@ -283,7 +335,8 @@ func (h *handover) act(action func()) {
 	}
 }
 
-// stepDown transfers leadership.
+// stepDown logs why this leader is stepping down, and transfers the leadership
+// to move.To.
 func (h *handover) stepDown(l *leadership, v rank.View, move rank.Move) {
 	n := h.node
 	n.log.Warn(stepDownWarnings[v.Blame(v.Self, move)], "write", v.Own.Write, "to", move.To,

@@ -10,20 +10,24 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// The voters probe only after a symptom in the messages that flow anyway. A false
-// alarm costs a few probes, and decides nothing.
+// The voters do not probe each other all the time. They start only when one of
+// them raises an alarm, because it has noticed a symptom in the regular
+// traffic, such as a late heartbeat. An alarm decides nothing by itself, so a
+// false alarm only costs a few probes.
 
-// maxMissed is how many of the observers that the leader misses are probed.
+// maxMissed limits how many observers the voters probe when the leader cannot
+// reach those observers.
 const maxMissed = 8
 
-// symptoms are what one voter has noticed.
+// symptoms are the signs of a degraded leader that one voter has noticed.
 type symptoms struct {
 	alarm  bool
-	waits  bool     // see probeAnswer
-	missed []string // likewise
+	waits  bool     // see probeAnswer.waits
+	missed []string // see probeAnswer.missed
 }
 
-// symptoms looks for them.
+// symptoms checks for signs of a degraded leader, such as late heartbeats,
+// waiting writes, a slow disk or a busy host.
 func (h *handover) symptoms() (s symptoms) {
 	n, net, write := h.node, h.peers.net, h.writeTime()
 	overdue := n.cfg.tick() + h.prober.lateAfter
@@ -35,7 +39,7 @@ func (h *handover) symptoms() (s symptoms) {
 	}
 	s.waits, s.missed = h.entriesWait() || s.waits, h.missedObservers()
 	s.alarm = s.waits || len(s.missed) > 0 || write >= rank.DegradedWrite || n.load.BusyFor() > 0
-	recent := h.health.latency.median() // speed matters only while somebody writes
+	recent := h.health.latency.median() // 0 without recent writes, when speed does not matter
 	for _, id := range n.otherVoters() {
 		late := time.Since(net.Heard(id)) > overdue || net.RoundTrip(id) >= h.prober.lateAfter
 		distant := recent > 0 && net.RoundTrip(id) >= rank.SluggishWait
@@ -45,7 +49,9 @@ func (h *handover) symptoms() (s symptoms) {
 	return s
 }
 
-// entriesWait reports whether a voter with a quick disk lacks an entry that is a second old.
+// entriesWait reports whether some voter still lacks an entry that the leader
+// appended a second ago, although that voter responds and has a fast disk. This
+// suggests that its link is short of bandwidth.
 func (h *handover) entriesWait() bool {
 	n, net := h.node, h.peers.net
 	lacks := func(id string) bool {
@@ -59,7 +65,9 @@ func (h *handover) entriesWait() bool {
 	return time.Since(h.sent.since) >= n.load.Stretch(shortLag)
 }
 
-// missedObservers returns some that accept no heartbeats, the most recently heard first.
+// missedObservers returns up to maxMissed observers that are not accepting the
+// leader's heartbeats. The observer that was heard from most recently comes
+// first.
 func (h *handover) missedObservers() (ids []string) {
 	n, net := h.node, h.peers.net
 	overdue := n.load.Stretch(n.cfg.Heartbeat)

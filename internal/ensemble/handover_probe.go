@@ -18,12 +18,16 @@ import (
 const (
 	roundEvery = 250 * time.Millisecond
 
-	// probeWindow is how many probes a link is judged by.
+	// probeWindow is how many of the most recent probes determine a link's
+	// quality.
 	probeWindow = 8
 )
 
-// A link with little bandwidth carries small probes as quickly as any. So a test pads them,
-// both ways. The padding grows fourfold, or a very slow link would be full long after the test.
+// A link with little bandwidth carries small probes as quickly as any other
+// link. To test the bandwidth, probes and their answers are therefore padded.
+// The padding starts at firstPadding, and grows fourfold with each probe up to
+// lastPadding. Starting with the full size would leave a very slow link
+// congested long after the test.
 const firstPadding, lastPadding = 2 << 10, 128 << 10
 
 // rankProbe is the body of a kindProbe call.
@@ -38,11 +42,12 @@ func appendRankProbe(b []byte, q rankProbe) []byte {
 
 func readRankProbe(r *codec.Reader) rankProbe { return rankProbe{r.Bool(), r.Bytes()} }
 
-// probeAnswer is the response to a probe, before the padding.
+// probeAnswer is the response to a probe. On the wire it is followed by the
+// probe's padding.
 type probeAnswer struct {
 	rank.Report
-	waits  bool     // a write or an entry has waited for long, so bandwidth may be short
-	missed []string // the observers that it leads, and does not hear
+	waits  bool     // a write or an entry has waited a long time, so bandwidth may be short
+	missed []string // if the sender is the leader, the observers that it does not hear from
 }
 
 func appendProbeAnswer(b []byte, a probeAnswer, padding []byte) []byte {
@@ -67,35 +72,41 @@ func readProbeAnswer(r *codec.Reader) (a probeAnswer) {
 	return a
 }
 
-// link is what the probes of one member have shown.
+// link holds the results of this voter's probes of one other member.
 type link struct {
 	answer    probeAnswer
 	legacy    bool
 	answered  time.Time
-	failed    bool            // the last probe has got no answer
-	trips     []time.Duration // of the last probes, the oldest first; a late one counts once in each round
-	sent, due time.Time       // of the probe under way; zero without one
-	overdue   bool            // trips has that probe already
+	failed    bool            // the last probe got no answer
+	trips     []time.Duration // recent round-trip times, oldest first; an overdue probe adds one per round
+	sent, due time.Time       // when the pending probe was sent and is due; zero if there is none
+	overdue   bool            // the pending probe is already recorded in trips
 
-	padding      int       // of the next probe
-	lowBandwidth bool      // the last test has failed
-	nextTest     time.Time // tests must leave most of a slow link to the entries
+	padding      int       // the size of the next probe's padding
+	lowBandwidth bool      // the last bandwidth test failed
+	nextTest     time.Time // spaces the tests out, to leave most of a slow link for log entries
 }
 
 func (k *link) record(trip time.Duration) {
 	k.trips = append(slices.Clone(k.trips[max(len(k.trips)+1-probeWindow, 0):]), trip)
 }
 
-// prober measures this voter's links, with one probe at a time on each.
+// prober measures the links from this voter to other members. It has at most
+// one probe in flight on each link.
 type prober struct {
-	peers     *peers
-	load      *load.Meter   // stretches both durations
-	lateAfter time.Duration // by default 200 ms, the least that TCP takes to repeat a lost packet
-	lostAfter time.Duration // how long a probe waits, and how long its answer counts
+	peers *peers
+	load  *load.Meter // extends lateAfter and lostAfter on busy hosts
 
-	busyAlone atomic.Bool // this voter is busy, and the rest of a quorum is not
+	// lateAfter is the round-trip time above which a probe counts as late. The
+	// default is 200 ms, the minimum time that TCP takes to retransmit a lost
+	// packet.
+	lateAfter time.Duration
 
-	mu    sync.Mutex // guards links, and each of them
+	lostAfter time.Duration // a probe's timeout, and also how long its answer remains valid
+
+	busyAlone atomic.Bool // this voter's host is busy, but the rest of a quorum is not
+
+	mu    sync.Mutex // guards the links map and each link in it
 	links map[string]*link
 }
 
@@ -104,8 +115,9 @@ func newProber(p *peers) *prober {
 	return &prober{peers: p, load: p.node.load, lateAfter: beat / 5, lostAfter: 2 * beat, links: map[string]*link{}}
 }
 
-// late returns from when a probe is late. Only a load that the quorum shares excuses it,
-// or a busy leader would be slow to step down for idle voters.
+// late returns the round-trip time above which a probe counts as late. The
+// limit is extended for a busy host only if the rest of the quorum is busy too.
+// Otherwise a busy leader would be slow to step down in favour of idle voters.
 func (p *prober) late() time.Duration {
 	if p.busyAlone.Load() {
 		return p.lateAfter
@@ -113,8 +125,9 @@ func (p *prober) late() time.Duration {
 	return p.load.Stretch(p.lateAfter)
 }
 
-// grade does not ask why probes were late: for a cut, distance, lost packets, a broken
-// connection, or a host that stands still.
+// grade rates a link as good, usable or bad by how many of its recent probes
+// were late. It does not matter why they were late: the cause may be a cut
+// link, distance, packet loss, a broken connection or a paused host.
 func (p *prober) grade(k link) rank.Peer {
 	peer := rank.Peer{Report: k.answer.Report, Legacy: k.legacy, Link: rank.Good}
 	late, inARow := 0, 0
@@ -131,8 +144,10 @@ func (p *prober) grade(k link) rank.Peer {
 	return peer
 }
 
-// round probes some members, and forgets all others. With alarm, they begin to probe too.
-// With test, it measures the bandwidth to the voters.
+// round sends a probe to each member in ids that has none pending, and discards
+// the results for all other members. If alarm is set, the probed members start
+// probing too. If test is set, round also tests the bandwidth of the links to
+// voters.
 func (p *prober) round(ids []string, alarm, test bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,7 +170,7 @@ func (p *prober) round(ids []string, alarm, test bool) {
 			k.padding = firstPadding
 		}
 		k.sent, k.due = now, now.Add(p.late())
-		if k.padding > 0 { // TCP needs a few round trips to get up to speed
+		if k.padding > 0 { // TCP needs a few round trips to reach its full speed
 			k.due = k.due.Add(p.lateAfter + 4*slices.Min(k.trips))
 		}
 		request := appendRankProbe(nil, rankProbe{alarm, make([]byte, k.padding)})
@@ -164,8 +179,9 @@ func (p *prober) round(ids []string, alarm, test bool) {
 	}
 }
 
-// timeout is lostAfter for one link. It allows for a member that is busier than the
-// rest, whose link would otherwise seem cut.
+// timeout returns how long to wait for the answer to a probe on link k. It
+// extends lostAfter if the member at the other end is busier than the rest,
+// because the link would otherwise appear to be cut.
 func (p *prober) timeout(k *link) time.Duration {
 	return p.lostAfter + p.load.Beyond(k.answer.Delay)
 }
@@ -183,7 +199,7 @@ func (p *prober) send(id string, k *link, request []byte, timeout time.Duration)
 	late, took := !answered || now.After(k.due), now.Sub(k.sent)
 	switch {
 	case k.overdue:
-	case !answered || p.peers.net.BrokeWithin(id, roundEvery): // a longer call may not have got through
+	case !answered || p.peers.net.BrokeWithin(id, roundEvery): // a longer call might have been cut off
 		k.record(p.load.Stretch(p.lostAfter / 2))
 	case k.padding > 0 && !late:
 		k.record(slices.Min(k.trips))
@@ -201,7 +217,8 @@ func (p *prober) send(id string, k *link, request []byte, timeout time.Duration)
 	k.padding *= 4
 }
 
-// results returns the links of the members that answer, and the ids of the rest.
+// results returns the links of the members that answer probes, and the IDs of
+// the members that do not.
 func (p *prober) results() (reached map[string]link, silent []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

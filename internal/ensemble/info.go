@@ -9,10 +9,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Role is what a member is in its ensemble.
+// Role is a member's role in its ensemble, such as leader or follower.
 type Role uint8
 
-// The roles, by the numbers of zk.Role, which members tell each other.
+// These are the roles. Their values are the same as those of zk.Role, and
+// members send them to each other.
 const (
 	RoleFollower  Role = 0
 	RoleCandidate Role = 1
@@ -22,27 +23,27 @@ const (
 	RoleUnknown   Role = 255
 )
 
-// RoleInfo is a member's role, and whom it follows.
+// RoleInfo is a member's role, together with its current term and leader.
 type RoleInfo struct {
 	Role   Role
 	Term   uint64
 	Leader string // "" if unknown
 }
 
-// Peer is a member's id and address.
+// Peer is a member's ID and address.
 type Peer = bootstrap.Peer
 
-// MemberInfo is what is known of one member.
+// MemberInfo describes one member of the ensemble.
 type MemberInfo struct {
 	Peer
 	Role     Role
 	Applied  state.Zxid
-	LastSeen time.Time // zero if it did not answer
-	Client   string    // where it serves clients
-	ShutDown bool      // an observer that does not answer, because it has shut down gracefully
+	LastSeen time.Time // zero if the member did not answer
+	Client   string    // the address at which the member serves clients
+	ShutDown bool      // the member is an observer that has shut down gracefully, and so does not answer
 	Zone     string
-	Lag      int64 // requests that another member has applied, and this one has not
-	Behind   bool  // it answers, but does not keep up
+	Lag      int64 // how many requests another member has applied that this member has not
+	Behind   bool  // the member answers, but does not keep up with the log
 }
 
 // OpInfo describes one write.

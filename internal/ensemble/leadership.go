@@ -20,11 +20,13 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// leadership is one term of this member as the leader. It appends entries, and
-// carries what the parts must forget when the term ends. Each of those things has
-// its own lock and one owner.
+// leadership represents one term in which this member is the leader. It appends
+// entries to the log, and holds the state that the parts must discard when the
+// term ends. Each piece of that state has its own lock, and is owned by one
+// part.
 //
-// Invariant: the epoch is the first entry that a leadership appends.
+// Invariant: the first entry that a leadership appends is its epoch, the entry
+// that marks the start of the leadership.
 type leadership struct {
 	node  *node
 	clock *clock
@@ -33,8 +35,8 @@ type leadership struct {
 
 	ctx    context.Context // canceled when the leadership is over
 	cancel context.CancelFunc
-	opened chan struct{} // closed when raft has taken the epoch
-	ended  chan struct{} // closed when its goroutine has returned
+	opened chan struct{} // closed when raft has accepted the epoch
+	ended  chan struct{} // closed when the goroutine from startLeading has returned
 
 	format  atomic.Uint64                // the newest format that every member supports
 	awaited atomic.Pointer[awaitedEntry] // see commitLag
@@ -61,18 +63,22 @@ func newLeadership(n *node, c *clock, term uint64) *leadership {
 	return l
 }
 
-// openEpoch publishes the leadership, appends the epoch, and waits until the entry
-// is applied. It returns false if the leadership ends first.
+// openEpoch publishes l as the member's current leadership, appends the epoch,
+// and waits until the epoch has been applied. It returns false if the
+// leadership ends first.
 //
-// It publishes first, because raft may commit the epoch before this goroutine runs
-// again. The other members then need its commit notice, and resend their writes.
+// The leadership is published before the epoch is appended, because raft may
+// commit the epoch before this goroutine runs again. From that moment on, the
+// other members need the epoch's commit notice and resend their writes, and
+// both require a published leadership.
 func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	n := l.node
 	data := state.AppendEpoch(nil, &state.Epoch{Cluster: newClusterID(), Members: members})
 	open := sync.OnceFunc(func() { close(l.opened) })
 	for l.current() {
 		n.leadership.CompareAndSwap(nil, l)
-		// Writes stay blocked until raft has taken the epoch, however long raft is busy.
+		// Keep retrying for as long as raft is busy. Writes remain blocked
+		// until raft has accepted the epoch.
 		if refused(l.propose(data)) {
 			wait.Sleep(l.ctx, retryEvery)
 			continue
@@ -94,30 +100,34 @@ func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	return false
 }
 
-// current reports whether the leadership goes on, and raft still leads in its term.
+// current reports whether the leadership has not been canceled, and raft is
+// still the leader in the same term.
 func (l *leadership) current() bool {
 	return l.ctx.Err() == nil && l.node.leadsIn(l.term)
 }
 
-// newClusterID is an id for the ensemble. Only that of the first epoch counts.
+// newClusterID returns a random ID for the ensemble. Every epoch carries such
+// an ID, but the state keeps only the ID from the ensemble's first epoch.
 func newClusterID() string {
 	b := make([]byte, 16)
 	rand.Read(b)
 	return hex.EncodeToString(b)
 }
 
-// awaitEpoch waits until the epoch is applied. Before that the leader's state may
-// lack entries of earlier terms.
+// awaitEpoch waits until the leadership's first entry has been applied. Until
+// then, the leader's state may lack entries from earlier terms.
 func (l *leadership) awaitEpoch(ctx context.Context) error {
 	return l.await(ctx, func(st *state.State) bool { return st.Term >= l.term })
 }
 
-// await waits for a condition of the state, or until the leadership is over.
+// await blocks until reached returns true for the state, ctx is done, or the
+// leadership ends.
 func (l *leadership) await(ctx context.Context, reached func(*state.State) bool) error {
 	return l.orDeposed(l.node.machine.Wait(ctx, l.ctx.Done(), reached))
 }
 
-// orDeposed turns an error into errNotLeader if the leadership is over.
+// orDeposed returns errNotLeader if err is not nil and the leadership has
+// ended. Otherwise it returns err.
 func (l *leadership) orDeposed(err error) error {
 	if err != nil && l.ctx.Err() != nil {
 		return errNotLeader
@@ -125,14 +135,15 @@ func (l *leadership) orDeposed(err error) error {
 	return err
 }
 
-// awaitedEntry is an entry whose arrival is being timed.
+// awaitedEntry is a log entry whose replication the leader is timing.
 type awaitedEntry struct {
 	index uint64
 	since time.Time
 }
 
-// commitLag returns for how long an entry has been waiting for its quorum, counting from
-// the first call that saw it.
+// commitLag returns how long an uncommitted entry has been waiting for a
+// quorum. It tracks one entry at a time, and measures from the first call of
+// commitLag that saw the entry.
 func (l *leadership) commitLag() time.Duration {
 	if e := l.awaited.Load(); e != nil && e.index > l.node.raft.CommitIndex() {
 		return time.Since(e.since)
@@ -141,10 +152,12 @@ func (l *leadership) commitLag() time.Duration {
 	return 0
 }
 
-// raiseFormat has the stamps from now on name at least this format.
+// raiseFormat makes all future stamps of this leadership announce at least the
+// given format.
 func (l *leadership) raiseFormat(format uint64) { l.format.Store(max(l.format.Load(), format)) }
 
-// stamp is what the leader adds to an entry.
+// stamp returns the metadata that the leader adds to an entry: the time, the
+// settings, the format and a digest of the state.
 func (l *leadership) stamp() state.Stamp {
 	n := l.node
 	st := l.clock.stamp(n.appliedStamp())
@@ -153,8 +166,10 @@ func (l *leadership) stamp() state.Stamp {
 	return st
 }
 
-// committedTime returns the time to tell the members, or 0 while it includes a jump that may not
-// be committed. The next leader might not make that jump, and a member's time never goes back.
+// committedTime returns the current time for the leader to report to the
+// members. It returns 0 while that time includes a jump of the clock that may
+// not be committed yet. The next leader might not make the same jump, and a
+// member's time must never go backwards.
 func (l *leadership) committedTime() int64 {
 	var applied int64
 	var term uint64
@@ -165,7 +180,8 @@ func (l *leadership) committedTime() int64 {
 	return 0
 }
 
-// append hands a command to raft, behind the epoch.
+// append submits a command to raft. It first waits until raft has accepted the
+// epoch, which must be the leadership's first entry.
 func (l *leadership) append(data []byte) raft.Future {
 	select {
 	case <-l.opened:
@@ -174,15 +190,17 @@ func (l *leadership) append(data []byte) raft.Future {
 	return l.propose(data)
 }
 
-// propose stamps a command, and gives raft a second to take it on an idle host.
+// propose adds a stamp to a command, and submits the command to raft. Raft has
+// one second to accept it, or longer on a busy host.
 func (l *leadership) propose(data []byte) raft.Future {
 	entry := raft.Log{Data: data, Extensions: state.AppendStamp(nil, l.stamp())}
 	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, l.node.load.Stretch(time.Second)) })
 }
 
-// submit makes a call that gives raft an entry. It refuses during a transfer.
-// It also refuses once the leadership is over, because the entry could get into
-// a later term, ahead of that term's epoch.
+// submit runs call, which passes an entry to raft. It rejects the entry instead
+// during a transfer of the leadership. It also rejects the entry once the
+// leadership has ended, because raft could otherwise append the entry in a
+// later term, ahead of that term's epoch.
 func (l *leadership) submit(call func() raft.Future) raft.Future {
 	l.transfer.proposing.Add(1)
 	defer l.transfer.proposing.Add(-1)
@@ -195,24 +213,29 @@ func (l *leadership) submit(call func() raft.Future) raft.Future {
 	return call()
 }
 
-// refusedEntry is the future of an entry that raft was not given.
+// refusedEntry is the future of an entry that submit rejected without passing
+// it to raft.
 type refusedEntry struct{ why error }
 
 func (r refusedEntry) Error() error { return r.why }
 
-// refused reports, without waiting, that an entry has not reached raft's main
-// goroutine. It goes by the future's type: refusedEntry and raft's errorFuture
-// are structs, and the future of an accepted entry is a pointer.
+// refused reports, without blocking, whether an entry was rejected before it
+// reached raft's main goroutine. It can tell from the type of the future:
+// refusedEntry and raft's errorFuture are structs, whereas the future of an
+// accepted entry is a pointer.
 func refused(future raft.Future) bool { return reflect.TypeOf(future).Kind() != reflect.Pointer }
 
-// awaitFuture returns once raft has applied an entry, or ctx ends. It fails if raft
-// does not take the entry: during a transfer, when it is too busy, or when it no
+// awaitFuture blocks until raft has applied an entry, or ctx is done. It
+// returns an error if raft does not accept the entry, which happens during a
+// transfer of the leadership, when raft is too busy, and when this member no
 // longer leads.
 //
-// A future's Error can block for ever, because raft forgets committed entries at
-// its shutdown. Futures have the field ShutdownCh for that, but raft leaves it nil
-// for entries, so this sets it. Without the field it returns nil at once, and the
-// caller's own timeout catches a rejected entry.
+// A future's Error method can block forever, because raft drops committed
+// entries when it shuts down. Futures have a ShutdownCh field that interrupts
+// the wait, but raft leaves it nil for log entries, so awaitFuture sets it by
+// reflection. If a version of raft lacks the field, awaitFuture returns nil
+// immediately, and a rejected entry is only detected by the caller's own
+// timeout.
 func awaitFuture(ctx context.Context, future raft.Future) error {
 	if !refused(future) {
 		field := reflect.ValueOf(future).Elem().FieldByName("ShutdownCh")

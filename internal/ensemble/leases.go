@@ -16,22 +16,27 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// maxHeartbeat is how many sessions one call renews. Each takes up to ten bytes,
-// and members refuse a call of more than 4 MiB.
+// maxHeartbeat is the maximum number of sessions that one call to the leader
+// renews. Each session ID takes up to ten bytes, and members reject calls of
+// more than 4 MiB.
 const maxHeartbeat = 400_000
 
-// maxReopens bounds how often Begin replaces a session that has expired. A member
-// may be so slow that each one does.
+// maxReopens limits how often Begin opens another session because the previous
+// one had already expired. Without a limit, a very slow member could lose every
+// session that it opens.
 const maxReopens = 3
 
-// Leases carries the heartbeats of sessions to the leader. On the leader it ends
-// the sessions and znodes whose time is over.
+// Leases keeps sessions alive by sending their heartbeats to the leader. On the
+// leader, it also expires sessions that have timed out, and deletes znodes that
+// have expired.
 //
-// Invariant: the leader acknowledges a heartbeat only after a quorum has confirmed
-// its leadership anew. So a deposed leader extends no lease (D28).
+// Invariant: the leader acknowledges a heartbeat only after a quorum has
+// confirmed again that it is still the leader. A deposed leader therefore
+// cannot extend a lease (D28).
 //
-// Invariant: a member renews leases only while it applies what is committed. Otherwise
-// its sessions would keep locks that they never learn of (D61).
+// Invariant: a member renews leases only while it keeps applying committed
+// entries. Otherwise its sessions could be granted locks, never learn of it,
+// and hold those locks indefinitely (D61).
 type Leases struct {
 	node   *node
 	peers  *peers
@@ -41,11 +46,12 @@ type Leases struct {
 	health *health
 	stats  *Counters
 
-	legacyTerm atomic.Uint64 // the last term whose leader did not know kindRenewInTerm
+	legacyTerm atomic.Uint64 // the last term whose leader did not support kindRenewInTerm
 }
 
-// Withheld returns why this member grants and renews no lease, or nil: it has met
-// a larger ensemble, which may grant the same locks (D26).
+// Withheld returns an error if this member must not grant or renew leases, and
+// nil otherwise. This is the case after a split brain has been detected: the
+// member has found a larger ensemble, which may grant the same locks (D26).
 func (s *Leases) Withheld() error {
 	if why := s.health.splitBrainReason(); why != "" {
 		return fmt.Errorf("%w: %s", state.ErrClusterMismatch, why)
@@ -53,12 +59,15 @@ func (s *Leases) Withheld() error {
 	return nil
 }
 
-// shortLag is a lag that no session minds.
+// shortLag is the lag below which no session is affected.
 const shortLag = time.Second
 
-// Lag returns for how long this member has left a committed write unapplied, or
-// 0 if that is short. It first asks the leader, which may excuse the lag while
-// the ensemble cannot commit: see due. The lag of this member's own writes counts too.
+// Lag returns how long this member has known of a committed write without
+// applying it, or 0 if that time is short. If the member's own writes are
+// delayed for longer by a low-bandwidth link, Lag returns that delay instead.
+//
+// Before it reports an unapplied write, Lag checks with the leader. While the
+// whole ensemble cannot commit, the leader may excuse the lag (see due).
 func (s *Leases) Lag(ctx context.Context) time.Duration {
 	if s.node.lag() < shortLag {
 		return s.writes.lag()
@@ -69,10 +78,13 @@ func (s *Leases) Lag(ctx context.Context) time.Duration {
 	return max(s.node.lag(), s.writes.lag())
 }
 
-// CaughtUp reports whether this member has applied all writes that leaders have named.
+// CaughtUp reports whether this member has applied all writes that a leader has
+// reported to it as committed.
 func (s *Leases) CaughtUp() bool { return s.node.lag() == 0 }
 
-// AwaitCaughtUp reports whether this member applies the writes named so far within MaxLag.
+// AwaitCaughtUp waits up to MaxLag for this member to apply the writes that
+// leaders have reported as committed so far. It reports whether the member
+// applied them in time.
 func (s *Leases) AwaitCaughtUp() bool {
 	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, MaxLag)
 	defer cancel()
@@ -82,11 +94,14 @@ func (s *Leases) AwaitCaughtUp() bool {
 // Hung reports whether a stalled disk keeps this member from applying a committed write.
 func (s *Leases) Hung() bool { return !s.CaughtUp() && s.health.diskStalled() }
 
-// Begin submits a request that opens or attaches a session, and returns the time
-// from which its first lease counts. It waits while no lease may begin.
+// Begin submits a request that opens or attaches a session. It returns the
+// request's outcome, and the time at which the session's first lease starts. It
+// blocks while leases are withheld, and, for a new session, while a restore is
+// waiting for old leases to end.
 //
-// A member that is far behind, as one is that waits for a snapshot, may learn of its
-// new session only after that has expired. Begin then opens another.
+// A member that is far behind, for example because it is waiting for a
+// snapshot, may learn of its new session only after the session has expired. In
+// that case Begin opens another session.
 func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.Outcome, time.Time, error) {
 	third := time.Duration(q.Timeout) * time.Millisecond / 3
 	for reopened := 0; ; reopened++ {
@@ -105,7 +120,8 @@ func (s *Leases) Begin(ctx context.Context, op string, q *state.Request) (state.
 	}
 }
 
-// submit is one attempt of Begin. It returns when it sent the request.
+// submit makes one attempt for Begin. The time that it returns is when it sent
+// the request.
 func (s *Leases) submit(ctx context.Context, op string, q *state.Request) (state.Outcome, time.Time, error) {
 	opens := q.Kind == state.ReqOpen
 	for {
@@ -114,18 +130,19 @@ func (s *Leases) submit(ctx context.Context, op string, q *state.Request) (state
 		}
 		sent := s.node.now()
 		out, err := s.writes.Request(ctx, op, q)
-		// The applied write proves that this member was current. So a new
-		// session can read with Fresh, even if no barrier has succeeded yet.
+		// Applying its own write proves that this member was up to date when it
+		// sent the write. Record this, so that the new session can read with
+		// Fresh even if no barrier has succeeded yet.
 		if err == nil {
 			s.reads.recordCurrentAt(sent)
 		}
 		draining, now := false, s.node.machine.Now()
 		s.node.machine.Read(func(st *state.State) { draining = st.Draining(now) != "" })
 		switch {
-		case opens && out.Code == state.ErrUnavailable: // a restore came first, so the loop waits for it
+		case opens && out.Code == state.ErrUnavailable: // a restore came first; wait for it and try again
 		case opens && err == nil && draining:
 			// A restore is ending all sessions, and may have missed this one.
-			// So it is closed, and the loop opens another.
+			// Close the session, and open another in the next iteration.
 			s.writes.post(&state.Request{Kind: state.ReqClose, Session: out.ID, AttachZxid: out.Zxid})
 		default:
 			return out, sent.mono, err
@@ -133,15 +150,17 @@ func (s *Leases) submit(ctx context.Context, op string, q *state.Request) (state
 	}
 }
 
-// CheckOpen returns why Begin would wait before it opens a session, or nil.
+// CheckOpen returns the reason why Begin would currently have to wait before
+// opening a session, or nil if it would not wait.
 func (s *Leases) CheckOpen() (why error) {
 	now := s.node.machine.Now()
 	s.node.machine.Read(func(st *state.State) { why = s.obstacle(st, now, true) })
 	return why
 }
 
-// ExplainWait is the error of a call whose context was canceled while it waited
-// for a session that another call is opening.
+// ExplainWait returns the error for a caller whose context was canceled while
+// it waited for another call to open a session. The error includes the known
+// reasons for the delay.
 func (s *Leases) ExplainWait(ctx context.Context) error {
 	if why := s.CheckOpen(); why != nil {
 		return fmt.Errorf("%w; %w", s.roles.explainWait(ctx), why)
@@ -149,7 +168,9 @@ func (s *Leases) ExplainWait(ctx context.Context) error {
 	return s.roles.explainWait(ctx)
 }
 
-// obstacle returns why no lease may begin. A restore holds up only new sessions.
+// obstacle returns the reason why no lease may begin now, or nil. opens is true
+// for a new session and false for an attach. A restore delays only new
+// sessions.
 func (s *Leases) obstacle(st *state.State, now int64, opens bool) error {
 	if opens && (st.Lapsing() > 0 || st.Draining(now) != "") {
 		return errRestoring
@@ -157,13 +178,14 @@ func (s *Leases) obstacle(st *state.State, now int64, opens bool) error {
 	return s.Withheld()
 }
 
-// awaitBegin waits until a lease may begin.
+// awaitBegin waits until obstacle no longer prevents a lease from beginning.
 func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
 	n := s.node
 	for {
 		var why error
 		now := n.machine.Now()
-		// The wait is short, because Withheld can change without a change of the state.
+		// Wait only briefly and then check again, because the result of
+		// Withheld can change without any change of the state.
 		round, cancel := context.WithTimeout(ctx, lease.Tick)
 		n.await(round, func(st *state.State) bool {
 			why = s.obstacle(st, now, opens)
@@ -182,8 +204,9 @@ func (s *Leases) awaitBegin(ctx context.Context, op string, opens bool) error {
 	}
 }
 
-// Release tells the ensemble that the lease that began at attachZxid has ended.
-// It does not wait. If the request is lost, the leader lets the lease run out.
+// Release tells the ensemble that the owner of a session has stopped relying on
+// the lease that began at attachZxid. It does not wait for the outcome. If the
+// request is lost, the leader waits for the lease to run out instead.
 func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
 	q := &state.Request{Kind: state.ReqRelease, Session: id, AttachZxid: attachZxid}
 	c := NewCall(state.AppendRequest(nil, q))
@@ -192,9 +215,10 @@ func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
 	s.node.life.Spawn(func() { s.writes.Enqueue(s.node.life.ctx, c, true) })
 }
 
-// Heartbeat asks the leader to renew sessions, and returns those that it rejects.
-// It gives up after interval, when the next heartbeat is due. On busy hosts it waits for a
-// late response, because another attempt would be no quicker.
+// Heartbeat asks the leader to renew the given sessions, and returns the
+// sessions that the leader rejects. It gives up after interval, when the next
+// heartbeat is due. On busy hosts it waits longer for the response, because a
+// new attempt would be no faster.
 func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejected []state.SessionID, err error) {
 	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
 	defer cancel()
@@ -209,8 +233,9 @@ func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejec
 	return append(rejected, some...), err
 }
 
-// tryRenew renews one session within limit, and returns when it sent the heartbeat.
-// If that fails it returns last, and whether the leader has rejected the session.
+// tryRenew tries for up to limit to renew one session. If it succeeds, it
+// returns the time at which it sent the successful heartbeat. Otherwise it
+// returns last, and expired reports whether the leader rejected the session.
 func (s *Leases) tryRenew(id state.SessionID, limit time.Duration, last time.Time) (_ time.Time, expired bool) {
 	for began := time.Now(); time.Since(began) < limit; {
 		sent := time.Now()
@@ -218,15 +243,16 @@ func (s *Leases) tryRenew(id state.SessionID, limit time.Duration, last time.Tim
 		switch {
 		case err == nil && len(rejected) == 0:
 			return sent, false
-		case err == nil || !wait.Sleep(s.node.life.ctx, retryEvery): // a new leader may not respond yet
+		case err == nil || !wait.Sleep(s.node.life.ctx, retryEvery): // a new leader may not be ready yet
 			return last, err == nil
 		}
 	}
 	return last, false
 }
 
-// Renew renews one session, and tries until a leader responds or ctx is canceled.
-// The session then lives for its timeout from the time returned.
+// Renew renews one session, and retries until a leader responds or ctx is
+// canceled. After a successful renewal, the session lives for at least its
+// timeout, counted from the returned time.
 func (s *Leases) Renew(ctx context.Context, id state.SessionID) (time.Time, error) {
 	life := s.node.life.ctx
 	ctx, cancel := context.WithCancel(ctx)
@@ -261,8 +287,9 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 			return s.peers.call(ctx, id, kind, body)
 		}
 	} else if l := s.node.leadership.Load(); l != nil {
-		// A leader has no backlog. A recovery may have lost the writes that an
-		// earlier leader told it of.
+		// This member is the leader, so it cannot be behind. Clear its backlog,
+		// which may still list writes that an earlier leader reported and that
+		// a quorum recovery has since lost.
 		s.node.owe(0)
 		return s.acknowledge(ctx, l, ids, witness{})
 	}
@@ -279,7 +306,8 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 	return rejected, err
 }
 
-// callRenew makes the newest call that the leader knows.
+// callRenew sends a heartbeat with the newest kind of call that the leader
+// supports, and falls back to older kinds.
 func (s *Leases) callRenew(
 	ctx context.Context, call func(context.Context, byte, []byte) (codec.Reader, error), ids []byte,
 ) (codec.Reader, error) {
@@ -288,10 +316,10 @@ func (s *Leases) callRenew(
 		if state.CodeOf(err) != state.ErrUnimplemented {
 			return r, err
 		}
-		s.legacyTerm.Store(term) // the leader is of a release up to 19b5a3e6
+		s.legacyTerm.Store(term) // the leader runs a release up to 19b5a3e6
 	}
 	r, err := call(ctx, kindRenew, ids)
-	if state.CodeOf(err) == state.ErrUnimplemented { // the leader is of a release up to 2026-12-28
+	if state.CodeOf(err) == state.ErrUnimplemented { // the leader runs a release up to 2026-12-28
 		return call(ctx, kindHeartbeat, ids)
 	}
 	return r, err
@@ -308,7 +336,7 @@ func (s *Leases) handleHeartbeat(ctx context.Context, from raftnet.Identity, kin
 	case l == nil:
 		return response(errNotLeader, nil)
 	}
-	if err := s.Withheld(); err != nil { // the sender may not know yet, or be of an earlier release
+	if err := s.Withheld(); err != nil { // the sender may not know this yet, or may run an earlier release
 		return response(err, nil)
 	}
 	rejected, err := s.acknowledge(ctx, l, ids, w)
@@ -318,9 +346,14 @@ func (s *Leases) handleHeartbeat(ctx context.Context, from raftnet.Identity, kin
 	return response(err, appendRenewal(nil, renewal{rejected, s.due(l)}))
 }
 
-// due returns the zxid up to which members have to apply. It leaves out the last writes
-// while the ensemble cannot commit. When all disks stall, one does so first, and its
-// member then lacks those writes, but holds up nobody.
+// due returns the zxid up to which the leader expects the members to have
+// applied the log. A member that stays behind this zxid for too long stops
+// renewing its leases.
+//
+// While the ensemble cannot commit, due leaves out the most recent writes. When
+// all disks stall, one of them stalls first, and its member then lacks the last
+// few writes. That member is not holding up any other, so it should not be
+// treated as lagging.
 func (s *Leases) due(l *leadership) state.Zxid {
 	if l.commitLag() >= shortLag/2 {
 		return l.overtaken.load()
@@ -328,7 +361,9 @@ func (s *Leases) due(l *leadership) state.Zxid {
 	return s.node.zxid()
 }
 
-// acknowledge is the leader's side of a heartbeat.
+// acknowledge handles a heartbeat on the leader. It renews the sessions,
+// confirms that this member still leads, and returns the sessions that could
+// not be renewed.
 func (s *Leases) acknowledge(
 	ctx context.Context, l *leadership, ids []state.SessionID, from witness,
 ) ([]state.SessionID, error) {
@@ -340,33 +375,37 @@ func (s *Leases) acknowledge(
 	s.node.machine.Read(renew)
 	_, err := s.reads.confirmFor(ctx, l, from)
 	if err == nil && len(ids) > 0 {
-		// The rejected sessions get a second try, because the sender may have
-		// applied a new session before the leader did.
+		// Try the rejected sessions once more, because the sender may have
+		// applied the creation of a new session before the leader did.
 		s.node.machine.Read(renew)
 	}
 	return ids, err
 }
 
-// expire ticks until the leadership ends. It begins when the epoch is applied, so
-// every session gets a full timeout from a new leader (SS-11). It cannot sleep
-// until the next deadline, because it has to notice a pause of its own.
+// expire checks for expired sessions at every lease.Tick, until the leadership
+// ends. It is called once the leader's first entry has been applied, so a new
+// leader gives every session a full timeout (SS-11).
+//
+// It ticks regularly instead of sleeping until the next deadline, because it
+// must notice when the leader's own process has been paused.
 func (s *Leases) expire(l *leadership) {
 	last := time.Now()
 	s.node.machine.Read(func(st *state.State) { l.leases.Grant(st, last) })
 	s.node.life.run(func() { s.reapWhileLeading(l) })
 	for wait.Tick(l.ctx, lease.Tick) {
 		now := time.Now()
-		l.commitLag() // this times an entry from the first call that sees it, and due needs that time
+		l.commitLag() // starts timing any uncommitted entry, which due relies on
 		l.overtaken.advance(s.node.zxid(), now)
 		s.expireSessions(l, last, now)
 		last = now
 	}
 }
 
-// expireSessions runs one tick. last is the time of the tick before.
+// expireSessions does the work of one tick of expire. last is the time of the
+// previous tick.
 func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
 	var expired []state.Request
-	read := s.node.machine.Read // one pass at a time, so that the applier gets the lock in between
+	read := s.node.machine.Read // each pass locks separately, so that the applier can run in between
 	read(func(st *state.State) { l.leases.Grant(st, now) })
 	read(func(st *state.State) { l.leases.ExtendAfterStall(st, last, now, s.node.cfg.Margin) })
 	read(func(st *state.State) { expired = l.leases.Expired(st, now, l.term) })
@@ -375,8 +414,9 @@ func (s *Leases) expireSessions(l *leadership, last, now time.Time) {
 	}
 }
 
-// propose enqueues an expiry, and counts its success. If the queue is full, a
-// later tick tries again.
+// propose enqueues a request that expires a session, and increments count if
+// the request succeeds. If the write queue is full, the request is dropped, and
+// a later tick proposes it again.
 func (s *Leases) propose(l *leadership, q state.Request, count *atomic.Int64) {
 	c := NewCall(state.AppendRequest(nil, &q))
 	c.After = func(out state.Outcome, err error) {
@@ -389,7 +429,8 @@ func (s *Leases) propose(l *leadership, q state.Request, count *atomic.Int64) {
 	s.writes.Enqueue(l.ctx, c, false)
 }
 
-// renewal is the response to kindRenew. That to kindHeartbeat ends before due.
+// renewal is the leader's response to a kindRenew call. The response to the
+// older kindHeartbeat lacks the due field.
 type renewal struct {
 	rejected []state.SessionID
 	due      state.Zxid
@@ -407,8 +448,8 @@ func readRenewal(r *codec.Reader) renewal {
 	return a
 }
 
-// appendSessionIDs encodes the differences between ids, which are small if the
-// list is sorted.
+// appendSessionIDs encodes each ID as its difference from the previous ID,
+// which is compact if the list is sorted.
 func appendSessionIDs(b []byte, ids []state.SessionID) []byte {
 	b = codec.AppendUvarint(b, uint64(len(ids)))
 	last := state.SessionID(0)

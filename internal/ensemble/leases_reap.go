@@ -10,12 +10,14 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapRound is how many small znodes, or KiB of larger ones, a round deletes while
-// no new ones arrive. Other writes wait for one round at most, and a feed has to
-// hold one.
+// reapRound limits how much the leader deletes in one round while no new
+// expiring znodes are being written: this many small znodes, or this many KiB
+// of larger ones. The limit matters because other writes may have to wait for
+// one round, and a change feed must be able to buffer a whole round.
 const reapRound = 4096
 
-// reapWhileLeading deletes overdue znodes until the leadership ends (DM-80).
+// reapWhileLeading deletes expired TTL znodes and empty containers until the
+// leadership ends (DM-80).
 func (s *Leases) reapWhileLeading(l *leadership) {
 	s.node.life.run(func() { s.reapContainers(l) })
 	for s.awaitTTLs(l) && wait.Tick(l.ctx, lease.Tick) {
@@ -23,15 +25,21 @@ func (s *Leases) reapWhileLeading(l *leadership) {
 	}
 }
 
-// awaitTTLs waits until there may be a TTL znode, and reports whether the leadership goes
-// on. Any write ends the wait, or each one would wake this goroutine.
+// awaitTTLs blocks until there may be a TTL znode. It returns false if the
+// leadership has ended.
+//
+// It also returns after any write, so that the caller sleeps for a tick. If it
+// kept waiting instead, every single write would wake this goroutine to check
+// the condition.
 func (s *Leases) awaitTTLs(l *leadership) bool {
 	seen := s.node.zxid()
 	return l.await(l.ctx, func(st *state.State) bool { return st.HasTTLs() || st.Zxid != seen }) == nil
 }
 
-// reapContainers reaps them at an interval. The first one counts from the oldest
-// due znode, because every leadership may be shorter than the interval.
+// reapContainers deletes empty containers once every ReapInterval. The first
+// interval is counted from when the oldest container became due, not from the
+// start of the leadership. Otherwise containers would never be deleted if every
+// leadership were shorter than the interval.
 func (s *Leases) reapContainers(l *leadership) {
 	class, interval := state.ExpiringContainers, s.node.cfg.ReapInterval
 	pause := interval
@@ -44,9 +52,12 @@ func (s *Leases) reapContainers(l *leadership) {
 	}
 }
 
-// reap deletes the due znodes of a class in rounds, each of which waits for its
-// commit. A round also takes twice as much as the writers have added during the
-// last one. So writers cannot outrun it, however many members they use (DM-83).
+// reap deletes the expired znodes of one class. It works in rounds, and waits
+// for each round to be committed before it starts the next.
+//
+// Each round deletes reapRound, plus twice as much as writers have added during
+// the previous round. Writers therefore cannot create expiring znodes faster
+// than they are deleted, no matter how many members they use (DM-83).
 func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()
 	defer s.stats.reapingSince[class].CompareAndSwap(&began, nil)
@@ -69,7 +80,8 @@ func (s *Leases) reap(l *leadership, class state.Expiring) {
 	}
 }
 
-// commitReaps proposes a round, and reports whether it was applied.
+// commitReaps proposes the requests of one round, waits for them, and reports
+// whether they were applied.
 func (s *Leases) commitReaps(l *leadership, class state.Expiring, round []state.Request) bool {
 	var last *Call
 	for i := range round {
@@ -87,7 +99,8 @@ func (s *Leases) commitReaps(l *leadership, class state.Expiring, round []state.
 	}
 }
 
-// reapCall returns a call that counts and reports what q deletes.
+// reapCall returns a Call for q. When the call succeeds, it updates the
+// statistics and reports the deleted znodes to Hooks.Swept.
 func (s *Leases) reapCall(class state.Expiring, q *state.Request) *Call {
 	c := NewCall(state.AppendRequest(nil, q))
 	c.After = func(out state.Outcome, err error) {
@@ -106,8 +119,8 @@ func (s *Leases) reapCall(class state.Expiring, q *state.Request) *Call {
 	return c
 }
 
-// ExpiryLag returns for how long the leader has been deleting due znodes without
-// coming to an end. It is 0 on other members.
+// ExpiryLag returns how long the leader has been deleting expired znodes
+// without clearing the backlog. It is 0 on other members.
 func (c *Counters) ExpiryLag() (lag time.Duration) {
 	for class := range c.reapingSince {
 		if since := c.reapingSince[class].Load(); since != nil {

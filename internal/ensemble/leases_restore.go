@@ -12,24 +12,29 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// A restore ends all sessions, and no lock may be granted while one of their
-// leases runs (D33). From format 6 on the state enforces that, after the
-// restore. In earlier formats the restoring member drains the ensemble before
-// it: see compat.go.
+// A restore ends all sessions, but their owners may still rely on their leases,
+// so no lock may be granted until those leases have ended (D33). From format 6
+// on, the state enforces this wait after the restore. In earlier formats, the
+// restoring member kills all sessions and waits for them before the restore
+// (see restore.drain).
 
 var errRestoring = errors.New("a restore waits for the leases of the sessions that it ends, or a recovery does")
 
-// restore is one backup on its way into the state.
+// restore tracks one backup that is being restored through the log.
 type restore struct {
 	node   *node
 	writes *Writer
 	id     uint64
-	parts  uint64 // how many the state has
-	killed int    // sessions that a drain has killed
+	parts  uint64 // how many parts have been sent to the state
+	killed int    // how many sessions drain has killed
 }
 
-// Restore replaces the state by the backup in parts, which it frees on the way.
-// Once that is done it returns nil, when sessions can be opened again or ctx ends.
+// Restore replaces the state with a backup that has been split into parts. It
+// sets each element of parts to nil once that part is in the log, to free its
+// memory.
+//
+// After the state has been replaced, Restore waits until sessions can be opened
+// again or ctx is done. It returns nil in both cases.
 func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 	r := &restore{node: s.node, writes: s.writes, id: Nonce()}
 	size := 0
@@ -47,10 +52,12 @@ func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 	}
 	e := zkerr.Error{Op: "restore", Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}
 	if cause, ok := errors.AsType[*zkerr.Error](err); ok {
-		// Only the last request can have changed the tree. The parts before it change nothing.
+		// Only the final request changes the tree, so the outcome can be
+		// unknown only if that request failed. The parts that precede it change
+		// nothing.
 		e.MaybeApplied, e.Err = cause.MaybeApplied && committing, cause.Err
 	}
-	if e.Code == state.ErrNoSpace { // the error names only the disk, so this adds the backup's size
+	if e.Code == state.ErrNoSpace { // the error describes only the disk, so add the backup's size
 		e.Err = fmt.Errorf("the znodes to restore take %d bytes; %w", size, cmp.Or[error](e.Err, e.Code))
 	}
 	if !e.MaybeApplied {
@@ -62,8 +69,9 @@ func (s *Leases) Restore(ctx context.Context, parts [][]byte) error {
 	return &e
 }
 
-// stage does all that comes before the restore takes effect. Sessions are killed
-// last, so that a restore that is refused has ended none.
+// stage prepares a restore without making it take effect. It sends the backup's
+// parts, and in formats before 6 it then kills all sessions. The sessions are
+// killed last, so that they all survive if the backup is rejected.
 func (r *restore) stage(ctx context.Context, parts [][]byte) error {
 	for i, part := range parts {
 		if err := r.send(ctx, state.ReqPart, part); err != nil {

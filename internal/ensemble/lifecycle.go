@@ -14,14 +14,15 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// removalGrace is how long a member that has asked for its own removal still
-// serves reads, so that it can respond to whichever client made it ask.
+// removalGrace is how long a member keeps serving reads after it has been
+// removed at its own request. This gives it time to respond to the client that
+// asked for the removal.
 const removalGrace = time.Second
 
-// Lifecycle owns the member's goroutines, and knows why it stops.
+// Lifecycle tracks the member's goroutines, and records why the member stopped.
 //
-// Invariant: no goroutine outlives Ensemble.Halt, and only the first failure
-// counts.
+// Invariant: no goroutine outlives Ensemble.Halt, and only the first failure is
+// recorded.
 type Lifecycle struct {
 	stats  *Counters
 	log    *slog.Logger
@@ -29,14 +30,14 @@ type Lifecycle struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	booted chan struct{} // closed when raft runs
+	booted chan struct{} // closed once raft is running
 	work   sync.WaitGroup
 
 	mu      sync.Mutex // guards the fields below
-	cause   error      // why the member has stopped by itself
+	cause   error      // the error with which the member stopped by itself
 	closing bool
-	leavers int  // calls under way that remove this member
-	removed bool // it was removed during such a call, and stops after removalGrace
+	leavers int  // how many calls that remove this member are in progress
+	removed bool // the member was removed during such a call, and stops after removalGrace
 }
 
 func newLifecycle(stats *Counters) *Lifecycle {
@@ -45,13 +46,13 @@ func newLifecycle(stats *Counters) *Lifecycle {
 	return l
 }
 
-// Context is canceled when the member stops.
+// Context returns a context that is canceled when the member stops.
 func (l *Lifecycle) Context() context.Context { return l.ctx }
 
 func (l *Lifecycle) done() <-chan struct{} { return l.ctx.Done() }
 
-// Spawn runs fn on a goroutine that Halt waits for. Once the member stops, it
-// returns false and does not run fn.
+// Spawn runs fn on a new goroutine that Halt waits for. If the member is
+// already stopping, Spawn returns false and does not run fn.
 func (l *Lifecycle) Spawn(fn func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,11 +63,12 @@ func (l *Lifecycle) Spawn(fn func()) bool {
 	return true
 }
 
-// run is Spawn for a caller that Halt already waits for. It cannot fail.
+// run is like Spawn, but cannot fail. It may only be called from a goroutine
+// that Halt already waits for.
 func (l *Lifecycle) run(fn func()) { l.work.Go(fn) }
 
-// sleep waits for d. It returns ErrClosed if the member stops first, and the
-// cause if ctx is canceled.
+// sleep waits for d. It returns ErrClosed if the member stops first, or the
+// context's cause if ctx is canceled first.
 func (l *Lifecycle) sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -78,7 +80,8 @@ func (l *Lifecycle) sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// booting reports whether raft is not there yet.
+// booting reports whether the member is still starting, in which case raft may
+// not exist yet.
 func (l *Lifecycle) booting() bool {
 	select {
 	case <-l.booted:
@@ -88,8 +91,9 @@ func (l *Lifecycle) booting() bool {
 	}
 }
 
-// finishBoot returns the failure that has happened during the boot, if any. Later
-// ones call onFail.
+// finishBoot marks the end of the startup, and returns the failure that
+// occurred during the startup, if any. Later failures are reported through
+// onFail.
 func (l *Lifecycle) finishBoot() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -97,7 +101,8 @@ func (l *Lifecycle) finishBoot() error {
 	return l.cause
 }
 
-// Running returns the error for a call on a member that has stopped, or nil.
+// Running returns nil while the member is running. Once the member is stopping,
+// it returns the error with which the operation op should fail.
 func (l *Lifecycle) Running(op string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -107,15 +112,17 @@ func (l *Lifecycle) Running(op string) error {
 	return nil
 }
 
-// Failure returns why the member has stopped by itself, or nil.
+// Failure returns the error with which the member stopped by itself, or nil.
 func (l *Lifecycle) Failure() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.cause
 }
 
-// fail stops the member, but not its process. Either the member cannot trust its
-// disk or its state, or it no longer belongs to the ensemble.
+// fail stops the member with err, but does not exit the process. It is called
+// when the member can no longer trust its disk or its state, or no longer
+// belongs to the ensemble. If the member asked for its own removal, the stop is
+// delayed by removalGrace.
 func (l *Lifecycle) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,14 +146,14 @@ func (l *Lifecycle) failLocked(err error) {
 	l.cause = err
 	l.stats.stopped(err)
 	if l.booting() {
-		return // Start returns it
+		return // Start returns the error
 	}
 	l.log.Error("member stopped", "err", err)
 	l.onFail()
 }
 
-// expectRemoval delays the stop that follows this member's removal, if that
-// happens before done is called.
+// expectRemoval announces a call that removes this member. If the removal takes
+// effect before done is called, the member stops only after removalGrace.
 func (l *Lifecycle) expectRemoval() (done func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -20,28 +20,33 @@ import (
 )
 
 const (
-	// maxAppendEntries is how many entries raft reads at a time, of any size.
-	// Where values are large it reads fewer, to stay near appendBytes.
+	// maxAppendEntries is how many entries raft reads at a time, regardless of
+	// their size. If Config.MaxValueSize is large, the number is lowered as far
+	// as minAppendEntries, to keep the total near appendBytes.
 	maxAppendEntries = 16
 	minAppendEntries = 4
 	appendBytes      = 64 << 20
 
-	// trailingLogs stay after a snapshot, for followers that are a little behind.
+	// trailingLogs is how many entries are kept in the log after a snapshot,
+	// for followers that are slightly behind.
 	trailingLogs = 128
 
 	// maxLag is how many entries a member may lack and still count as caught up.
 	maxLag = 64
 
-	// commitTimeout is how long raft waits at least before it repeats its commit index.
-	// Commit notices do that work.
+	// commitTimeout is the minimum time that raft waits before it resends its
+	// commit index. It can be long, because zk's commit notices already tell
+	// the followers what is committed.
 	commitTimeout = 500 * time.Millisecond
 )
 
-// node is this member as a Raft node: raft, its store, and the state. It answers
-// questions about them, and runs keepIdleMarker and watchLoad.
+// node is this member in its capacity as a Raft node, and has nothing to do
+// with znodes. It holds raft, the store and the state, and answers the other
+// parts' questions about them. It also runs the loops keepIdleMarker and
+// watchLoad.
 //
-// Invariant: raft is set before Lifecycle.booting turns false, and not changed
-// afterwards.
+// Invariant: the raft field is set before Lifecycle.booting becomes false, and
+// never changes afterwards.
 type node struct {
 	cfg      *Config
 	log      *slog.Logger
@@ -52,23 +57,23 @@ type node struct {
 	markers  markers
 	timer    *electionTimer
 	load     *load.Meter
-	laggards laggards // while this member leads
+	laggards laggards // used while this member leads
 	backlog  backlog
 	ballots  ballots
 
-	roleStale chan struct{} // the role may have changed, and raft will not say so
+	roleStale chan struct{} // signals a possible change of role that raft does not report
 
 	lastAtStart uint64                   // the log's last index when the member started
-	idleAtStart atomic.Pointer[idleTime] // what it knew of the time then
+	idleAtStart atomic.Pointer[idleTime] // the idle time that had been recorded by then
 
 	leadership   atomic.Pointer[leadership]    // nil while this member does not lead
-	resigned     atomic.Uint64                 // the last term in which it has resigned
+	resigned     atomic.Uint64                 // the last term in which this member resigned
 	applied      atomic.Uint64                 // index of the newest applied entry
-	config       atomic.Pointer[appliedConfig] // nil before the first, and after a snapshot
+	config       atomic.Pointer[appliedConfig] // nil before the first configuration, and after a snapshot
 	indexed      atomic.Pointer[serverIndex]   // see indexServers
 	leaderCommit atomic.Uint64                 // the highest commit index that a leader has sent
-	hadLeader    atomic.Bool                   // since the member started
-	attempt      atomic.Pointer[attempt]       // the newest recovery that it has carried out; nil before the first
+	hadLeader    atomic.Bool                   // whether a leader has been known since the start
+	attempt      atomic.Pointer[attempt]       // the latest recovery that this member ran, or nil
 }
 
 // appliedConfig describes the newest configuration entry that was applied.
@@ -104,7 +109,7 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 		return err
 	})
 	if err != nil {
-		if cause := n.life.Failure(); cause != nil { // raft only says that no snapshot was usable
+		if cause := n.life.Failure(); cause != nil { // raft's own error only says that no snapshot was usable
 			return cause
 		}
 		if e, ok := errors.AsType[*zkerr.Error](err); ok {
@@ -118,7 +123,8 @@ func (n *node) startRaft(fsm raft.FSM, t raft.Transport) error {
 	return nil
 }
 
-// leader returns the id of the leader that raft knows, or "".
+// leader returns the ID of the current leader according to raft. It returns ""
+// if raft knows no leader, or if the leader is this member and it has resigned.
 func (n *node) leader() string {
 	_, id := n.raft.LeaderWithID()
 	if string(id) == n.cfg.ID && n.hasResigned(n.store.Term()) {
@@ -129,13 +135,14 @@ func (n *node) leader() string {
 
 func (n *node) leading() bool { return n.leadership.Load() != nil }
 
-// campaigning reports whether raft is a candidate that knows of no winner.
+// campaigning reports whether raft is a candidate and knows of no leader.
 func (n *node) campaigning() bool {
 	return !n.life.booting() && n.raft.State() == raft.Candidate && n.leader() == ""
 }
 
-// resign ends this member's leadership of a term, which raft cannot do while it waits
-// for the disk. The member then sends no more entries or heartbeats.
+// resign ends this member's leadership of term without involving raft, because
+// raft cannot step down while it is blocked on the disk. After resigning, the
+// member sends no more entries or heartbeats.
 func (n *node) resign(term uint64) {
 	if n.leadsIn(term) {
 		n.resigned.Store(term)
@@ -150,7 +157,9 @@ func (n *node) leadsIn(term uint64) bool {
 	return !n.life.booting() && n.store.Term() == term && n.raft.State() == raft.Leader && !n.hasResigned(term)
 }
 
-// leads tells the network whether replication to a member is worth waiting for.
+// leads reports whether this member is the leader of term and id is in its
+// configuration. The network uses it to decide whether it is still worth
+// waiting to replicate to that member.
 func (n *node) leads(id string, term uint64) bool { return n.leadsIn(term) && n.isServer(id) }
 
 // stopLeading ends a leadership, and waits for its goroutine. l may be nil.
@@ -164,8 +173,9 @@ func (n *node) stopLeading(l *leadership) {
 	n.leadership.CompareAndSwap(l, nil) // openEpoch may have published l again before it ended
 }
 
-// sinceLeaderContact returns how long ago this member last heard from a leader, as
-// raft believes. That says nothing about its state: see ReadIndex.Age.
+// sinceLeaderContact returns how long ago this member last heard from a leader,
+// according to raft. Recent contact does not prove that the member's state is
+// up to date. Use ReadIndex.Age for that.
 func (n *node) sinceLeaderContact() time.Duration {
 	if n.leading() {
 		return 0
@@ -177,8 +187,9 @@ func (n *node) sinceLeaderContact() time.Duration {
 	return time.Since(last)
 }
 
-// lastIndex returns the index of the newest entry. It is 0 after an aborted
-// bootstrap, which leaves a placeholder entry.
+// lastIndex returns the index of the newest log entry. It returns 0 after an
+// aborted bootstrap, although such a bootstrap leaves a placeholder entry in
+// the log.
 func (n *node) lastIndex() uint64 {
 	if len(n.servers()) == 0 {
 		return 0
@@ -195,7 +206,8 @@ func (n *node) configIndex() uint64 {
 	return 0
 }
 
-// warnOfFewVoters warns of an ensemble that is no more available than one member.
+// warnOfFewVoters logs a warning if the ensemble has several members, but so
+// few voters that it is no more available than a single member.
 func (n *node) warnOfFewVoters() {
 	switch voters, members := len(n.voters()), len(n.servers()); {
 	case voters == 2:
@@ -205,12 +217,13 @@ func (n *node) warnOfFewVoters() {
 	}
 }
 
-// self is the record that the state should have of this member.
+// self returns the record that the state should contain for this member.
 func (n *node) self() state.Member {
 	return state.Member{ID: n.cfg.ID, Storage: n.store.StorageID, Addr: n.cfg.Advertise}
 }
 
-// record returns what the state has of a member; the zero value if nothing.
+// record returns the state's record of a member, or the zero value if there is
+// none.
 func (n *node) record(id string) (m state.Member) {
 	n.machine.Read(func(st *state.State) {
 		if r := st.Member(id); r != nil {
@@ -220,7 +233,8 @@ func (n *node) record(id string) (m state.Member) {
 	return m
 }
 
-// wasRemoved reports whether a configuration has removed this very data directory.
+// wasRemoved reports whether the configuration servers has removed this member.
+// The removal of another data directory with the same member ID does not count.
 func (n *node) wasRemoved(servers []state.Server) bool {
 	r := n.record(n.cfg.ID)
 	listed := slices.ContainsFunc(servers, func(s state.Server) bool { return s.ID == n.cfg.ID })
@@ -233,13 +247,15 @@ func (n *node) zxid() (z state.Zxid) {
 	return z
 }
 
-// await waits for a condition of the state, or until the member stops.
+// await blocks until reached returns true for the state, ctx is done, or the
+// member stops.
 func (n *node) await(ctx context.Context, reached func(*state.State) bool) error {
 	return n.machine.Wait(ctx, n.life.done(), reached)
 }
 
-// quorumAgrees asks all voters at once, and returns as soon as a majority has said
-// yes. agrees runs on the caller's goroutine for this member.
+// quorumAgrees calls agrees for all voters concurrently, and reports whether it
+// returned true for a majority. It returns as soon as a majority has agreed.
+// For this member's own ID, agrees runs on the caller's goroutine.
 func (n *node) quorumAgrees(ctx context.Context, voters []string, agrees func(id string) bool) bool {
 	answers := make(chan bool, len(voters))
 	for _, id := range voters {
@@ -263,7 +279,8 @@ func (n *node) quorumAgrees(ctx context.Context, voters []string, agrees func(id
 	return yes > len(voters)/2
 }
 
-// instant is one moment on the monotonic clock and on the wall clock.
+// instant is one moment, as read from both the monotonic clock and the wall
+// clock.
 type instant struct{ mono, wall time.Time }
 
 func (n *node) now() instant { return instant{time.Now(), n.cfg.Now().Round(0)} }

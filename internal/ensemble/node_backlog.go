@@ -13,15 +13,20 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// MaxLag is for how long a member that works may leave a committed write unapplied.
+// MaxLag is how long a member may leave a committed write unapplied before it
+// counts as behind.
 const MaxLag = 5 * time.Second
 
-// ErrBehind is why a member that lags by more serves no client.
+// ErrBehind is the error with which a member that lags by more than MaxLag
+// refuses to serve clients.
 var ErrBehind = errors.New("this member is behind: it does not apply what is committed, or its writes pile up")
 
-// backlog has the writes that a leader has reported as committed, and that this member
-// has not applied. Each keeps its own time. Otherwise a member that applies in rare
-// bursts would seem current after each. The zero value has none.
+// backlog lists the writes that a leader has reported as committed, but that
+// this member has not applied yet. The zero value is an empty backlog.
+//
+// Each write has its own time of arrival. With a single time for the whole
+// backlog, a member that applies entries only in rare bursts would appear to be
+// up to date after each burst.
 type backlog struct {
 	mu   sync.Mutex  // guards owed
 	owed []owedWrite // the oldest first
@@ -32,8 +37,9 @@ type owedWrite struct {
 	since time.Time
 }
 
-// owe notes that this member has to apply the writes up to a zxid. That zxid replaces
-// any higher one, so 0 clears the backlog.
+// owe records that a leader expects this member to apply all writes up to zxid.
+// Any higher zxid in the backlog is lowered to this one, so passing 0 clears
+// the backlog.
 func (n *node) owe(zxid state.Zxid) {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
@@ -47,16 +53,18 @@ func (n *node) owe(zxid state.Zxid) {
 	}
 }
 
-// trimLocked drops the writes that are applied. Of the overdue ones it keeps the newest,
-// which bounds the list.
+// trimLocked removes the writes that have been applied. Among the writes that
+// are older than overdue, it keeps only the newest, which limits the length of
+// the list.
 func (b *backlog) trimLocked(applied state.Zxid, overdue time.Duration) {
 	for len(b.owed) > 0 && b.owed[0].zxid <= applied || len(b.owed) > 1 && time.Since(b.owed[1].since) >= overdue {
 		b.owed = slices.Delete(b.owed, 0, 1)
 	}
 }
 
-// lag returns for how long this member has known of a write, and not applied it. Above
-// MaxLag it is not exact. What busy hosts explain does not count.
+// lag returns how long this member has known of a committed write without
+// applying it. Delay that is explained by busy hosts is subtracted. Values
+// above MaxLag are not exact.
 func (n *node) lag() time.Duration {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
@@ -65,11 +73,13 @@ func (n *node) lag() time.Duration {
 	if len(b.owed) == 0 {
 		return 0
 	}
-	// 0 would mean no backlog, and a coarse clock may not have moved.
+	// Use at least 1 ns, because 0 means that there is no backlog, and a coarse
+	// clock may not have advanced yet.
 	return n.load.Discount(max(time.Since(b.owed[0].since), 1))
 }
 
-// awaitBacklog waits until this member has applied the writes that it knows of now.
+// awaitBacklog waits until this member has applied the writes that are in its
+// backlog at the time of the call.
 func (n *node) awaitBacklog(ctx context.Context) error {
 	var newest state.Zxid
 	b := &n.backlog
@@ -81,23 +91,26 @@ func (n *node) awaitBacklog(ctx context.Context) error {
 	return n.await(ctx, func(st *state.State) bool { return st.Zxid >= newest })
 }
 
-// stallTogether is how far apart disks may stall, and still count as stalling together.
+// stallTogether is the longest interval between the stalls of several disks at
+// which they still count as one common stall.
 const stallTogether = 2 * time.Second
 
-// overtakenWrites tracks the newest write after which a leader has gone on committing
-// for stallTogether. A member that lacks it cannot blame a stall of all disks. The zero
-// value has none.
+// overtakenWrites tracks, on the leader, the newest write after which the
+// ensemble kept committing for at least stallTogether. If a member lacks that
+// write, the cause cannot be a common stall of all disks, so the member really
+// is lagging. The zero value tracks no write yet.
 type overtakenWrites struct {
 	newest atomic.Int64
 
-	// Only the goroutine that calls advance uses these.
+	// Only the goroutine that calls advance uses these fields.
 	applied, next state.Zxid
 	nextAt        time.Time
 }
 
 func (o *overtakenWrites) load() state.Zxid { return state.Zxid(o.newest.Load()) }
 
-// advance notes how far the leader has applied.
+// advance records that the leader has applied all writes up to the zxid
+// applied.
 func (o *overtakenWrites) advance(applied state.Zxid, now time.Time) {
 	if applied != o.applied && now.Sub(o.nextAt) >= stallTogether {
 		o.newest.Store(int64(o.next))

@@ -4,8 +4,8 @@ package ensemble
 
 import "sync"
 
-// ballots has the voters that have responded in this member's newest election,
-// with or without a vote. The zero value is ready to use.
+// ballots records which voters have responded in this member's latest election,
+// whether or not they granted their vote. The zero value is ready to use.
 type ballots struct {
 	mu   sync.Mutex // guards the fields below
 	term uint64

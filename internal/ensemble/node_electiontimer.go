@@ -10,46 +10,55 @@ import (
 )
 
 const (
-	// heldTimeout is raft's election timeout while the timer is held. The holders
-	// decide when to give up, so it is only a last resort.
+	// heldTimeout is raft's election timeout while the timer is suspended by
+	// electionTimer.hold. The callers of hold decide when to stop waiting, so
+	// this timeout is only a last resort.
 	heldTimeout = time.Hour
 
-	// holdGrace bridges the gap between one hold and the next, such as those for a
-	// term and for a vote.
+	// holdGrace is how long the timer stays suspended after a hold is released.
+	// It bridges the gap between consecutive holds, such as those for storing a
+	// term and then a vote.
 	holdGrace = 100 * time.Millisecond
 
-	// nudge is what the heartbeat timeout is shortened by to make raft check it.
+	// nudge is the amount by which the heartbeat timeout is shortened in order
+	// to wake raft, which reacts only to a shorter timeout.
 	nudge = time.Nanosecond
 )
 
-// electionTimer owns raft's timeouts. It stretches them on busy hosts (D73). And it stops a
-// candidate's election timeout while a disk stores a term or a vote for that election (D60).
-// Otherwise a disk that needs longer than the timeout would make every election fail.
+// electionTimer controls raft's timeouts, and adjusts them in two situations:
 //
-// Invariant: on idle hosts raft has Config.Election, unless it is a candidate and the timer
-// is held, or copiesFounder is true.
+//   - On busy hosts, it extends the timeouts (D73).
+//   - While a disk is storing a term or a vote for this member's election, it
+//     suspends the election timeout (D60). Otherwise every election would fail
+//     on a disk whose writes take longer than the timeout.
+//
+// Invariant: on idle hosts, raft's election timeout is Config.Election. The
+// exceptions are a candidate whose timer is suspended, and a member for which
+// copiesFounder is true.
 type electionTimer struct {
 	node *node
 
 	mu    sync.Mutex // guards the fields below, and raft's Config
 	holds int
-	since time.Time // when the first of the holds began
+	since time.Time // when the first of the current holds began
 	now   timing
 }
 
-// timing is all that raft's timeouts depend on.
+// timing holds all the inputs from which raft's timeouts are computed.
 type timing struct {
 	allowance        time.Duration
 	stopped, leading bool
 }
 
-// hold stops the timer. It starts afresh soon after the last release.
+// hold suspends the election timer until release is called. The timer restarts
+// from zero shortly after the last hold has been released.
 func (t *electionTimer) hold() (release func()) {
 	t.add(1)
 	return func() { time.AfterFunc(holdGrace, func() { t.add(-1) }) }
 }
 
-// refresh must follow each change of raft's state, or of the load.
+// refresh recomputes raft's timeouts. It must be called after each change of
+// raft's role or of the host's load.
 func (t *electionTimer) refresh() { t.add(0) }
 
 func (t *electionTimer) add(holds int) {
@@ -67,22 +76,24 @@ func (t *electionTimer) add(holds int) {
 func (t *electionTimer) applyLocked() {
 	n, was, role := t.node, t.now, t.node.raft.State()
 	t.now = timing{n.load.Allowance(), t.holds > 0 && n.campaigning(), role == raft.Leader}
-	if n.copiesFounder() { // each campaign would fail, but raise its term above the leader's
+	if n.copiesFounder() { // every campaign would fail, but would raise this member's term above the leader's
 		t.now.allowance = heldTimeout
 	}
 	if t.now == was {
 		return
 	}
 	t.storeLocked()
-	// Raft's running timer keeps its length. But each wake begins a candidate's timeout
-	// anew, and a follower that has had no leader yet would campaign early.
+	// A new timeout does not affect a timer that raft has already started,
+	// unless raft is woken. Wake it only when necessary, because each wake-up
+	// restarts a candidate's timeout, and makes a follower that has never had a
+	// leader campaign early.
 	calmed := was.allowance > 0 && t.now.allowance == 0 && n.hadLeader.Load()
 	if calmed || was.allowance == heldTimeout || t.now.stopped != was.stopped && role == raft.Candidate {
 		t.wakeLocked()
 	}
 }
 
-// storeLocked sets raft's timeouts, and does not wake it.
+// storeLocked sets raft's timeouts without waking raft.
 func (t *electionTimer) storeLocked() {
 	n, election := t.node, t.node.cfg.Election
 	if t.now.stopped {
@@ -98,7 +109,7 @@ func (t *electionTimer) storeLocked() {
 	c := live.Load().(raft.Config)
 	c.HeartbeatTimeout, c.ElectionTimeout = n.cfg.Heartbeat+t.now.allowance, election+t.now.allowance
 	c.LeaderLeaseTimeout = c.HeartbeatTimeout - nudge
-	if t.now.leading { // a leader only paces its heartbeats by it
+	if t.now.leading { // a leader uses HeartbeatTimeout only to pace its heartbeats
 		c.HeartbeatTimeout = n.cfg.Heartbeat
 	}
 	live.Store(c)
@@ -110,19 +121,21 @@ func (t *electionTimer) held() bool {
 	return t.holds > 0
 }
 
-// waitsForDisk reports whether the timer has been held for longer than a healthy
-// disk takes.
+// waitsForDisk reports whether the timer has been suspended for longer than a
+// write to a healthy disk takes.
 func (t *electionTimer) waitsForDisk() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.holds > 0 && time.Since(t.since) > t.node.cfg.Election/4
 }
 
-// wake makes raft look at its timeouts. A candidate takes up a new election
-// timeout. A follower checks at once whether it has heard from a leader, and
-// campaigns after a pre-vote if it has not. A member that loses then follows the
-// winner. After TimeoutNow it would stay a candidate until its election has timed
-// out.
+// wake makes raft check its timeouts immediately. A candidate starts a new
+// election timeout. A follower checks whether it has heard from a leader, and
+// if it has not, it runs a pre-vote and then campaigns.
+//
+// If an election that was started in this way is lost, the member becomes a
+// follower of the winner. After a TimeoutNow request, by contrast, it would
+// remain a candidate until its election timed out.
 func (t *electionTimer) wake() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,10 +144,10 @@ func (t *electionTimer) wake() {
 
 func (t *electionTimer) wakeLocked() {
 	if t.now.leading && t.now.allowance > 0 {
-		return // raft would reject a lease that is longer than its heartbeat timeout
+		return // raft would reject a leader lease that is longer than its heartbeat timeout
 	}
-	// Raft wakes up only when the heartbeat timeout gets shorter. So this sets
-	// the full timeout, and then one that is shorter by nudge.
+	// Raft wakes up only when its heartbeat timeout becomes shorter. First set
+	// the full timeout, and then a timeout that is shorter by nudge.
 	t.storeLocked()
 	c := t.node.raft.ReloadableConfig()
 	c.HeartbeatTimeout -= nudge
@@ -147,7 +160,8 @@ func (t *electionTimer) reloadLocked(c raft.ReloadableConfig) {
 	}
 }
 
-// timedVotes holds the timer while raft stores a term or a vote.
+// timedVotes wraps raft's StableStore, and suspends the election timer while
+// raft stores a term or a vote.
 type timedVotes struct {
 	raft.StableStore
 	timer *electionTimer

@@ -12,17 +12,21 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// A recovery forks the log, and the voters that it leaves behind may return with
-// a quorum of their own. Raft would let whichever side has the higher term
-// overwrite the other. So the upper half of a term is its generation, and raft
-// sees no request and no response of another one (D55). The term is on disk before
-// anything of that term, so no crash opens this fence.
+// Recovering a lost quorum forks the log. The voters that the recovery excluded
+// may come back later, and form a quorum of their own. Raft alone would then
+// let whichever side has the higher term overwrite the other side's log.
+//
+// To prevent this, the upper 32 bits of a term hold a generation, which each
+// recovery raises. Requests and responses from another generation never reach
+// raft (D55). A member stores a term before it stores anything else from that
+// term, so this separation also holds after a crash.
 
 const (
 	generationShift = 32
 
-	// generationSteps bounds the random step to the next generation. Recoveries
-	// that do not know of each other thus end up in different ones.
+	// generationSteps is the upper limit of the random amount by which a
+	// recovery raises the generation. The amount is random so that recoveries
+	// that are unaware of each other end up in different generations.
 	generationSteps = 1 << 12
 )
 
@@ -31,19 +35,24 @@ var errOtherGeneration = fmt.Errorf("%w: a recovery of the quorum has separated 
 
 func generationOf(term uint64) uint64 { return term >> generationShift }
 
-// firstTermOf returns the term of a generation's promises and its first two entries.
+// firstTermOf returns the first term of a generation. A recovery uses this term
+// for the promises that the survivors make, and for the generation's first two
+// entries.
 func firstTermOf(generation uint64) uint64 { return generation << generationShift }
 
-// isElected reports whether a term can have a leader. A generation's first term only has
-// the recovery's promises and entries.
+// isElected reports whether a term can have an elected leader. The first term
+// of a generation cannot, because it is used only for the recovery's promises
+// and entries.
 func isElected(term uint64) bool { return term > firstTermOf(generationOf(term)) }
 
-// generation returns this member's generation. It takes raft messages of no other.
+// generation returns this member's generation. The member accepts no raft
+// messages from other generations.
 func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 
-// committedGeneration returns the generation of the applied state, or 0 until
-// this member has seen its recovery succeed. Only then do the members that it
-// has left out have to yield.
+// committedGeneration returns the generation of the applied state. It returns 0
+// until this member has seen the recovery that began the generation succeed,
+// because the members that a recovery excluded have to give way only once it
+// has succeeded.
 func (n *node) committedGeneration() uint64 {
 	var term uint64
 	n.machine.Read(func(st *state.State) { term = st.Term })
@@ -53,8 +62,9 @@ func (n *node) committedGeneration() uint64 {
 	return generationOf(term)
 }
 
-// admitGeneration keeps the requests of other generations from raft. A member
-// without a log has nothing to lose, and follows any leader.
+// admitGeneration rejects raft requests from other generations. A member with
+// an empty log accepts them, because it has no data to lose and can follow any
+// leader.
 func (n *node) admitGeneration(rpc any) error {
 	var term uint64
 	switch rpc := rpc.(type) {
@@ -75,19 +85,22 @@ func (n *node) admitGeneration(rpc any) error {
 	return nil
 }
 
-// superseded reports whether this member knows that a recovery has left it behind.
+// superseded reports whether this member knows that the ensemble has been
+// recovered without it.
 func (n *node) superseded() bool {
 	values := n.markers.superseded.get()
 	return len(values) > 0 && generationIn(values) > n.generation()
 }
 
-// newestGeneration returns the newest one whose recovery this member knows to have
-// succeeded, with or without it.
+// newestGeneration returns the newest generation whose recovery this member
+// knows to have succeeded, whether or not the recovery included this member.
 func (n *node) newestGeneration() uint64 {
 	return max(n.committedGeneration(), generationIn(n.markers.superseded.get()))
 }
 
-// servingLeader is leader, but a leader that was left behind does not count.
+// servingLeader is like leader, but returns "" if the ensemble has been
+// recovered without this member, because this member's leader was then excluded
+// too.
 func (n *node) servingLeader() string {
 	if n.superseded() {
 		return ""

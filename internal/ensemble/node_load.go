@@ -10,7 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// watchLoad measures the host's load until the member stops, and has raft's timeouts follow it.
+// watchLoad measures the host's scheduling delay until the member stops, and
+// adjusts raft's timeouts when the delay changes.
 func (n *node) watchLoad() {
 	yield := n.cfg.Yield
 	if yield == nil {
@@ -19,8 +20,10 @@ func (n *node) watchLoad() {
 	n.load.Run(n.life.ctx, yield, n.timer.refresh)
 }
 
-// liveConfig returns the raft.Config that raft reads before each use, or nil if its version
-// keeps that elsewhere. ReloadConfig stores it too, but cannot change the leader's lease (D73).
+// liveConfig uses reflection to get the variable from which raft reads its
+// Config before each use. It returns nil if this version of raft stores the
+// Config differently. Direct access is needed because raft's ReloadConfig,
+// which sets the same variable, cannot change the leader's lease timeout (D73).
 func liveConfig(r *raft.Raft) *atomic.Value {
 	field := reflect.ValueOf(r).Elem().FieldByName("conf")
 	if !field.IsValid() || field.Type() != reflect.TypeFor[atomic.Value]() {

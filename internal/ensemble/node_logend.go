@@ -2,7 +2,7 @@
 
 package ensemble
 
-// logEnd is the last entry of a log.
+// logEnd identifies the last entry of a log.
 type logEnd struct{ index, term uint64 }
 
 func (n *node) logEnd() logEnd {
@@ -10,7 +10,9 @@ func (n *node) logEnd() logEnd {
 	return logEnd{index, term}
 }
 
-// newerThan reports whether a voter with this log refuses a candidate with the other.
+// newerThan reports whether a log that ends at e is more up to date than one
+// that ends at other. A voter rejects a candidate whose log is less up to date
+// than its own.
 func (e logEnd) newerThan(other logEnd) bool {
 	return e.term > other.term || e.term == other.term && e.index > other.index
 }

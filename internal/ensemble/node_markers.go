@@ -11,22 +11,26 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// markers are the facts outside the log that decide whether a member may serve. A
-// restart must not make it forget them (D18).
+// markers are the facts that decide whether a member may serve, but that are
+// not part of the replicated log. They are stored on disk, because the member
+// must not forget them when it restarts (D18).
 type markers struct {
-	met *marker // members of an ensemble that it has met while it had no log
+	met *marker // members of an ensemble that this member met while it had no log
 
-	unproven *marker // such members that may be strangers: see discovery_met.go
+	unproven *marker // like met, but they might be of another ensemble (see discovery_met.go)
 
-	join *marker // how far its join has come: see bootstrapper_vote.go
+	join *marker // the progress of this member's join (see bootstrapper_vote.go)
 
-	unfinished *marker // the generation of a recovery that it has not seen succeed, and the members before it
+	// unfinished holds the generation of a recovery that this member has not
+	// yet seen succeed, followed by the IDs of the members before that
+	// recovery.
+	unfinished *marker
 
-	superseded *marker // the newest generation that has left it behind
+	superseded *marker // the newest generation whose recovery excluded this member
 
-	leftOut *marker // addresses of the members that recoveries have left out
+	leftOut *marker // the addresses of the members that recoveries have excluded
 
-	outnumbered *marker // why its ensemble yields to a larger one
+	outnumbered *marker // why this member's ensemble gives way to a larger one after a split brain
 }
 
 func newMarkers(n *node) markers {
@@ -46,7 +50,8 @@ func (all markers) aboutLog() []*marker {
 	return []*marker{all.join, all.unfinished, all.superseded, all.leftOut, all.outnumbered}
 }
 
-// loadMarkers reads the markers from the store. Call it before other members can call.
+// loadMarkers reads the markers from the store. It must run before calls from
+// other members can arrive.
 func (n *node) loadMarkers() error {
 	for _, x := range append([]*marker{n.markers.met, n.markers.unproven}, n.markers.aboutLog()...) {
 		stored, err := n.store.Marker(x.name)
@@ -59,18 +64,20 @@ func (n *node) loadMarkers() error {
 	return nil
 }
 
-// forgetLog drops the markers about a log that is gone, as in a directory that
-// was only partly emptied. A change of the storage id would not show that: with
-// Discover, a log of only a first entry gets a new one at each start.
+// forgetLog clears the markers that describe a log which no longer exists, for
+// example because the data directory was only partly emptied. A changed storage
+// ID cannot be used to detect this case: with Discover, a log that has only its
+// first entry gets a new storage ID at each start.
 func (all markers) forgetLog() {
 	for _, x := range all.aboutLog() {
 		x.update(func([]string) []string { return nil })
 	}
 }
 
-// marker is a list of strings in the store.
+// marker is a named list of strings that is kept in the store, outside the log.
 //
-// Invariant: get returns only what is on disk, unless it was imposed.
+// Invariant: get returns only values that are already on disk, except after a
+// call of impose.
 type marker struct {
 	node *node
 	name string
@@ -79,7 +86,8 @@ type marker struct {
 	values   atomic.Pointer[[]string]
 }
 
-// get never blocks. The caller must not change the list.
+// get returns the marker's list without blocking. The caller must not modify
+// the list.
 func (x *marker) get() []string {
 	if values := x.values.Load(); values != nil {
 		return *values
@@ -87,8 +95,9 @@ func (x *marker) get() []string {
 	return nil
 }
 
-// update replaces the list by what change makes of a copy, and reports whether that
-// differs. If the store fails, it stops the member and returns false.
+// update passes a copy of the list to change, stores the result, and reports
+// whether the list changed. If the store fails, update stops the member and
+// returns false.
 func (x *marker) update(change func([]string) []string) (changed bool) {
 	x.changing.lock()
 	defer x.changing.unlock()
@@ -103,8 +112,10 @@ func (x *marker) update(change func([]string) []string) (changed bool) {
 	return true
 }
 
-// impose is update for a marker that stops this member from serving. A leader needs no disk
-// to renew leases, so the change takes effect at once, and is stored in the background.
+// impose is like update, but the change takes effect immediately, and is stored
+// in the background. It is for markers that stop this member from serving. Such
+// a change must not wait for the disk, because a leader can keep renewing
+// leases while its disk is stalled.
 func (x *marker) impose(change func([]string) []string) (changed bool) {
 	for !changed {
 		old := x.values.Load()
@@ -118,7 +129,7 @@ func (x *marker) impose(change func([]string) []string) (changed bool) {
 	return true
 }
 
-// flush returns once the disk has what was imposed.
+// flush blocks until the list that impose has set is on disk.
 func (x *marker) flush() {
 	x.changing.lock()
 	defer x.changing.unlock()
@@ -134,8 +145,9 @@ func (x *marker) store(values []string) (ok bool) {
 	return err == nil
 }
 
-// diskLock is a mutex that may be held during a write to the store. Simulated time
-// stands still while a goroutine waits for a sync.Mutex, so a slow write would never end.
+// diskLock is a mutex that may be held during a write to the store. A
+// sync.Mutex would not work in simulations: simulated time does not advance
+// while a goroutine waits for a sync.Mutex, so a slow write would never finish.
 type diskLock chan struct{}
 
 func newDiskLock() diskLock { return make(diskLock, 1) }
@@ -143,14 +155,15 @@ func newDiskLock() diskLock { return make(diskLock, 1) }
 func (l diskLock) lock()   { l <- struct{}{} }
 func (l diskLock) unlock() { <-l }
 
-// union returns the strings of all lists, sorted, and each once.
+// union returns the strings of all lists, sorted and without duplicates.
 func union(lists ...[]string) []string {
 	all := slices.Concat(lists...)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// without returns a copy of ids that has none of some.
+// without returns a copy of ids from which the elements of some have been
+// removed.
 func without(ids, some []string) []string {
 	some = union(some)
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return inSorted(some, id) })

@@ -12,14 +12,16 @@ import (
 const (
 	raftModule = "github.com/hashicorp/raft"
 
-	// testedRaft is the version for which docs/internals/raft.md holds.
+	// testedRaft is the version of raft for which the assumptions in
+	// docs/internals/raft.md have been checked.
 	testedRaft = "v1.7.3"
 )
 
 var buildInfo = sync.OnceValues(debug.ReadBuildInfo)
 
-// warnOfUntestedRaft logs if a build has picked another version of raft, which go.mod
-// cannot prevent. build is nil for a binary that does not say.
+// warnOfUntestedRaft logs a warning if the program was built with a version of
+// raft other than testedRaft, which zk's go.mod cannot prevent. build is nil if
+// the binary has no build information.
 func warnOfUntestedRaft(log *slog.Logger, build *debug.BuildInfo) {
 	if build == nil {
 		return

@@ -9,8 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// serverIndex answers questions about one configuration. The leader asks them at
-// each call of each member, so it cannot search the list.
+// serverIndex allows fast lookups in one raft configuration. The leader
+// consults the configuration for every call from every member, so a linear
+// search of the server list would be too slow.
 type serverIndex struct {
 	of     []raft.Server
 	addrs  map[string]raft.ServerAddress
@@ -20,8 +21,10 @@ type serverIndex struct {
 // servers returns raft's newest configuration, which may not be committed.
 func (n *node) servers() []raft.Server { return n.raft.GetConfiguration().Configuration().Servers }
 
-// indexServers returns the index of servers. Raft makes a new list for each
-// configuration and never changes it, so the list's address identifies it.
+// indexServers returns the serverIndex for raft's newest configuration, and
+// rebuilds it only if the configuration has changed. Raft allocates a new
+// server list for each configuration and never modifies it, so the address of
+// the list identifies the configuration.
 func (n *node) indexServers() *serverIndex {
 	servers, x := n.servers(), n.indexed.Load()
 	if x != nil && len(x.of) == len(servers) && (len(servers) == 0 || &x.of[0] == &servers[0]) {
@@ -48,20 +51,22 @@ func (n *node) isServer(id string) bool {
 
 func (n *node) isVoter(id string) bool { return slices.Contains(n.indexServers().voters, id) }
 
-// voters returns the ids of the voters, sorted.
+// voters returns the IDs of the voters, sorted.
 func (n *node) voters() []string { return slices.Clone(n.indexServers().voters) }
 
 func (n *node) otherVoters() []string { return without(n.voters(), []string{n.cfg.ID}) }
 
-// selfAndLeader are members whatever the configuration says. That of a member with a
-// part of the log may be from a time when the ensemble had only one.
+// selfAndLeader returns the IDs of this member and of its leader, if it knows
+// one. Both are members even if the local configuration does not list them. A
+// member that has only part of the log may still have a configuration from when
+// the ensemble had a single member.
 func (n *node) selfAndLeader() []string {
 	return union([]string{n.cfg.ID, cmp.Or(n.leader(), n.cfg.ID)})
 }
 
-// raftAddress returns a member's address in the configuration. That is its
-// storage id. It is the member's id where the storage id was not known, and in
-// ensembles of an earlier format.
+// raftAddress returns a member's address in raft's configuration. This is not a
+// network address, but the member's storage ID. The member's ID is used instead
+// if the storage ID was not known, and in ensembles of an earlier format.
 func (n *node) raftAddress(id string) raft.ServerAddress {
 	return cmp.Or(n.indexServers().addrs[id], raft.ServerAddress(id))
 }

@@ -10,11 +10,12 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// newestStamp returns the last timestamp of the log, applied or not. It is 0 in
-// a new ensemble.
+// newestStamp returns the latest timestamp in the log, whether or not its entry
+// has been applied. It returns 0 in a new ensemble.
 func (n *node) newestStamp() int64 { return max(n.appliedStamp(), n.lastStamp().Now) }
 
-// lastStamp returns that of the log's last command, or the zero value.
+// lastStamp returns the stamp of the last command in the log, or the zero value
+// if there is none.
 func (n *node) lastStamp() state.Stamp {
 	for stamp := range n.stamps() {
 		return stamp
@@ -27,8 +28,9 @@ func (n *node) appliedStamp() (now int64) {
 	return now
 }
 
-// presentStamp continues the applied timestamp by the monotonic clock. It is 0 if
-// there is none.
+// presentStamp returns the latest applied timestamp, plus the time that has
+// passed since then on the monotonic clock. It returns 0 if no timestamp has
+// been applied.
 func (n *node) presentStamp() int64 {
 	if n.appliedStamp() == 0 {
 		return 0
@@ -36,14 +38,16 @@ func (n *node) presentStamp() int64 {
 	return n.machine.Now()
 }
 
-// appliedAhead returns how far the timestamps were ahead of the clocks, and whether
-// the state's format records that.
+// appliedAhead returns how far the leader's timestamps were ahead of the
+// voters' clocks as of the last applied entry. recorded is false if the state's
+// format is too old to store this value.
 func (n *node) appliedAhead() (ahead int64, recorded bool) {
 	n.machine.Read(func(st *state.State) { ahead, recorded = st.ClockSteps.Ahead, st.Format >= state.FormatClockSteps })
 	return ahead, recorded
 }
 
-// newestAhead is appliedAhead for the end of the log.
+// newestAhead is like appliedAhead, but uses the last command in the log, even
+// if it has not been applied.
 func (n *node) newestAhead() (ahead int64, recorded bool) {
 	if st := n.lastStamp(); st.Format >= state.FormatClockSteps {
 		return st.Ahead, true
@@ -51,7 +55,8 @@ func (n *node) newestAhead() (ahead int64, recorded bool) {
 	return n.appliedAhead()
 }
 
-// hasFormat reports whether a leader has found that all members know a format.
+// hasFormat reports whether some leader has established that all members
+// support the given format. It checks both the state and the stamps in the log.
 func (n *node) hasFormat(format uint64) (has bool) {
 	n.machine.Read(func(st *state.State) { has = st.Format >= format })
 	if has {

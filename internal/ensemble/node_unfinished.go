@@ -11,10 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A recovery that has failed leaves its configuration in some logs, and raft would
-// elect a leader by it as soon as it can. That may be days later, when the lost
-// voters are back and have acknowledged writes. So a survivor campaigns only once it
-// has seen the recovery succeed, or while it carries that out for an operator (D55).
+// A failed recovery of the quorum leaves its new configuration in the logs of
+// some survivors. Raft would elect a leader under that configuration as soon as
+// it could. That might be days later, when the lost voters have returned and
+// have acknowledged new writes.
+//
+// To prevent this, a survivor campaigns only after it has seen the recovery
+// succeed, or while it is running the recovery for an operator (D55).
 
 const interruptedRecovery = "a recovery of the quorum has not finished here: " +
 	"call RecoverQuorum (zkctl recover-quorum) again, or, if the others have a leader, " +
@@ -22,15 +25,16 @@ const interruptedRecovery = "a recovery of the quorum has not finished here: " +
 
 var errUnfinished = errors.New(interruptedRecovery)
 
-// attempt is a recovery that this member carries out.
+// attempt describes a quorum recovery that this member is running.
 type attempt struct {
 	generation uint64
-	deadline   time.Time // of the operator's call
+	deadline   time.Time // the deadline of the operator's call
 }
 
 func formatGeneration(generation uint64) string { return strconv.FormatUint(generation, 10) }
 
-// generationIn returns the generation that a marker begins with, or 0.
+// generationIn parses the first value of a marker as a generation. It returns 0
+// if the marker is empty.
 func generationIn(values []string) (generation uint64) {
 	if len(values) > 0 {
 		generation, _ = strconv.ParseUint(values[0], 10, 64)
@@ -38,9 +42,13 @@ func generationIn(values []string) (generation uint64) {
 	return generation
 }
 
-// awaitsRecovery reports whether this member has entered a generation, and has not
-// seen its first leader commit. The log shows that where there is no marker: after a
-// crash just before it was written, or a promise of an earlier release.
+// awaitsRecovery reports whether this member has entered a recovery's
+// generation, but has not yet seen the first leader of that generation commit
+// an entry.
+//
+// It checks the log as well as the unfinished marker, because the marker can be
+// missing. This happens after a crash just before the marker was written, and
+// if an earlier release made this member's promise to the recovery.
 func (n *node) awaitsRecovery() bool {
 	generation := n.generation()
 	if generation == 0 {
@@ -56,7 +64,8 @@ func (n *node) mayCampaign() bool {
 	return recovers || !n.awaitsRecovery() && !n.copiesFounder()
 }
 
-// noteRecoveryBegun reports whether it has stored that a generation is unfinished.
+// noteRecoveryBegun stores in the unfinished marker that the recovery of a
+// generation has begun. It reports whether it stored a change.
 func (n *node) noteRecoveryBegun(generation uint64) bool {
 	members := n.formerMembers()
 	for _, s := range n.servers() {
@@ -67,8 +76,9 @@ func (n *node) noteRecoveryBegun(generation uint64) bool {
 	})
 }
 
-// noteLeader is called with the term of each committed epoch. An elected leader
-// shows that the recovery has succeeded, so it clears the marker unfinished.
+// noteLeader is called with the term of each new leader whose first entry has
+// been committed. An elected leader proves that the recovery of its generation
+// has succeeded, so noteLeader clears the unfinished marker.
 func (n *node) noteLeader(term uint64) {
 	n.markers.unfinished.update(func(values []string) []string {
 		if isElected(term) && generationOf(term) >= generationIn(values) {
@@ -78,7 +88,8 @@ func (n *node) noteLeader(term uint64) {
 	})
 }
 
-// formerMembers returns the members that only an unfinished recovery has left out.
+// formerMembers returns the members that are missing from the configuration
+// only because an unfinished recovery has excluded them.
 func (n *node) formerMembers() []string {
 	values := n.markers.unfinished.get()
 	if len(values) == 0 {
@@ -87,8 +98,10 @@ func (n *node) formerMembers() []string {
 	return slices.DeleteFunc(slices.Clone(values[1:]), n.isServer)
 }
 
-// guardedVotes keeps raft from voting for this member while it may not campaign. A
-// lone voter asks no other member, so the transport cannot stop its election.
+// guardedVotes wraps raft's StableStore, and prevents raft from voting for this
+// member while the member may not campaign. Blocking vote requests in the
+// transport is not enough, because a sole voter elects itself without sending
+// any.
 type guardedVotes struct {
 	raft.StableStore
 	node *node

@@ -18,30 +18,39 @@ import (
 )
 
 const (
-	// roundTimeout bounds one round.
+	// roundTimeout limits one read-index round, in which a quorum confirms the
+	// leader's term.
 	roundTimeout = 2 * time.Second
 
-	// maxRounds is how many rounds overlap on far links and on busy hosts. There a caller
-	// would lose a round trip, or seconds, by waiting for the end of one.
+	// maxRounds is how many read-index rounds may run concurrently on
+	// high-latency links and on busy hosts. In those conditions, waiting for
+	// the previous round to finish would cost a caller a whole round trip, or
+	// even seconds.
 	maxRounds = 4
 
-	// maxTermCalls is how many calls of rounds are under way to one voter. Those to a distant
-	// voter outlast their rounds, and would otherwise take all connections from other calls.
+	// maxTermCalls limits how many calls from read-index rounds are in flight
+	// to one voter. A round ends as soon as a quorum has answered, so calls to
+	// a distant voter outlive their rounds. Without a limit, they would use up
+	// the connections that other calls need.
 	maxTermCalls = 2 * maxRounds
 
-	// maxCatchUp is how long a local read waits for entries that are committed.
+	// maxCatchUp is how long a local read waits for this member to apply
+	// entries that are known to be committed.
 	maxCatchUp = time.Millisecond
 
-	// firstElections is how many election timeouts an ensemble that starts may
-	// take to have a leader (P20).
+	// firstElections is how many election timeouts a starting ensemble may need
+	// to elect its first leader (P20).
 	firstElections = 10
 )
 
-// ReadIndex finds out how far the log is committed, for linearizable reads and for
-// leases. In a round the leader notes its commit index, and a quorum confirms that
-// it still leads (D15).
+// ReadIndex finds out how far the log is committed, which linearizable reads
+// and lease renewals need to know. It does so in rounds (D15). In each round,
+// the leader notes its commit index, and then a quorum confirms that it is
+// still the leader. On a follower, a round is one call to the leader.
+// Concurrent callers share a round.
 //
-// Invariant: a caller shares only a round that begins after its call.
+// Invariant: a caller only uses the result of a round that began after its
+// call.
 type ReadIndex struct {
 	node  *node
 	peers *peers
@@ -49,29 +58,32 @@ type ReadIndex struct {
 	stats *Counters
 
 	started       time.Time
-	wholeSnapshot bool         // the member has started from a snapshot of its whole log
-	current       atomic.Bool  // it has been up to date since it started
-	lastCall      atomic.Int64 // how long its last call to a leader has taken
+	wholeSnapshot bool         // the member started from a snapshot that covers its whole log
+	current       atomic.Bool  // the member has been up to date at some time since it started
+	lastCall      atomic.Int64 // the duration of its last call to a leader
 	trip          roundTrip
 
 	currentMu sync.RWMutex // guards currentAt
-	currentAt instant      // when the member's newest successful barrier began; see readindex_freshness.go
+	currentAt instant      // when the latest successful barrier began; see readindex_freshness.go
 
 	mu      sync.Mutex // guards the fields below
 	next    *round
-	running int       // goroutines in runRounds
-	began   time.Time // of the newest round
+	running int       // how many goroutines are in runRounds
+	began   time.Time // when the latest round began
 }
 
+// round is the result of one read-index round. Its other fields are set before
+// done is closed.
 type round struct {
 	done chan struct{}
 	zxid state.Zxid
-	term uint64 // in which this member led; 0 if it called the leader
+	term uint64 // the term in which this member ran the round as leader; 0 if it called the leader
 	err  error
 }
 
-// Barrier returns once this member has applied every write that was acknowledged
-// anywhere before the call.
+// Barrier blocks until this member has applied every write that any member
+// acknowledged before the call. It retries until ctx is done or the member
+// stops.
 func (r *ReadIndex) Barrier(ctx context.Context) error {
 	r.stats.Linear.Add(1)
 	r.stats.Waiting.Add(1)
@@ -90,7 +102,7 @@ func (r *ReadIndex) Barrier(ctx context.Context) error {
 	}
 }
 
-// tryBarrier is one attempt at a Barrier.
+// tryBarrier is like Barrier, but makes only one attempt.
 func (r *ReadIndex) tryBarrier(ctx context.Context) error {
 	began := r.node.now()
 	zxid, _, err := r.confirm(ctx)
@@ -106,7 +118,7 @@ func (r *ReadIndex) tryBarrier(ctx context.Context) error {
 	return nil
 }
 
-// Ready is Barrier, and also waits until the RoleTracker names the leader.
+// Ready is like Barrier, but also waits until the RoleTracker reports a leader.
 func (r *ReadIndex) Ready(ctx context.Context) error {
 	for {
 		if err := r.Barrier(ctx); err != nil || r.roles.Role().Leader != "" {
@@ -116,11 +128,13 @@ func (r *ReadIndex) Ready(ctx context.Context) error {
 	}
 }
 
-// Current reports whether this member has been up to date since it started.
+// Current reports whether this member has been up to date at some time since it
+// started. It may have fallen behind again since then.
 func (r *ReadIndex) Current() bool { return r.current.Load() }
 
-// awaitCurrent returns once this member has been up to date, or false once ctx is
-// done. It is not counted as a read, and asks nothing while there is no leader.
+// awaitCurrent blocks until Current is true, and returns false if ctx is done
+// first. Unlike Barrier, it is not counted as a read in the statistics, and it
+// makes no attempts while there is no leader.
 func (r *ReadIndex) awaitCurrent(ctx context.Context) bool {
 	for attempt := 0; !r.Current() && ctx.Err() == nil; {
 		if info, changed := r.roles.Watch(); info.Leader == "" {
@@ -142,10 +156,14 @@ func (r *ReadIndex) markCurrent() {
 	}
 }
 
-// Readable returns once local reads show what the ensemble has committed, if
-// perhaps not the latest of it. A member that has just started has applied only
-// its snapshot: no log entry counts before a leader says so. Readable waits for
-// the first election. After that it fails with ErrUnavailable without a leader.
+// Readable blocks until local reads return data that the ensemble has
+// committed, although not necessarily the latest data. The wait is needed
+// because a member that has just started has applied only its snapshot. It
+// cannot apply the entries in its log until a leader confirms that they are
+// committed.
+//
+// Shortly after the member has started, Readable waits for the first election.
+// Later it fails with ErrUnavailable if there is no leader.
 func (r *ReadIndex) Readable(ctx context.Context) error {
 	if r.Current() || r.wholeSnapshot {
 		return nil
@@ -165,9 +183,10 @@ func (r *ReadIndex) Readable(ctx context.Context) error {
 	return err
 }
 
-// CatchUp waits a moment for entries that the leader has reported as committed. A
-// client that writes on another member, and then reads on this one, arrives a few
-// microseconds after the commit notice.
+// CatchUp waits up to maxCatchUp for this member to apply the entries that the
+// leader has reported as committed. It helps a client that writes on another
+// member and then reads on this one, because such a read can arrive only a few
+// microseconds after the leader's commit notice.
 func (r *ReadIndex) CatchUp(ctx context.Context) {
 	runtime.Gosched() // the goroutine that reads the notice may not have run yet
 	n := r.node
@@ -179,12 +198,13 @@ func (r *ReadIndex) CatchUp(ctx context.Context) {
 	defer cancel()
 	last := n.store.LastCommand(commit)
 	if n.await(ctx, func(*state.State) bool { return n.applied.Load() >= last }) != nil {
-		n.leaderCommit.CompareAndSwap(commit, 0) // spare other reads the same wait
+		n.leaderCommit.CompareAndSwap(commit, 0) // so that other reads do not wait for the same entries
 	}
 }
 
-// confirm returns a zxid that covers all writes acknowledged before the call. term
-// is that of this member's leadership, or 0 if another member leads.
+// confirm waits for a new read-index round, and returns a zxid that includes
+// all writes that were acknowledged before the call. If this member is the
+// leader, term is its term. Otherwise term is 0.
 func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, err error) {
 	r.mu.Lock()
 	if r.running == 0 || r.next == nil && r.running < maxRounds && (r.trip.far() > 0 || r.node.load.Allowance() > 0) {
@@ -207,7 +227,8 @@ func (r *ReadIndex) confirm(ctx context.Context) (zxid state.Zxid, term uint64, 
 	}
 }
 
-// runRounds runs one round after the other, until no caller waits.
+// runRounds runs read-index rounds one after another, until no caller is
+// waiting for one.
 func (r *ReadIndex) runRounds() {
 	for {
 		r.mu.Lock()
@@ -217,7 +238,9 @@ func (r *ReadIndex) runRounds() {
 			r.mu.Unlock()
 			return
 		}
-		// Rounds in a burst would leave a gap of a whole round trip.
+		// Spread concurrent rounds evenly over a round trip. If they all
+		// started together, the next caller would have to wait a whole round
+		// trip.
 		if early := r.trip.far()/maxRounds - time.Since(r.began); early > 0 && r.node.life.ctx.Err() == nil {
 			r.mu.Unlock()
 			wait.Sleep(r.node.life.ctx, early)
@@ -261,11 +284,13 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		case <-ctx.Done():
 			return false
 		}
-		// Canceling a call closes its connection, so this one may outlast the round and the leadership.
+		// Canceling a call closes its connection. To keep the connection open,
+		// let the call continue after the round or the leadership has ended.
 		calling, cancel := n.load.WithTimeout(n.life.ctx, roundTimeout+r.peers.linkAllowance(id))
 		defer cancel()
 		var term uint64
-		// Without retries, a broken connection could leave the round waiting for a dead voter.
+		// Retry if the connection breaks. Otherwise the round could lose the
+		// answer of a live voter, and be left waiting for a dead one.
 		err := r.peers.outlastBreaks(ctx, id, func() (err error) {
 			term, err = r.callTerm(calling, id)
 			return err
@@ -278,7 +303,8 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 	return r.awaitApplied(ctx, l, committed)
 }
 
-// termCallsTo returns a channel that holds a token for each call of a round to a voter.
+// termCallsTo returns the semaphore that limits the calls from read-index
+// rounds to voter id. The channel holds one token for each call in flight.
 func (l *leadership) termCallsTo(id string) chan struct{} {
 	calls, ok := l.termCalls.Load(id)
 	if !ok {
@@ -287,7 +313,8 @@ func (l *leadership) termCallsTo(id string) chan struct{} {
 	return calls.(chan struct{})
 }
 
-// awaitApplied returns the leader's zxid once it has applied the log up to a commit index.
+// awaitApplied waits until the leader has applied the log up to the index
+// committed, and returns the leader's zxid at that point.
 func (r *ReadIndex) awaitApplied(ctx context.Context, l *leadership, committed uint64) (zxid state.Zxid, err error) {
 	n := r.node
 	index := n.store.LastCommand(committed)
@@ -298,9 +325,9 @@ func (r *ReadIndex) awaitApplied(ctx context.Context, l *leadership, committed u
 	return zxid, err
 }
 
-// callLeader asks the leader for the committed zxid, and waits longer after a
-// slow call. A timeout closes the connection, so on a slow link each further call
-// would have to dial, and would time out too.
+// callLeader asks the leader for the committed zxid. If the previous call was
+// slow, it uses a longer timeout. A timeout closes the connection, so on a slow
+// link every later call would have to dial again, and would time out as well.
 func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	began := time.Now()
 	timeout := min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout)
@@ -342,8 +369,8 @@ func readTermAnswer(r *codec.Reader) termAnswer {
 	return termAnswer{nonce: r.Uint64(), term: r.Uvarint()}
 }
 
-// callTerm asks a voter for its term. The nonce keeps a late response from
-// counting for a later round.
+// callTerm asks a voter for its current term. The voter echoes a nonce, so that
+// a late response to an earlier round cannot be counted in this round.
 func (r *ReadIndex) callTerm(ctx context.Context, id string) (uint64, error) {
 	nonce := Nonce()
 	body, err := r.peers.call(ctx, id, kindTerm, codec.AppendUint64(nil, nonce))

@@ -10,13 +10,16 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A barrier proves that a member's state was current: it has every write that
-// was acknowledged before the barrier began (D15). Contact with a leader proves
-// nothing. The leader may be deposed, its message may have waited in a
-// buffer, and the member may not have applied what it has received.
+// This file tracks how stale a member's state may be. A successful barrier
+// proves that the state was up to date: it contains every write that was
+// acknowledged before the barrier began (D15). Mere contact with a leader
+// proves nothing, because the leader may have been deposed, its message may
+// have waited in a buffer, and the member may not have applied what it has
+// received.
 
-// recordCurrentAt notes the beginning of a barrier that has succeeded, or of a
-// write that this member has applied.
+// recordCurrentAt records that this member's state was up to date as of began.
+// That is the start of a successful barrier, or of a write that this member has
+// sent and applied.
 func (r *ReadIndex) recordCurrentAt(began instant) {
 	r.currentMu.Lock()
 	defer r.currentMu.Unlock()
@@ -25,9 +28,10 @@ func (r *ReadIndex) recordCurrentAt(began instant) {
 	}
 }
 
-// Age returns how long ago this member's state is last known to have been
-// current. The monotonic clock stands still while a host sleeps, and the wall
-// clock can be set back, so the one that has advanced more counts.
+// Age returns the time since this member's state was last known to be up to
+// date. It reads both the monotonic clock and the wall clock, and returns the
+// larger result, because the monotonic clock stops while the machine sleeps and
+// the wall clock can be set back.
 func (r *ReadIndex) Age() time.Duration {
 	r.currentMu.RLock()
 	last := r.currentAt
@@ -39,10 +43,11 @@ func (r *ReadIndex) Age() time.Duration {
 	return max(now.mono.Sub(last.mono), now.wall.Sub(last.wall))
 }
 
-// Fresh reports whether this member's state has every write that was acknowledged
-// more than d before the call. If Age does not prove that, it tries a barrier for
-// at most an election timeout. A member that has been without a leader for d does
-// not wait for one.
+// Fresh reports whether this member's state contains every write that was
+// acknowledged more than d before the call. If Age is too high to prove this,
+// Fresh tries to run a barrier, for at most one election timeout. If the member
+// has had no leader for longer than d, Fresh returns false without waiting for
+// one.
 func (r *ReadIndex) Fresh(ctx context.Context, d time.Duration) bool {
 	if r.Age() <= d {
 		return true
@@ -61,15 +66,18 @@ func (r *ReadIndex) Fresh(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// keepFresh runs a barrier once a heartbeat, and for each new leader, until the
-// member stops. So Age is small when an outage begins, even if nobody has read.
+// keepFresh runs a barrier once every Config.Heartbeat and whenever the leader
+// changes, until the member stops. As a result, Age is small when an outage
+// begins, even if there have been no recent reads.
 func (r *ReadIndex) keepFresh() {
 	life, beat := r.node.life, r.node.cfg.Heartbeat
 	for {
 		info, changed := r.roles.Watch()
 		pause := beat / 10
 		if info.Leader == "" || r.tryBarrier(life.ctx) == nil && r.Age() < beat {
-			// Members whose clocks agree ask together, and share the leader's rounds.
+			// Align the next barrier with the wall clock. Members whose clocks
+			// agree then call the leader at the same time, and share one of its
+			// rounds.
 			pause = wait.UntilTick(beat)
 		}
 		select {

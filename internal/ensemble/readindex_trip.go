@@ -9,25 +9,29 @@ import (
 )
 
 const (
-	// Between these round trips, a member's batches overlap, and so do its rounds. Below, the
-	// processor is the limit, and fewer messages are faster. Above, a link is probably congested.
+	// If the round-trip time to a quorum is between minFar and maxFar, a member
+	// keeps several write batches and several read-index rounds in flight at
+	// once. Below minFar, the CPU is the bottleneck, so sending fewer messages
+	// is faster. Above maxFar, a link is probably congested.
 	minFar, maxFar = time.Millisecond, 100 * time.Millisecond
 
-	// tripPeriod is for how long a round counts at least, and half of how long at most.
+	// tripPeriod is the length of one measurement period. The duration of a
+	// round is remembered for between one and two periods.
 	tripPeriod = 20 * time.Second
 )
 
-// roundTrip is how far this member is from a quorum: the duration of its fastest recent round
-// of ReadIndex. That has waited for little but the links, and keepFresh runs one each
-// heartbeat. The zero value is ready to use.
+// roundTrip estimates the network round-trip time from this member to a quorum.
+// It uses the duration of the fastest recent read-index round, because that
+// round waited for little besides the network. keepFresh supplies a new round
+// once every Config.Heartbeat. The zero value is ready to use.
 type roundTrip struct {
 	mu           sync.Mutex
 	since        time.Time     // when the newer period began
-	newer, older time.Duration // the fastest round of each
+	newer, older time.Duration // the fastest round in the current and in the previous period
 }
 
 func (r *roundTrip) add(took time.Duration) {
-	took = max(took, 1) // 0 means none, and a coarse clock may not have moved
+	took = max(took, 1) // 0 means no measurement, but a coarse clock can return 0
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if time.Since(r.since) >= tripPeriod {
@@ -36,7 +40,8 @@ func (r *roundTrip) add(took time.Duration) {
 	r.newer = min(r.newer, took)
 }
 
-// far returns the round trip if requests are to overlap, and otherwise 0.
+// far returns the round-trip time if it is in the range in which requests
+// should overlap. Otherwise it returns 0.
 func (r *roundTrip) far() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,15 +10,20 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// witness is a member that has sent its term with a request to the leader. It has read that
-// term after its own caller began, so the term proves as much as a response in a round. But it
-// does so for this request only (D15). The term is 0 from an earlier release.
+// witness is a member that has included its current term in a request to the
+// leader. The member read that term after its own caller's call began, so the
+// term is as good a confirmation of the leader as an answer in a read-index
+// round. The confirmation is valid only for this one request (D15).
+//
+// Members of earlier releases send no term, and term is then 0.
 type witness struct {
 	raftnet.Identity
 	term uint64
 }
 
-// confirmFor is confirm for a leader. It needs no round if the witness and the leader are a quorum.
+// confirmFor is like confirm, but runs on the leader for a request from w. It
+// skips the read-index round if w confirms the leader's term, and the two
+// members together form a quorum.
 func (r *ReadIndex) confirmFor(ctx context.Context, l *leadership, w witness) (state.Zxid, error) {
 	if err := l.awaitEpoch(ctx); err != nil {
 		return 0, err

@@ -14,27 +14,32 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Entry is what one entry of a log says.
+// Entry is one decoded log entry, as ReplayEach passes it to its visit
+// function.
 type Entry struct {
 	Index, Term uint64
-	Now         int64          // of the leader's clock, in milliseconds; 0 where raft wrote the entry for itself
-	Servers     []state.Server // of an entry that changes the configuration
-	Lead        bool           // it opens a leadership
-	Batch       state.Batch    // of any other command
-	Known       bool           // the state before it is known, so Outcomes is set
+	Now         int64          // the leader's timestamp in milliseconds; 0 for raft's own entries
+	Servers     []state.Server // set if the entry changes the configuration
+	Lead        bool           // whether this is a new leader's first entry
+	Batch       state.Batch    // set for any other command
+	Known       bool           // whether the state before the entry is known, so that Outcomes is set
 	Outcomes    []state.Outcome
 }
 
-// Replay applies all entries of a store, committed or not. A member alone cannot
+// Replay rebuilds the state from a store without running raft. It applies all
+// entries, whether or not they were committed, because a single member cannot
 // tell which of its entries were acknowledged.
 func Replay(ctx context.Context, s *Store) (st *state.State, term, index uint64, err error) {
 	return ReplayEach(ctx, s, nil)
 }
 
-// ReplayEach is Replay, and calls visit for every entry, also for those before the
-// snapshots. It then applies as many entries as it can, and needs no snapshot if
-// the log is complete. If no state fits the last entries, it returns that error
-// after the last visit. visit may be nil.
+// ReplayEach is like Replay, but also calls visit for every entry in the log,
+// including the entries that precede the snapshots. visit may be nil.
+//
+// If visit is not nil, ReplayEach applies as many entries as possible, by
+// starting from the oldest usable snapshot, or from an empty state if the log
+// is complete. If no snapshot matches the log, it still visits all entries, and
+// returns the error afterwards.
 func ReplayEach(
 	ctx context.Context, s *Store, visit func(*Entry) error,
 ) (st *state.State, term, index uint64, err error) {
@@ -47,7 +52,7 @@ func ReplayEach(
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	snapshots, err := s.Snapshots.List() // the newest comes first, the order in which raft tries them at a start
+	snapshots, err := s.Snapshots.List() // newest first, which is the order in which raft tries them at startup
 	if err != nil {
 		return nil, 0, 0, err
 	}
@@ -60,7 +65,7 @@ func ReplayEach(
 	var damaged error
 	for _, meta := range snapshots {
 		if first > meta.Index+1 {
-			continue // there is a gap between it and the log
+			continue // entries are missing between this snapshot and the log
 		}
 		st, damaged = openSnapshot(s, meta.ID)
 		if damaged == nil {
@@ -114,7 +119,8 @@ func openSnapshot(s *Store, id string) (*state.State, error) {
 	return readSnapshot(r)
 }
 
-// ReplayEntry applies one entry, and returns what became of its requests.
+// ReplayEntry applies one entry to st, and returns the outcomes of the entry's
+// requests.
 func ReplayEntry(st *state.State, l *raft.Log) ([]state.Outcome, error) {
 	switch l.Type {
 	case raft.LogConfiguration:
@@ -131,7 +137,7 @@ func ReplayEntry(st *state.State, l *raft.Log) ([]state.Outcome, error) {
 	return nil, nil
 }
 
-// read fills in what the entry says.
+// read decodes the contents of l into e.
 func (e *Entry) read(l *raft.Log) error {
 	switch l.Type {
 	case raft.LogConfiguration:

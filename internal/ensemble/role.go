@@ -17,24 +17,27 @@ import (
 )
 
 const (
-	// warnAfter is how long a member waits for the others before it logs that.
+	// warnAfter is how long a member waits for an ensemble or a leader before
+	// it logs a warning.
 	warnAfter = 4 * time.Second
 
-	// quorumLostAfter is how long a member has no leader before it suggests a recovery.
+	// quorumLostAfter is how long a member must be without a leader before it
+	// suggests recovering the quorum.
 	quorumLostAfter = 20 * time.Second
 )
 
-// RoleTracker publishes this member's role and its leader, and explains why there
-// is none.
+// RoleTracker publishes this member's role and its current leader. When there
+// is no leader, it finds out why, for use in errors and log messages.
 //
-// Invariant: hooks see the changes in order, and RoleStopped is the last.
+// Invariant: hooks see the changes in order, and RoleStopped is the last
+// change.
 type RoleTracker struct {
 	node      *node
 	peers     *peers
 	health    *health
 	elections *Elections
 
-	waitingFor    atomic.Pointer[string] // why it has no ensemble yet; nil if it never waited
+	waitingFor    atomic.Pointer[string] // why the member has no ensemble yet; nil if it never waited
 	outage        outage
 	warnedWaiting logging.Limit
 	warnedOutage  logging.Limit
@@ -61,7 +64,8 @@ func (t *RoleTracker) Role() RoleInfo {
 	return info
 }
 
-// Watch is Role, with a channel that is closed at the next change.
+// Watch is like Role, but also returns a channel that is closed at the next
+// change.
 func (t *RoleTracker) Watch() (RoleInfo, <-chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -71,7 +75,8 @@ func (t *RoleTracker) Watch() (RoleInfo, <-chan struct{}) {
 // Leading reports whether this member leads, as far as it knows.
 func (t *RoleTracker) Leading() bool { return t.node.leading() }
 
-// refresh publishes what raft says now.
+// refresh reads the current role and leader from raft, and publishes them if
+// they have changed.
 func (t *RoleTracker) refresh() {
 	n := t.node
 	info := RoleInfo{Term: n.store.Term(), Leader: n.leader()}
@@ -123,8 +128,9 @@ func (t *RoleTracker) setLocked(info RoleInfo) {
 	}
 }
 
-// votes reports whether this member has a vote. One that starts after the
-// bootstrap has no configuration until a leader sends it, and goes by Peers.
+// votes reports whether this member is a voter. A member that starts after the
+// ensemble was bootstrapped has no configuration until a leader sends it one,
+// so until then the answer comes from Config.Peers.
 func (t *RoleTracker) votes() bool {
 	n := t.node
 	if len(n.servers()) > 0 {
@@ -133,9 +139,10 @@ func (t *RoleTracker) votes() bool {
 	return len(n.cfg.Join) == 0 && n.cfg.isFirstVoter()
 }
 
-// WhileLeaderKnown returns a context that is canceled when this member has known
-// no leader for the time of an election, or when the quorum has shut down. stop waits
-// for the goroutines behind it.
+// WhileLeaderKnown returns a context that is canceled when this member has been
+// without a leader for an election timeout, or when the quorum has shut down.
+// Calling stop cancels the context, and waits for the goroutines that watch for
+// these conditions.
 func (t *RoleTracker) WhileLeaderKnown(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -166,8 +173,8 @@ func (t *RoleTracker) awaitLeaderless(ctx context.Context) {
 	}
 }
 
-// whileSameLeader runs a call to the leader, and cancels it when the leader
-// changes. The old one may never respond.
+// whileSameLeader runs a call to the leader, and cancels the call if the leader
+// changes, because the old leader may never respond.
 func (t *RoleTracker) whileSameLeader(ctx context.Context, call func(context.Context) error) error {
 	if t.node.life.ctx.Err() != nil {
 		return state.ErrClosed
@@ -185,7 +192,8 @@ func (t *RoleTracker) whileSameLeader(ctx context.Context, call func(context.Con
 	return err
 }
 
-// Leaderless says why no leader is known. It is "" if there is one.
+// Leaderless returns a text that explains why this member knows no leader. It
+// returns "" if there is a leader.
 func (t *RoleTracker) Leaderless() string {
 	if t.Role().Leader != "" {
 		return ""
@@ -206,8 +214,9 @@ func (t *RoleTracker) Leaderless() string {
 	return why
 }
 
-// explainWait is the error of a call whose context was canceled while it waited
-// for the ensemble.
+// explainWait returns the error for a call whose context was canceled while it
+// waited for the ensemble. The error wraps the context's cause, and adds the
+// known reasons for the delay.
 func (t *RoleTracker) explainWait(ctx context.Context) error {
 	err := wait.Cause(ctx)
 	if why := t.Leaderless(); why != "" {
@@ -222,8 +231,9 @@ func (t *RoleTracker) explainWait(ctx context.Context) error {
 	return err
 }
 
-// reportWaiting records what a member without an ensemble waits for. Callers that
-// give up get it at once, and the log after warnAfter.
+// reportWaiting records what a member that has no ensemble yet is waiting for.
+// The text is immediately included in the errors of callers that give up. It is
+// also logged once the member has waited for warnAfter.
 func (t *RoleTracker) reportWaiting(since time.Time, what string, attrs ...any) {
 	text := what
 	for i := 0; i < len(attrs); i += 2 {

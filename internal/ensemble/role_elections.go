@@ -9,18 +9,19 @@ import (
 	"github.com/zk/zk/internal/measure"
 )
 
-// Elections measures for how long this member has no leader, and for how long
-// it then lags. The zero value is a member that has not begun.
+// Elections collects statistics about changes of leader: how long this member
+// is without a leader, and how long it then needs to catch up with the new one.
+// The zero value describes a member that has not started yet.
 type Elections struct {
 	mu       sync.Mutex // guards the fields below
-	leader   string     // as it was known last; "" while the member looks for one
-	lost     time.Time  // when it was lost
-	found    time.Time  // when one was known again; zero while none is
-	down     time.Time  // when the outage began that is not over yet; zero while there is none
-	epoch    uint64     // newest term whose beginning this member has applied
-	term     uint64     // of the leadership that was found
+	leader   string     // the last reported leader; "" while the member is looking for one
+	lost     time.Time  // when the previous leader was lost
+	found    time.Time  // when a leader was known again; zero while there is none
+	down     time.Time  // when the current outage began; zero if there is none
+	epoch    uint64     // the newest term whose first entry this member has applied
+	term     uint64     // the term of the leader that was found
 	leads    bool
-	since    time.Time // when it came to lead
+	since    time.Time // when this member became the leader
 	losses   int64
 	election measure.Recorder[time.Duration]
 	catchUp  measure.Recorder[time.Duration]
@@ -43,7 +44,7 @@ func (e *Elections) lose(now time.Time) {
 	}
 }
 
-// follow notes a change of role or leader.
+// follow records a change of role or leader.
 func (e *Elections) follow(info RoleInfo) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -56,7 +57,7 @@ func (e *Elections) follow(info RoleInfo) {
 	if info.Role == RoleStopped || info.Leader == e.leader {
 		return
 	}
-	if e.leader != "" { // a direct change to another leader counts as a loss too, since there was an election
+	if e.leader != "" { // a direct switch to another leader also counts as a loss, since there was an election
 		e.lose(now)
 	}
 	e.leader = info.Leader
@@ -68,7 +69,8 @@ func (e *Elections) follow(info RoleInfo) {
 	e.caughtUp(now)
 }
 
-// begun notes that this member has applied the beginning of a leadership.
+// begun records that this member has applied the first entry of the leader of
+// term.
 func (e *Elections) begun(term uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -89,10 +91,17 @@ func (e *Elections) caughtUp(now time.Time) {
 	e.down = time.Time{}
 }
 
-// Read calls fn with the counters. since is when this member came to lead, or
-// zero. losses counts lost leaders. election is the time without a leader, catchUp
-// the time after that until the epoch was applied, and outage their sum. leading
-// has the outages that ended with this member as the leader.
+// Read calls fn with the statistics:
+//
+//   - since is when this member became the leader, or zero if it does not lead.
+//   - losses is how many times the member has lost its leader. The member's
+//     start counts as one loss.
+//   - election is the time spent without a leader.
+//   - catchUp is the time from finding a new leader to applying its first
+//     entry.
+//   - outage is the sum of those two times.
+//   - leading covers only the outages that ended with this member as the
+//     leader.
 func (e *Elections) Read(
 	fn func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration]),
 ) {

@@ -10,39 +10,42 @@ import (
 	"time"
 )
 
-// fleetPollEvery is how often an observer in a large fleet polls during an outage.
+// fleetPollEvery is how often an observer in a large fleet polls the voters
+// while it has no leader.
 const fleetPollEvery = 30 * time.Second
 
-// outage is what a member without a leader has found out. Only the goroutine of
-// Ensemble.follow uses next.
+// outage holds what a member without a leader has found out about the cause.
+// The next field is used only by the goroutine of Ensemble.follow.
 type outage struct {
-	next   time.Time                  // when it may poll the voters again
+	next   time.Time                  // when the voters may be polled again
 	voters atomic.Pointer[votersPoll] // nil before the first poll
-	advice atomic.Pointer[string]     // nil if there is none
+	advice atomic.Pointer[string]     // the advice for the operator; nil if there is none
 }
 
 // votersPoll is the result of one poll of the voters.
 type votersPoll struct {
 	answered  int      // how many voters have answered, including this member if it votes
-	leader    string   // a leader that one of them follows, and this member cannot reach; or ""
-	displaced []string // the voters at whose addresses other instances run
+	leader    string   // a leader that some voter follows, but this member cannot reach; or ""
+	displaced []string // the voters whose addresses are now used by other instances
 }
 
-// endOutage forgets what was found out, because a leader is known.
+// endOutage discards the findings about an outage. It is called once a leader
+// is known again.
 func (t *RoleTracker) endOutage() {
 	t.outage.voters.Store(nil)
 	t.outage.advice.Store(nil)
 	t.outage.next = time.Time{}
 }
 
-// explainOutage finds out why a member of an ensemble has had no leader for so
-// long, and logs it.
+// explainOutage investigates why this member has had no leader for the duration
+// length, and logs a warning with advice. It does nothing on a member that has
+// no ensemble yet.
 func (t *RoleTracker) explainOutage(length time.Duration) {
 	n := t.node
 	if n.lastIndex() == 0 {
 		return
 	}
-	t.pollInOutage(n.load.Discount(length)) // a busy voter may still name a leader that has crashed
+	t.pollInOutage(n.load.Discount(length)) // a busy voter may still report a leader that has crashed
 	if length < warnAfter {
 		return
 	}
@@ -67,8 +70,9 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	}
 }
 
-// pollInOutage polls the voters if that is due. In a large fleet the observers
-// seldom do, because their dials could keep the voters from their election.
+// pollInOutage polls the voters if a poll is due. Observers in a large fleet
+// poll rarely, because so many incoming connections could keep the voters from
+// completing their election.
 func (t *RoleTracker) pollInOutage(length time.Duration) {
 	first, every := pollEvery, pollEvery
 	if t.peers.inLargeFleet() {
@@ -106,8 +110,10 @@ func (t *RoleTracker) pollVoters() {
 	}
 }
 
-// diagnoseQuorum says what to do about an outage, or is "". A recovery may lose
-// writes, so it names that only if a poll has shown that no quorum answers.
+// diagnoseQuorum returns advice for the operator about an outage, or "" if it
+// has none. Recovering the quorum can lose writes, so the advice mentions a
+// recovery only if too many voters run with a new data directory, or a poll has
+// shown that no quorum answers.
 func diagnoseQuorum(voters, replaced []string, poll *votersPoll, length time.Duration) string {
 	const wayOut = "form a new quorum from the survivors, with RecoverQuorum (zkctl recover-quorum, or the console)"
 	switch {

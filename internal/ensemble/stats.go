@@ -12,12 +12,13 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Counters are written from everywhere. zk.Stats says what they mean.
+// Counters holds a member's statistics, which all parts update. zk.Stats
+// documents what they mean.
 type Counters struct {
 	proposer.Stats
 
 	Linear, Writes, Failures, Forwards                      atomic.Int64
-	Committed                                               atomic.Int64 // zxid, as the leader told it
+	Committed                                               atomic.Int64 // the highest zxid reported by a leader
 	Waiting, SnapshotsSent, Expired, Reaped                 atomic.Int64
 	Faults, Mismatches, NoSpace                             atomic.Int64
 	Loading, Loaded                                         atomic.Int64
@@ -25,7 +26,7 @@ type Counters struct {
 	Proposals                                               measure.Recorder[int64]
 	Elections                                               Elections
 
-	reapingSince [state.ExpiringClasses]atomic.Pointer[time.Time] // nil while nothing is due
+	reapingSince [state.ExpiringClasses]atomic.Pointer[time.Time] // nil while no znode is due for deletion
 }
 
 func (c *Counters) knowCommitted(z state.Zxid) {
@@ -36,7 +37,8 @@ func (c *Counters) knowCommitted(z state.Zxid) {
 	}
 }
 
-// stopped counts what made the member stop by itself. A removal is no fault.
+// stopped updates the fault counters when the member stops by itself with err.
+// Being removed from the ensemble does not count as a fault.
 func (c *Counters) stopped(err error) {
 	if errors.Is(err, state.ErrNotMember) {
 		return

@@ -17,15 +17,18 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// catchUpTimeout is how long a transfer waits for a voter to catch up, unless its
-// link is slow. The caller may then try again.
+// catchUpTimeout is how long a transfer waits for a voter to catch up with the
+// log. The wait is longer if the voter's link is slow. After a timeout, the
+// caller may try again.
 const catchUpTimeout = time.Second
 
-// transferer transfers leadership (D36). The leader stops proposing, lets the
-// transferee catch up, and tells it to campaign.
+// transferer transfers the leadership to another voter, the transferee (D36).
+// The leader stops proposing entries, waits for the transferee to catch up, and
+// then tells it to start an election.
 //
-// Invariant: it never calls raft's LeadershipTransfer. That needs the leader's disk, and
-// a failed one can make raft refuse all writes in later terms (hashicorp/raft, issue 696).
+// Invariant: transferer never calls raft's LeadershipTransfer. That method
+// depends on the leader's disk, and if it fails, raft can reject all writes in
+// later terms (hashicorp/raft, issue 696).
 type transferer struct {
 	node   *node
 	peers  *peers
@@ -33,18 +36,19 @@ type transferer struct {
 	health *health
 }
 
-// transferState is the transferer's part of a leadership.
+// transferState is the state that the transferer keeps for one leadership.
 type transferState struct {
-	current   atomic.Pointer[transferee] // nil unless a transfer runs
-	proposing atomic.Int64               // calls that are handing raft an entry
+	current   atomic.Pointer[transferee] // nil unless a transfer is in progress
+	proposing atomic.Int64               // how many calls are passing an entry to raft right now
 }
 
 type transferee struct {
 	id   string
-	over chan struct{} // closed when that member has taken over, or the leader keeps leading
+	over chan struct{} // closed when the transferee has taken over, or the transfer has failed
 }
 
-// begin starts a transfer unless one runs already, and returns the one that runs.
+// begin starts a transfer to voter id, unless a transfer is already in
+// progress. It returns the transferee of whichever transfer is now in progress.
 func (t *transferer) begin(l *leadership, id string) *transferee {
 	next := &transferee{id, make(chan struct{})}
 	for !l.transfer.current.CompareAndSwap(nil, next) {
@@ -65,7 +69,9 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 	return next
 }
 
-// campaign sends the request. A voter that has obeyed it refuses a repetition.
+// campaign tells voter id to start an election, and repeats the request if the
+// connection breaks. Repeating is safe, because a voter that has already obeyed
+// the request rejects it.
 func (t *transferer) campaign(ctx context.Context, id string, timeout time.Duration) error {
 	repeating, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -74,14 +80,19 @@ func (t *transferer) campaign(ctx context.Context, id string, timeout time.Durat
 	})
 }
 
-// awaitLog waits for a transferee to get the log, and reports whether it has
-// enough. With the whole log, no voter refuses it. But a hung disk or a low-bandwidth
-// link may keep entries from leaving the leader, and then the committed ones
-// are enough. If another voter has more, that one is elected next.
+// awaitLog waits for the transferee to receive the leader's log, and reports
+// whether it has enough of the log for the transfer to go ahead.
+//
+// Ideally the transferee gets the whole log, because then no voter can reject
+// it for being behind. However, a hung disk or a low-bandwidth link may keep
+// some entries from leaving the leader. After a timeout, the committed entries
+// are therefore enough. If another voter has more entries than the transferee,
+// that voter is elected next.
 func (t *transferer) awaitLog(l *leadership, id string) bool {
 	n, net := t.node, t.peers.net
 	timeout := t.timeout(id)
-	// The leader's disk hangs, so only the entries that are already on their way can still arrive.
+	// The leader's disk is hung, so the transferee can only receive entries
+	// that have already been sent. Wait just long enough for those.
 	if t.health.overdueWrite() >= n.cfg.Election {
 		timeout = 2*(net.RoundTrip(id)+t.health.roster.get(id).lastAnswer().write) + slowWrite
 	}
@@ -96,18 +107,22 @@ func (t *transferer) awaitLog(l *leadership, id string) bool {
 	return l.current() && net.Matched(id) >= n.raft.CommitIndex()
 }
 
-// admitVote spares a leader with a slow disk its vote, if the transferee wins without it.
-// The member applies nothing until it has stored the next term, so each write brings it
-// closer to losing its sessions.
+// admitVote lets an outgoing leader with a slow disk skip its vote if the
+// transferee wins the election without that vote. Voting requires disk writes,
+// and the member applies no entries until it has stored the new term, so each
+// extra write increases the risk that it loses its sessions.
 func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	n, l := t.node, t.node.leadership.Load()
-	// The winner's first request may overtake this one, and then the leader has resigned.
+	// The new leader's first request may arrive before this vote request. In
+	// that case this member has already resigned.
 	leaves := l != nil && l.transfer.current.Load() != nil || n.hasResigned(n.store.Term())
 	if !leaves || n.store.Writing() == 0 || t.health.writeTime() < slowWrite {
 		return nil
 	}
-	// This costs no time, because a vote would wait for the flush too. The wait outlasts
-	// the leadership, which ends before the network has noted the next leader.
+	// Wait for the pending flush, and then see whether the election is over.
+	// This adds no delay, because a vote would have to wait for the flush too.
+	// The wait uses the member's context, because the leadership ends before
+	// the network has recorded the new leader.
 	n.store.FlushedContext(n.life.ctx, n.raft.LastIndex())
 	if _, _, term := t.peers.net.Leader(); term >= q.Term {
 		return errors.New("the election is over")
@@ -115,14 +130,16 @@ func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	return nil
 }
 
-// timeout returns how long each step of a transfer may take. Writes wait meanwhile.
+// timeout returns how long each step of a transfer to voter id may take. Writes
+// are blocked during that time.
 func (t *transferer) timeout(id string) time.Duration {
 	write := min(t.health.roster.get(id).lastAnswer().write, t.health.writeTime())
 	return max(t.node.load.Stretch(t.node.cfg.Election), t.peers.linkAllowance(id), writesPerVote*write)
 }
 
-// transfer makes another voter the leader, the best one if id is "". It returns
-// when this leadership is over.
+// transfer makes voter id the leader, or the most suitable other voter if id is
+// "". A successful transfer to another voter returns once this member's
+// leadership has ended.
 func (t *transferer) transfer(ctx context.Context, l *leadership, id string) error {
 	if id == t.node.cfg.ID {
 		return nil
@@ -136,12 +153,13 @@ func (t *transferer) transfer(ctx context.Context, l *leadership, id string) err
 	}
 	err = t.handTo(ctx, l, to)
 	if info := t.roles.Role(); err == nil && (info.Role == RoleStopped || id != "" && info.Leader != id) {
-		return errNotLeader // another voter may have taken over, and has to hand over in turn
+		return errNotLeader // another voter may have won; the caller must ask it to transfer in turn
 	}
 	return err
 }
 
-// handTo is transfer for a voter that was found fit.
+// handTo is like transfer, but for a voter that is already known to be
+// suitable.
 func (t *transferer) handTo(ctx context.Context, l *leadership, id string) error {
 	running := t.begin(l, id)
 	if running.id != id {
@@ -157,7 +175,7 @@ func (t *transferer) handTo(ctx context.Context, l *leadership, id string) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*t.timeout(id))
 	defer cancel()
-	for { // the call waits until the new leader is known, because the caller's next request needs it
+	for { // wait until the new leader is known, because the caller's next request needs it
 		info, changed := t.roles.Watch()
 		if info.Role == RoleStopped || info.Leader != "" && info.Leader != t.node.cfg.ID {
 			return nil
@@ -172,15 +190,17 @@ func (t *transferer) handTo(ctx context.Context, l *leadership, id string) error
 	}
 }
 
-// stepDown transfers leadership so that the next leader can change this member's
-// vote. It returns errNotLeader if all goes well, which makes the caller retry.
+// stepDown transfers the leadership, so that the next leader can change this
+// member's vote. On success it returns errNotLeader, which makes the caller
+// retry its request with the new leader.
 func (t *transferer) stepDown(ctx context.Context, l *leadership) error {
 	return cmp.Or(t.transfer(ctx, l, ""), errNotLeader)
 }
 
-// choose waits until the voter of that id can take over, or any voter if id is "".
-// It prefers the longest log, and a voter that is neither stopping nor busy, and whose
-// disk is quick.
+// choose waits until voter id is ready to take over the leadership, and returns
+// its ID. If id is "", any other voter may be chosen. choose prefers voters
+// that are neither stopping nor busy and have a fast disk, and among those the
+// voter with the longest log.
 func (t *transferer) choose(ctx context.Context, id string) (string, error) {
 	catchUp, cancel := t.node.load.WithTimeout(ctx, max(catchUpTimeout, t.peers.linkAllowance(id)))
 	defer cancel()
@@ -219,8 +239,8 @@ func (t *transferer) choose(ctx context.Context, id string) (string, error) {
 	}
 }
 
-// candidates returns the other voters whose votes are committed, the one with the
-// longest log first.
+// candidates returns the other voters whose status as a voter is committed,
+// sorted so that the voter with the longest log comes first.
 func (t *transferer) candidates() []string {
 	ids := t.node.voters()
 	t.node.machine.Read(func(st *state.State) {
@@ -234,8 +254,10 @@ func (t *transferer) candidates() []string {
 	return ids
 }
 
-// checkReady fails unless a member works, has the log up to index, and lacks
-// little of the rest.
+// checkReady returns an error unless member id is ready to take over. The
+// member must have the log up to index and lack few of the later entries. It
+// must also be reachable, have a working disk, and not be far behind in
+// applying entries.
 func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (serverStats, error) {
 	has, last := t.peers.net.Matched(id), t.node.raft.LastIndex()
 	if has < index || has+t.peers.allowedLag(id) < last {

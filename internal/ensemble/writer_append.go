@@ -15,10 +15,11 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// maxOvertake is how long a batch waits on the leader for the one that it has overtaken.
+// maxOvertake is how long the leader holds a batch that has arrived out of
+// order, while it waits for the preceding batch from the same member.
 const maxOvertake = proposer.ResendAfter / 2
 
-// batchID is the same for all copies of a batch.
+// batchID identifies a batch. A batch that is sent again keeps its batchID.
 type batchID struct {
 	origin              string
 	joined              state.Zxid
@@ -27,17 +28,21 @@ type batchID struct {
 
 func idOf(b *state.Batch) batchID { return batchID{b.Origin, b.Joined, b.Incarnation, b.Number} }
 
-// appending has the batches that wait for a quorum under one leadership.
+// appending tracks the batches that a leader has submitted to raft, and that
+// are still waiting for a quorum.
 type appending struct {
-	batches    sync.Map     // by batchID, whether raft has taken the batch
-	overtaking atomic.Int32 // callers in awaitTurn
+	batches    sync.Map     // maps a batchID to whether raft has accepted the batch
+	overtaking atomic.Int32 // how many callers are waiting in awaitTurn
 }
 
-// awaitTurn returns once the batch before b is in the log, and fails if that does not come.
-// Batches travel on separate connections, so one may overtake another. Waiting only saves
-// time: the state would ignore b, and its member would send it again.
+// awaitTurn waits until the batch that precedes b is in the log, and fails if
+// that batch does not arrive within maxOvertake. A member's batches travel on
+// separate connections, so they can reach the leader out of order.
+//
+// The wait is only an optimization. Without it, the state would ignore b, and
+// b's member would send it again.
 func (l *leadership) awaitTurn(b *state.Batch) error {
-	if b.Number <= b.Acked+1 || b.Number > b.Acked+proposer.MaxInflight { // no batch of a window precedes it
+	if b.Number <= b.Acked+1 || b.Number > b.Acked+proposer.MaxInflight { // no earlier batch can be in flight
 		return nil
 	}
 	before := idOf(b)
@@ -53,9 +58,12 @@ func (l *leadership) awaitTurn(b *state.Batch) error {
 	})
 }
 
-// appendBatch returns a function that waits until raft has applied a batch, or rejected
-// it. The caller must call that. A copy of a batch that still waits for its quorum is not
-// appended, because the log would then grow faster than a low-bandwidth link carries it.
+// appendBatch submits a batch to raft. The caller must call the returned
+// function, which waits until raft has applied or rejected the batch.
+//
+// If another copy of the batch is still waiting for a quorum, appendBatch does
+// not append it again. Otherwise the log could grow faster than a low-bandwidth
+// link can replicate it.
 func (w *Writer) appendBatch(l *leadership, id batchID, data []byte) (await func() error) {
 	if _, waits := l.appending.batches.LoadOrStore(id, false); waits {
 		return func() error { return nil }
@@ -76,8 +84,10 @@ func (w *Writer) appendBatch(l *leadership, id batchID, data []byte) (await func
 	}
 }
 
-// batchOrigin describes an entry for the leader's group commit. A member whose batches
-// overlap is not awaited, because it does not wait for the round either.
+// batchOrigin describes a log entry for the leader's group commit, which delays
+// a flush to wait for busy members that are likely to send again soon. A member
+// with several batches in flight is not reported as busy, because it sends its
+// next batch without waiting for the flush.
 func batchOrigin(l *raft.Log) raftstore.Origin {
 	b, err := state.ReadBatch(l.Data)
 	if err != nil {

@@ -14,31 +14,38 @@ import (
 )
 
 const (
-	// largeBatch is the size from which a batch may still be on its way when it is due again.
+	// largeBatch is the size from which a batch may still be in transit to the
+	// leader when it is due to be sent again.
 	largeBatch = 4 << 10
 
-	// crawlLasts is how long a crawl outlasts a doubt, which may have come between two batches.
+	// crawlLasts is how long a crawl that is marked as doubted still counts. It
+	// is not dropped immediately, because the leader may have given its
+	// contrary answer in the pause between two slow batches.
 	crawlLasts = 4 * proposer.ResendAfter
 )
 
-// crawl is a leader's word that a batch has come in slowly, or else the sign of that: the
-// connections that carry it keep breaking.
+// crawl is evidence that this member's batches reach the leader slowly, because
+// its link has little bandwidth. Either the leader has reported that a batch
+// arrived slowly, or the connections that carry a batch keep breaking.
 type crawl struct {
 	at      time.Time
 	doubted bool // no leader has confirmed that the batch was slow, or one has denied it since
 }
 
-// forwarding is a call that takes a batch to a leader.
+// forwarding is a call in progress that carries a batch to a leader.
 type forwarding struct {
 	leader  string
 	timeout *time.Timer
 }
 
-// receipt names a batch that has got a response. Earlier ones have then usually arrived too.
+// receipt identifies a batch to which the leader has responded. The batches
+// before it have then usually arrived too.
 type receipt struct{ term, number uint64 }
 
-// forward sends a batch to the leader. If an earlier copy is still coming in there, that
-// one gets more time instead. Copies would share a low-bandwidth link, and each would time out.
+// forward sends a batch to the leader. If the leader is still receiving an
+// earlier copy of the batch, forward extends the timeout of that copy instead
+// of sending another. Several copies would compete for a low-bandwidth link,
+// and all of them would time out.
 func (w *Writer) forward(id batchID, batch []byte) error {
 	leader, patience := w.node.leader(), 2*w.node.load.Stretch(proposer.Patience(len(batch)))
 	running, _ := w.forwarding.Load(id)
@@ -54,7 +61,7 @@ func (w *Writer) forward(id batchID, batch []byte) error {
 	w.forwarding.Store(id, f)
 	defer w.forwarding.CompareAndDelete(id, f)
 	w.stats.Forwards.Add(1)
-	term := w.node.store.Term() // a later leader may lack the batch
+	term := w.node.store.Term() // the receipt is per term, since a later leader may lack the batch
 	r, err := w.peers.callLeader(ctx, kindForward, batch)
 	if a := w.arrived.Load(); (a == nil || a.term != term || a.number < id.number) && w.peers.broke(leader, err) {
 		w.noteBreak()
@@ -68,8 +75,10 @@ func (w *Writer) forward(id batchID, batch []byte) error {
 	return nil
 }
 
-// noteBreak counts a batch as crawling once its connections have done nothing but break for long.
-// One that only waits for a disk does not, because the leader responds to a copy at once.
+// noteBreak records that a connection broke while it carried a batch. If every
+// attempt has ended this way for proposer.ResendAfter, the link counts as slow
+// (see crawl). A batch that merely waits for a disk does not get this far,
+// because the leader responds immediately to a repeated copy.
 func (w *Writer) noteBreak() {
 	now := time.Now()
 	w.breaking.CompareAndSwap(nil, &now)
@@ -85,15 +94,17 @@ func (w *Writer) stillArrives(leader string) bool {
 	return err == nil && w.readArrival(&r)
 }
 
-// arrival is what the leader says of a member's batch: whether bytes have just come in, and
-// whether slowly. The member cannot tell that from a wait for a disk or a quorum.
+// arrival returns the leader's encoded report on a batch from the given member:
+// whether bytes of it have arrived recently, and whether they arrived slowly.
+// The sending member needs this report, because it cannot tell a slow link from
+// a wait for a disk or a quorum.
 func (w *Writer) arrival(from string) []byte {
 	return encodeArrival(w.peers.net.Arrival(from, kindForward))
 }
 
 func encodeArrival(a raftnet.Arrival) []byte {
 	if time.Since(a.Last) >= proposer.ResendAfter/2 {
-		return nil // an earlier release gives the same empty response
+		return nil // a leader of an earlier release also sends an empty response
 	}
 	return codec.AppendBool(nil, crawls(a))
 }
@@ -108,14 +119,20 @@ func (w *Writer) readArrival(r *codec.Reader) (recent bool) {
 	return recent
 }
 
-// crawls reports whether a call has come over a low-bandwidth link.
+// crawls reports whether a call arrived so slowly that its link must have
+// little bandwidth.
 func crawls(a raftnet.Arrival) bool {
 	took := a.Last.Sub(a.Began)
 	return took >= slowAppend && float64(a.Bytes) < minSendRate*took.Seconds()
 }
 
-// lag returns by how much the wait of this member's writes exceeds MaxLag, if its low-bandwidth link
-// is the cause. The release of a lock may be among them. A lone large write holds up nothing.
+// lag returns how much longer than MaxLag this member's oldest write has been
+// waiting, if the cause is a low-bandwidth link to the leader. Otherwise it
+// returns 0.
+//
+// This delay matters because one of the waiting writes may be the release of a
+// lock. If only a single large write is waiting, it delays no other write, and
+// lag returns 0.
 func (w *Writer) lag() time.Duration {
 	c := w.crawled.Load()
 	if c == nil || c.doubted && time.Since(c.at) >= crawlLasts {
@@ -125,17 +142,19 @@ func (w *Writer) lag() time.Duration {
 	if waited <= time.Since(c.at) || w.proposer.Waiting() < 2 {
 		return 0
 	}
-	return max(waited-MaxLag-2*w.node.load.Allowance(), 0) // a write may wait for the batch before it
+	return max(waited-MaxLag-2*w.node.load.Allowance(), 0) // a write may also wait for the previous batch
 }
 
-// handleForward appends the batch of another member. It checks the batch's form
-// and sender, and leaves the requests to the state, except during a drain.
+// handleForward runs on the leader, and appends a batch from another member to
+// the log. It checks the batch's encoding, size and sender, but leaves it to
+// the state to validate the individual requests. The one exception is
+// checkDrain, which applies during a restore.
 func (w *Writer) handleForward(from raftnet.Identity, data []byte) error {
 	l := w.node.leadership.Load()
 	if l == nil {
 		return errNotLeader
 	}
-	if err := w.checkHistory(); err != nil { // the sender may not know yet, or be of an earlier release
+	if err := w.checkHistory(); err != nil { // the sender may not know this yet, or may run an earlier release
 		return err
 	}
 	f, err := state.ReadBatch(data)

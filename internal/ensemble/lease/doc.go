@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package lease keeps the leader's deadlines for sessions. It has no goroutine
-// and no clock: the leader ticks it, and passes in the time and the state.
+// Package lease tracks, on the leader, when each session will expire. It has no
+// goroutine and reads no clock. Instead, the leader calls the methods of a
+// [Table] for each heartbeat and at every [Tick], and passes in the time and
+// the state.
 //
-// Invariant: a session expires no sooner than its timeout after the leader has
-// last renewed it. Once its expiry is proposed, it is never renewed again.
+// Invariant: a session does not expire until its full timeout has passed since
+// the leader last renewed it. Once the leader has proposed a session's expiry,
+// it never renews that session again.
 package lease

@@ -11,28 +11,32 @@ import (
 )
 
 const (
-	// Tick is how often the leader looks for expired sessions. A session ends
-	// between its timeout and one tick later (SS-7).
+	// Tick is how often the leader looks for expired sessions. A session
+	// therefore expires up to one Tick after its timeout has passed (SS-7).
 	Tick = 250 * time.Millisecond
 
-	// MaxExpiries bounds one call of Expired, so that a mass expiry is spread
-	// over many log entries.
+	// MaxExpiries limits how many requests one call of Expired returns, so that
+	// a mass expiry is spread over many log entries.
 	MaxExpiries = 2048
 
-	// retryAfter is when an expiry that was not applied is proposed again.
+	// retryAfter is how long the leader waits for a proposed expiry to be
+	// applied before it proposes the expiry again.
 	retryAfter = 4 * Tick
 )
 
-// Table has the deadlines of one leadership. It is safe for concurrent use. The
-// caller holds the state's read lock wherever it passes a state.
+// Table holds the sessions' deadlines for the duration of one leadership. It is
+// safe for concurrent use. A caller that passes a State to a method must hold
+// the state's read lock.
 type Table struct {
 	mu        sync.Mutex
 	deadlines map[state.SessionID]deadline
-	expiring  map[state.SessionID]bool // the leader has proposed their expiry
+	expiring  map[state.SessionID]bool // the sessions whose expiry the leader has proposed
 }
 
-// deadline belongs to one attachment of a session. An owner that has attached
-// the session since has a lease that began later.
+// deadline is the time at which a session expires. It applies only to the
+// attachment of the session that began at the zxid attached. If a new owner has
+// attached the session since then, that owner's lease began later, and needs a
+// new deadline.
 type deadline struct {
 	at       time.Time
 	attached state.Zxid
@@ -43,8 +47,9 @@ func NewTable() *Table {
 	return &Table{deadlines: map[state.SessionID]deadline{}, expiring: map[state.SessionID]bool{}}
 }
 
-// Restart returns a new table for the same term. It remembers the expiries that
-// were proposed, because they may still be applied.
+// Restart returns a new table for a leadership that starts again in the same
+// term. The new table has no deadlines, but it remembers which expiries have
+// been proposed, because those requests may still be applied.
 func (t *Table) Restart() *Table {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -53,8 +58,8 @@ func (t *Table) Restart() *Table {
 	return next
 }
 
-// Grant gives a deadline to the sessions that have none, and forgets those whose
-// leases are over.
+// Grant gives a full timeout to each session that has no deadline yet, and
+// removes the sessions whose leases have ended from the table.
 func (t *Table) Grant(st *state.State, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -72,9 +77,10 @@ func (t *Table) Grant(st *state.State, now time.Time) {
 	}
 }
 
-// deadlineLocked gives a full timeout to a session that was opened or attached
-// since the table last saw it. The state ignores an expiry that was proposed for
-// the earlier attachment, so the table forgets it too.
+// deadlineLocked returns the deadline of s. If s has been opened or attached
+// since the table last saw it, s gets a full timeout from now. An expiry that
+// was proposed for an earlier attachment is then forgotten, because the state
+// will ignore it too.
 func (t *Table) deadlineLocked(s *state.Session, now time.Time) deadline {
 	d, ok := t.deadlines[s.ID]
 	if !ok || d.attached != s.AttachZxid {
@@ -89,8 +95,9 @@ func (t *Table) deadlineLocked(s *state.Session, now time.Time) deadline {
 
 func timeoutOf(s *state.Session) time.Duration { return time.Duration(s.Timeout) * time.Millisecond }
 
-// Renew extends sessions by a heartbeat. It returns those that it cannot extend,
-// because they are unknown, killed, or already being expired.
+// Renew extends the deadlines of the given sessions after a heartbeat that
+// arrived at the time received. It returns the sessions that cannot be renewed,
+// because they are unknown, have been killed, or are already being expired.
 func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time) (rejected []state.SessionID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,13 +117,19 @@ func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time
 	return rejected
 }
 
-// ExtendAfterStall makes up for a leader whose tick came late. A leader that did
-// not tick did not receive heartbeats either, and their senders have given up.
+// ExtendAfterStall extends the deadlines if the leader's process has stalled,
+// which shows as a late tick. last and now are the times of the previous and
+// the current tick. A stalled leader has not received heartbeats either, and
+// their senders have given up on them, so live sessions could otherwise expire.
 //
-// If the stall was longer than a lease's margin, it does not count. Nor does the
-// session expire before its next heartbeat can arrive: after a third of the
-// timeout, plus the margin for the network. No deadline gets later than if a
-// heartbeat had come just now.
+// A session's deadline is extended only if the stall was longer than the margin
+// of its lease. These rules then apply:
+//
+//   - The duration of the stall does not count against the session.
+//   - The session does not expire before its next heartbeat can arrive, which
+//     takes a third of its timeout, plus the margin for the network.
+//   - The deadline is never later than it would be after a heartbeat that
+//     arrived just now.
 func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf func(time.Duration) time.Duration) {
 	gap := now.Sub(last)
 	if gap <= Tick {
@@ -138,7 +151,9 @@ func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf 
 	})
 }
 
-// Expired returns the requests that end the sessions whose deadlines have passed.
+// Expired returns requests that expire the sessions whose deadlines have
+// passed, at most MaxExpiries of them. From then on, Renew rejects those
+// sessions.
 func (t *Table) Expired(st *state.State, now time.Time, term uint64) (requests []state.Request) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

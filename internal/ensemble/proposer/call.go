@@ -12,23 +12,24 @@ import (
 // Call is one request that waits for its outcome.
 type Call struct {
 	Raw   []byte
-	After func(state.Outcome, error) // optional; called once, in order; must not block
+	After func(state.Outcome, error) // optional; called once with the result, in queue order; must not block
 
 	Done chan struct{} // closed when the fields below are set
 	Out  state.Outcome
 	Err  error
-	Gone []string // what it has swept, or the ephemerals of a session that it has ended
+	Gone []string // the znodes that a sweep deleted, or the ephemerals of a session that the request ended
 
 	queued   time.Time
-	admitted bool // there is space for it; belongs to the proposer's goroutine
-	batched  bool // it may be applied from here on
+	admitted bool // the Gate has found space for the call; used only by the goroutine of Run
+	batched  bool // the call is in a batch, so it may be applied
 	finished atomic.Bool
 }
 
 // NewCall returns a call for an encoded request.
 func NewCall(raw []byte) *Call { return &Call{Raw: raw, Done: make(chan struct{})} }
 
-// MaybeApplied reports whether a call that has failed may take effect anyway.
+// MaybeApplied reports whether a failed call may have taken effect, or may
+// still do so.
 func (c *Call) MaybeApplied() bool { return c.batched }
 
 func (c *Call) finish(out state.Outcome, err error) {

@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package proposer carries the writes of one member into the log. One goroutine
-// packs all requests that wait into a numbered batch. The batch is sent, under
-// the same number, until the state machine has applied it.
+// Package proposer gets the writes of one member into the replicated log.
+// Callers add requests to a queue, and one goroutine packs the waiting requests
+// into a numbered batch. The proposer sends the batch to the leader, and
+// resends it under the same number until the state machine has applied it. The
+// callers then get their outcomes.
 //
 //	Enqueue -> queue -> batches in flight -> Send -> log -> Applied -> the callers
 //
-// Invariant: batches are numbered without gaps, and the state applies only the
-// next number. So each request takes effect once and in order, whatever happens
-// to leaders and connections, and however many batches are in flight (P3, P4).
+// Invariant: batches are numbered without gaps, and the state applies a batch
+// only if it has the next number. Each request therefore takes effect once and
+// in order, even if leaders change, connections break, or several batches are
+// in flight (P3, P4).
 package proposer

@@ -16,21 +16,23 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// ErrFull is wrapped by the error of a call for which the queue has no room.
+// ErrFull reports that the queue has no space for a call. Enqueue returns it
+// directly or wrapped.
 var ErrFull = errors.New("the write queue is full (Config.MaxQueuedWrites, Config.MaxQueuedBytes)")
 
-// Config is all that a Proposer knows of its member.
+// Config connects a Proposer to its member.
 type Config struct {
-	Origin             string // the member's id
+	Origin             string // the member's ID
 	Incarnation        uint64
-	MaxCalls, MaxBytes int // of the queue
+	MaxCalls, MaxBytes int // the limits of the queue
 
-	Term func() uint64            // the current term
-	Send func(batch []byte) error // hands a batch to the leader; nil does not mean that it is applied
+	Term func() uint64            // returns the current raft term
+	Send func(batch []byte) error // sends a batch to the leader; nil does not mean that it was applied
 	Go   func(func())             // starts a goroutine that the member waits for
 
-	// RoundTrip returns the time that the links add to a batch if batches are to
-	// overlap, and otherwise 0. It may be nil.
+	// RoundTrip returns the network latency that a batch incurs, if several
+	// batches should be in flight at once. It returns 0 if batches should be
+	// sent one at a time. RoundTrip may be nil.
 	RoundTrip func() time.Duration
 
 	// Gate keeps writes out of the log when space is short. It may be nil.
@@ -40,70 +42,78 @@ type Config struct {
 	Stats *Stats
 }
 
-// Gate decides which requests there is space for. The proposer asks it just
-// before it packs them.
+// Gate decides whether there is enough storage space for requests. The proposer
+// consults it just before it packs requests into a batch.
 type Gate interface {
-	// Ample reports whether every batch fits, after those in flight with so many bytes.
+	// Ample reports whether there is so much space that any batch will fit, in
+	// addition to the inflight bytes that have been sent but not yet applied.
+	// If there is not, the proposer calls Admit.
 	Ample(inflight int) bool
 
-	// Admit returns how many calls from the front may be packed. If it is none,
-	// an error rejects the first one, and nil has the proposer ask again. All
-	// earlier batches were applied before the last call of Ample.
+	// Admit returns how many calls from the front of the list may be packed
+	// into a batch. If n is 0 and err is not nil, the first call fails with
+	// err. If n is 0 and err is nil, the proposer asks again.
+	//
+	// When Admit is called, all earlier batches had already been applied before
+	// the most recent call of Ample.
 	Admit(calls []*Call) (n int, err error)
 }
 
-// Stats counts batches, the requests in them, and batches that were sent again.
+// Stats counts the batches that were packed (Frames), the requests in those
+// batches (Packed), and how often a batch was sent again (Redrives).
 type Stats struct{ Frames, Packed, Redrives atomic.Int64 }
 
-// Proposer queues the writes of one member. It is safe for concurrent use.
+// Proposer queues the writes of one member, and sends them to the leader in
+// batches. It is safe for concurrent use.
 type Proposer struct {
 	cfg  Config
-	life context.Context // ends when the member stops
+	life context.Context // canceled when the member stops
 
-	wake      chan struct{}  // the queue has grown, or the window has room
-	launched  chan *Inflight // from Run to supervise, in order
-	newEpoch  chan struct{}  // a term has begun, so the batches in flight may be lost
-	newLeader chan struct{}  // a failed send is worth repeating now
-	rejoined  chan struct{}  // the batches in flight were encoded anew
+	wake      chan struct{}  // the queue has grown, or a batch in flight has finished
+	launched  chan *Inflight // passes sent batches from Run to supervise, in order
+	newEpoch  chan struct{}  // a new term has begun, so the batches in flight may have been lost
+	newLeader chan struct{}  // the leader has changed, so a failed send should be retried now
+	rejoined  chan struct{}  // Joined has renumbered the batches in flight
 	listed    chan struct{}  // closed by list, once the member knows the zxid at which it joined
 	list      func()
-	epochTerm atomic.Uint64 // of the newest leadership that has begun
+	epochTerm atomic.Uint64 // the term of the last call of EpochBegan
 
-	// These belong to Run.
+	// Only the goroutine of Run uses these fields.
 	lingering wait.Optional // see linger
-	newest    *Inflight     // the last batch that was packed, until Run has seen it done
+	newest    *Inflight     // the last batch that was packed; nil once Run has seen it finish
 
 	mu       sync.Mutex // guards the fields below
 	queue    []*Call
 	bytes    int
 	room     chan struct{} // closed when the queue shrinks; nil while no caller waits
 	joined   state.Zxid    // the zxid at which the member joined; see Joined
-	number   uint64        // of the newest batch
-	acked    uint64        // all batches up to this one have their results
+	number   uint64        // the number of the newest batch
+	acked    uint64        // all batches up to this number have their results
 	inflight window
 	closed   error
 
-	late sync.WaitGroup // functions given to Abandon; none is added once closed is set
+	late sync.WaitGroup // tracks the functions passed to Abandon; none is added once closed is set
 }
 
-// Inflight is a batch that is on its way into the log. The proposer's lock
-// guards all but calls, packed and done.
+// Inflight is a batch that has been packed, but not yet applied. The Proposer's
+// lock guards all fields except calls, packed and done.
 type Inflight struct {
 	state.Batch
 	Data []byte // the encoded Batch
 
 	calls       []*Call
 	packed      time.Time
-	followed    time.Time // when a call first waited behind it
-	behind      int       // how many calls were queued when it was applied
-	attempt     attempt   // the newest
+	followed    time.Time // when the first call was queued behind this batch
+	behind      int       // how many calls were in the queue when the batch was applied
+	attempt     attempt   // the latest attempt to send the batch
 	sent        bool
-	void        bool // the copies that were sent do not count
-	sawSnapshot bool // a snapshot has replaced the state since it was sent
+	void        bool // the state ignores the copies sent so far, so the batch must be sent again
+	sawSnapshot bool // a snapshot has replaced the state since the batch was sent
 	done        chan struct{}
 }
 
-// fail ends a batch whose outcome is unknown.
+// fail completes all calls of the batch with err. It is used when the batch's
+// outcome is unknown.
 func (b *Inflight) fail(err error) {
 	for _, c := range b.calls {
 		c.finish(state.Outcome{}, err)
@@ -111,7 +121,8 @@ func (b *Inflight) fail(err error) {
 	close(b.done)
 }
 
-// New returns a proposer that works until life ends. The caller starts Run.
+// New returns a Proposer that works until life is canceled. The caller must
+// start [Proposer.Run].
 func New(life context.Context, cfg Config) *Proposer {
 	listed := make(chan struct{})
 	return &Proposer{
@@ -121,8 +132,9 @@ func New(life context.Context, cfg Config) *Proposer {
 	}
 }
 
-// Enqueue appends a call to the queue. If that is full it waits, provided that
-// block is set and ctx can be canceled. Otherwise the error wraps ErrFull.
+// Enqueue adds a call to the queue. If the queue is full, Enqueue waits for
+// space, provided that block is set and ctx can be canceled. If it may not
+// wait, or ctx is done first, it returns an error that matches ErrFull.
 func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 	for {
 		p.mu.Lock()
@@ -157,7 +169,8 @@ func (p *Proposer) Enqueue(ctx context.Context, c *Call, block bool) error {
 	}
 }
 
-// Waited returns for how long the oldest call without an outcome has been waiting, or 0.
+// Waited returns how long the oldest unfinished call has been waiting, or 0 if
+// there is none.
 func (p *Proposer) Waited() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,7 +195,8 @@ func (p *Proposer) Waiting() int {
 	return n
 }
 
-// Withdraw takes a call out of the queue. It fails once the call is in a batch.
+// Withdraw removes a call from the queue, and reports whether it did. A call
+// can no longer be withdrawn once it has been packed into a batch.
 func (p *Proposer) Withdraw(c *Call) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -196,9 +210,12 @@ func (p *Proposer) Withdraw(c *Call) bool {
 	return true
 }
 
-// Abandon lets a caller go whose call is in a batch. The proposer still brings
-// the call to its end, and then calls late, unless that is nil. Abandon returns
-// false, and never calls late, if the result is there or about to come.
+// Abandon lets a caller stop waiting for a call that is already in a batch. The
+// proposer still completes the call, and then passes the result to late, unless
+// late is nil.
+//
+// If the result is already available or about to be, Abandon returns false and
+// never calls late. The caller should then wait for c.Done.
 func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -207,8 +224,9 @@ func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 		return false
 	default:
 	}
-	// A call that is neither queued nor in a batch is being rejected by the
-	// gate, so its result is about to come.
+	// The caller has already failed to withdraw the call. If the call is not in
+	// a batch either, the Gate is rejecting it, so its result is about to be
+	// available.
 	if p.closed != nil || !c.batched {
 		return false
 	}
@@ -221,7 +239,8 @@ func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 	return true
 }
 
-// AwaitLate waits for the functions that were given to Abandon. Call Close first.
+// AwaitLate waits until the functions that were passed to Abandon have
+// returned. Call Close first.
 func (p *Proposer) AwaitLate() { p.late.Wait() }
 
 func (p *Proposer) signalRoomLocked() {
@@ -231,8 +250,8 @@ func (p *Proposer) signalRoomLocked() {
 	}
 }
 
-// frontLocked returns how many calls from the front of the queue fit into a
-// batch, and their bytes.
+// frontLocked returns how many calls from the front of the queue fit into one
+// batch, and their total size in bytes.
 func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
 	for _, c := range p.queue[:min(len(p.queue), state.MaxBatchRequests)] {
 		if n > 0 && size+len(c.Raw) > state.MaxBatchBytes || admittedOnly && !c.admitted {
@@ -243,8 +262,9 @@ func (p *Proposer) frontLocked(admittedOnly bool) (n, size int) {
 	return n, size
 }
 
-// Next packs the next batch, and adds it to those in flight. It returns nil if
-// no call waits. Only Run calls it, or a test in its place.
+// Next packs the next batch, and adds it to the batches in flight. It returns
+// nil if no call is waiting. Only Run may call it, or a test that takes the
+// place of Run.
 func (p *Proposer) Next() *Inflight {
 	for p.life.Err() == nil {
 		p.mu.Lock()
@@ -253,7 +273,10 @@ func (p *Proposer) Next() *Inflight {
 		if p.cfg.Gate == nil || p.cfg.Gate.Ample(inflight) {
 			return p.pack(false)
 		}
-		if p.newest != nil { // the gate sees only what is applied, and a refusal must not overtake an answer
+		// Space is short, so wait for the batches in flight. The Gate sees only
+		// what has been applied, and a rejection must not be delivered before
+		// the results of earlier calls.
+		if p.newest != nil {
 			p.awaitRoom(0)
 			continue
 		}
@@ -306,9 +329,13 @@ func (p *Proposer) pack(admittedOnly bool) *Inflight {
 	return b
 }
 
-// Applied gives the calls of a batch their outcomes, from index first on. The
-// state machine calls it in order, and sets last with the final part. gone has
-// the Gone of each call, by the index of its request.
+// Applied delivers outcomes to the calls of the batch with the given number,
+// starting with the call at index first. The state machine may apply a batch in
+// several parts. It calls Applied for each part in order, and sets last for the
+// final part.
+//
+// gone holds the value for each call's Gone field, keyed by the index of the
+// call's request in the batch.
 func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, gone map[int][]string, last bool) {
 	p.mu.Lock()
 	b := p.inflight.oldest()
@@ -332,9 +359,11 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 	}
 }
 
-// Skipped reports a snapshot, in which the batches up to a number are applied. It
-// fails those that are still in flight, because their results were not in the
-// snapshot. The state drops them only when it removes this member.
+// Skipped reports that a snapshot has been installed, in which this member's
+// batches up to the number applied have already been applied. If any of those
+// batches are still in flight, the snapshot did not contain their results, so
+// Skipped fails their calls. The state discards such results only when it
+// removes this member.
 func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
 	n := 0
@@ -351,8 +380,9 @@ func (p *Proposer) Skipped(applied uint64) {
 	}
 }
 
-// Close rejects new calls, and fails all that wait. Those in the queue were never
-// sent. The outcome of those in flight is unknown.
+// Close makes all pending and future calls fail with cause. Calls that were
+// still in the queue were never sent, whereas the outcome of the calls in
+// flight is unknown.
 func (p *Proposer) Close(cause error) {
 	p.mu.Lock()
 	if p.closed != nil {

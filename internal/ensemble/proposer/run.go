@@ -11,21 +11,24 @@ import (
 )
 
 const (
-	// BusyCalls is how many calls make it worth waiting for their callers to write
-	// again. Fewer are often steps of one sequence, such as a lock that is passed
-	// on, and the next step would only be delayed.
+	// BusyCalls is the minimum number of calls at which it pays to delay the
+	// next batch until their callers write again. Fewer calls are often the
+	// steps of one sequence, such as a lock being passed on, and waiting would
+	// only delay the next step.
 	BusyCalls = 4
 
-	// maxLinger is how long the proposer waits for callers to write again.
+	// maxLinger is the longest time for which the proposer delays a batch to
+	// wait for callers to write again.
 	maxLinger = 500 * time.Microsecond
 )
 
-// Run proposes batches until the member stops.
+// Run packs queued calls into batches and sends them, until the member stops.
 func (p *Proposer) Run() {
 	p.cfg.Go(p.supervise)
-	// A Pairing learns whether a lone call should wait for a second one. A call
-	// that ends a pause and one that has waited behind a batch come from
-	// different patterns of writes, so each kind has its own.
+	// A Pairing learns whether it pays to hold a single call back until a
+	// second call arrives. A call that arrives while the proposer is idle and a
+	// call that has waited behind a batch come from different write patterns,
+	// so each kind has its own Pairing.
 	var afterPause, afterBatch wait.Pairing
 	for p.awaitQueued(1, nil) {
 		for pairing := &afterPause; p.queued(1) && p.life.Err() == nil; pairing = &afterBatch {
@@ -34,7 +37,8 @@ func (p *Proposer) Run() {
 	}
 }
 
-// propose packs a batch and sends it. It returns when the next may follow, or the member stops.
+// propose packs a batch and sends it. It returns when the next batch may be
+// sent, or the member stops.
 func (p *Proposer) propose(pairing *wait.Pairing) {
 	if !p.queued(2) {
 		if patience := pairing.Patience(); patience > 0 {
@@ -42,7 +46,7 @@ func (p *Proposer) propose(pairing *wait.Pairing) {
 		}
 	}
 	b := p.Next()
-	if b == nil { // its calls were withdrawn or rejected
+	if b == nil { // the queued calls were withdrawn or rejected
 		p.awaitRoom(p.roundTrip())
 		return
 	}
@@ -63,13 +67,14 @@ func (p *Proposer) propose(pairing *wait.Pairing) {
 	}
 }
 
-// linger waits for the callers of a batch, because they often write again at
-// once. They then share the next batch with the calls that are already queued.
-// Otherwise two groups would take turns, and each would wait twice as long.
+// linger waits briefly after batch b has been applied, because its callers
+// often write again immediately. Their new calls can then share the next batch
+// with the calls that are already queued. Otherwise the callers would split
+// into two groups that take turns, and each group would wait twice as long.
 //
-// If few callers come back, linger skips more and more batches.
+// If few callers write again, linger skips the wait for more and more batches.
 func (p *Proposer) linger(b *Inflight, limit time.Duration) {
-	if p.cfg.Load.BusyFor() > 0 { // a yield would take a lap of the run queue
+	if p.cfg.Load.BusyFor() > 0 { // on a busy host, yielding would mean waiting for the whole run queue
 		return
 	}
 	runtime.Gosched()
@@ -81,8 +86,9 @@ func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 	p.lingering.Record(p.queued(all - len(b.calls)/2))
 }
 
-// awaitQueued waits until so many calls are queued, the deadline has come or the
-// member stops. It reports whether they are there, and false if the member stops.
+// awaitQueued waits until the given number of calls is queued, the deadline
+// fires or the member stops. It reports whether enough calls are queued, and
+// returns false if the member stops.
 func (p *Proposer) awaitQueued(calls int, deadline <-chan time.Time) bool {
 	for p.life.Err() == nil {
 		if p.queued(calls) {
@@ -98,7 +104,8 @@ func (p *Proposer) awaitQueued(calls int, deadline <-chan time.Time) bool {
 	return false
 }
 
-// queued reports whether so many calls wait, or enough bytes to fill a batch.
+// queued reports whether the queue holds at least the given number of calls, or
+// enough bytes to fill a batch.
 func (p *Proposer) queued(calls int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -10,12 +10,15 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// ResendAfter is how long an accepted batch may take before it is sent again.
-// It is only a safety net: a new leader or a failed send is noticed at once.
+// ResendAfter is how long the proposer waits for a batch to be applied before
+// it sends the batch again. This timeout is only a safety net, because the
+// proposer notices a new leader or a failed send immediately.
 const ResendAfter = 2 * time.Second
 
-// Patience is ResendAfter for a batch of size bytes. It grows with a large one,
-// which would otherwise never get through a slow link, or be logged many times.
+// Patience returns how long to wait before resending a batch of size bytes.
+// This is ResendAfter, or a multiple of it for a large batch. With a fixed
+// timeout, a large batch would never get through a slow link, or would be
+// appended to the log many times.
 func Patience(size int) time.Duration {
 	return ResendAfter * time.Duration(1+size/state.MaxEntryBytes)
 }
@@ -40,8 +43,10 @@ func (p *Proposer) launch(b *Inflight) {
 	}
 }
 
-// supervise drives the oldest batch in flight, until the member stops. The others
-// cannot be applied before it, and copies of them would only compete with it.
+// supervise watches the oldest batch in flight and resends it when necessary,
+// until the member stops. Later batches are not resent on a timeout: they
+// cannot be applied before the oldest batch, and extra copies would only
+// compete with it.
 func (p *Proposer) supervise() {
 	for {
 		select {
@@ -53,25 +58,34 @@ func (p *Proposer) supervise() {
 	}
 }
 
-// EpochBegan reports that this member has applied the first entry of a term. A
-// batch that was sent in an earlier term is applied by now, or never will be.
+// EpochBegan tells the proposer that this member has applied the first entry of
+// the leader of term. A copy of a batch that was sent in an earlier term has
+// either been applied by now, or never will be.
 func (p *Proposer) EpochBegan(term uint64) {
 	p.epochTerm.Store(term)
 	wait.Signal(p.newEpoch)
 }
 
-// LeaderChanged cuts short the pause after a send that has failed, or is about to.
+// LeaderChanged tells the proposer that the leader may have changed. If a send
+// has failed, or is about to fail, it is then retried without the usual
+// backoff.
 func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 
-// drive returns when a batch is done, or the member stops.
+// drive blocks until batch b is done or the member stops. It sends the batch
+// again in these cases:
 //
-// It sends the batch again when the leader has rejected it, when the state has
-// ignored it, when a later term has begun without it, and after its Patience.
-// Several copies may be under way then. The state applies only the first.
+//   - The leader has rejected the batch.
+//   - The state has ignored the batch.
+//   - A later term has begun, and the batch has not been applied.
+//   - The timeout that [Patience] returns has passed.
+//
+// Several copies of the batch may therefore be in transit, but the state
+// applies only the first.
 func (p *Proposer) drive(b *Inflight) {
 	for n := 0; ; n++ {
 		last, void := p.attemptOf(b)
-		// A large call is always alone in its batch.
+		// A large call is always alone in its batch, so the size of the first
+		// call determines the timeout.
 		timer := time.NewTimer(p.cfg.Load.Stretch(Patience(len(b.calls[0].Raw))))
 		backingOff, leaderChanged := false, false
 		for waiting := !void; waiting; {
@@ -84,9 +98,9 @@ func (p *Proposer) drive(b *Inflight) {
 				backingOff = err != nil
 				if backingOff {
 					timer.Reset(wait.Backoff(n))
-					waiting = !leaderChanged // the refusal may be the old leader's, so the new one is tried at once
+					waiting = !leaderChanged // the error may come from the old leader, so try the new one now
 				}
-			case <-p.newEpoch: // the signal may be left over from the batch before
+			case <-p.newEpoch: // the signal may be left over from the previous batch
 				waiting = last.term >= p.epochTerm.Load()
 				p.resendBehind(b)
 			case <-p.newLeader:
@@ -102,9 +116,10 @@ func (p *Proposer) drive(b *Inflight) {
 	}
 }
 
-// resendBehind sends the batches behind the oldest to a new leader. One after the
-// other, each would cost its round trips again. They are spaced, so that they get
-// their connections in order.
+// resendBehind resends all batches in flight except the oldest, after a new
+// leader has been elected. If each batch were resent only once it became the
+// oldest, each would cost its own round trips again. The sends are spaced
+// slightly apart, so that the batches get their connections in order.
 func (p *Proposer) resendBehind(oldest *Inflight) {
 	p.mu.Lock()
 	all := slices.Clone(p.inflight.batches)
@@ -124,7 +139,7 @@ func (p *Proposer) attemptOf(b *Inflight) (last attempt, void bool) {
 	return b.attempt, b.void
 }
 
-// send begins an attempt.
+// send starts a new attempt to send b, without waiting for the result.
 func (p *Proposer) send(b *Inflight) {
 	result := make(chan error, 1)
 	p.mu.Lock()
@@ -142,7 +157,8 @@ func (p *Proposer) send(b *Inflight) {
 	})
 }
 
-// sending returns a batch as it is encoded now, and notes that it is sent.
+// sending marks b as sent, and returns its current encoding, which Joined may
+// have changed.
 func (p *Proposer) sending(b *Inflight) []byte {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -9,20 +9,27 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// The state forgets members that have left, and with them which of their
-// batches it has applied. So a batch names the member's stay in the ensemble,
-// by the zxid at which it joined, and counts only during that stay. No batch is
-// sent before the member knows of one.
+// When a member leaves the ensemble, the state forgets it, and also forgets
+// which of its batches have been applied. If the member joins again, an old
+// batch must not be applied a second time. Each batch therefore carries the
+// zxid at which its member joined. That zxid identifies one period of
+// membership, called a stay, and the state accepts the batch only during that
+// stay.
+//
+// The proposer sends no batch until it knows this zxid.
 
 var errForgotten = fmt.Errorf("%w: the ensemble had forgotten this member, and the outcome with it",
 	state.ErrUnavailable)
 
-// Joined reports the stay that this member's state shows. The state machine calls
-// it after each configuration and each snapshot.
+// Joined tells the proposer the zxid at which this member joined the ensemble,
+// according to the member's state. The state machine calls it after each
+// configuration and each snapshot.
 //
-// In a new stay the numbers begin anew. If this member has seen every entry since
-// it sent a batch in flight, that was not applied and is sent again. Otherwise
-// its outcome is unknown.
+// If the zxid has changed, the member has joined again, and batch numbers
+// restart at 1. What happens to a batch in flight depends on whether this
+// member has seen every log entry since it sent the batch. If it has, the batch
+// was not applied, and is sent again. If a snapshot has skipped entries, the
+// batch fails with an unknown outcome.
 func (p *Proposer) Joined(at state.Zxid) {
 	defer p.list()
 	p.mu.Lock()

@@ -10,42 +10,53 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A batch follows others that are still in flight only while those wait mainly
-// for the links (D11). If they wait for a processor, a disk or a leader, calls are
-// better off in the queue. There they share a batch, and can be withdrawn.
+// The proposer sends a batch while earlier batches are still in flight only if
+// those batches are mainly waiting for the network (D11). If they are waiting
+// for a CPU, a disk or a leader, it is better to leave new calls in the queue,
+// where they can share one batch and can still be withdrawn.
 //
-// Callers that write again as soon as they have an answer are also better off in
-// one batch, if they fit: see linger. Spread over several, they would wait for
-// each other's turn in raft, which sends a follower one request at a time.
+// Callers that write again as soon as they get an answer are also better served
+// by a single batch, provided that their calls fit into it (see linger). If
+// their calls were spread over several batches, those batches would wait for
+// each other in raft, which sends only one request at a time to each follower.
 
 const (
-	// MaxInflight is how many batches a member has in flight at most.
+	// MaxInflight is the maximum number of batches that a member has in flight.
 	MaxInflight = 8
 
-	// No batch follows others that have more bytes than a second carries at the last
-	// batch's rate, within these bounds. They would share a low-bandwidth link, and time out.
+	// The proposer sends no further batch while the bytes in flight exceed what
+	// the link carries in one second, judged by the last applied batch. That
+	// limit is clamped to the range between these two constants. Without it,
+	// the batches would compete for a low-bandwidth link, and time out.
 	minInflightBytes = 32 << 10
 	maxInflightBytes = MaxInflight * state.MaxBatchBytes
 
-	// maxTrips is how many round trips a batch may take, and still count as waiting for the links.
+	// maxTrips is how many network round trips a batch may take and still count
+	// as waiting mainly for the network. If batches take longer, the proposer
+	// stops overlapping them.
 	maxTrips = 8
 
-	// minSpacing is the least time between batches that overlap, which bounds their cost.
+	// minSpacing is the minimum time between overlapping batches, which limits
+	// their overhead.
 	minSpacing = time.Millisecond
 
-	// Callers count as writing again at once if this share of about the last recentCalls has.
+	// A call is prompt if it arrives within maxLinger after the last batch was
+	// answered. If at least the share mostlyPrompt of roughly the last
+	// recentCalls calls was prompt, the proposer assumes that callers write
+	// again immediately, and overlaps only full batches.
 	mostlyPrompt = 0.75
 	recentCalls  = 32
 )
 
-// window is the batches in flight.
+// window holds the batches in flight, and the measurements that decide whether
+// another batch may be sent.
 type window struct {
 	batches     []*Inflight   // the oldest first
-	took        time.Duration // the last one that was applied
-	rate        float64       // its bytes for each second of that
-	answered    time.Time     // when it was applied
+	took        time.Duration // the time from packing to applying the last applied batch
+	rate        float64       // that batch's size divided by took, in bytes per second
+	answered    time.Time     // when that batch was applied
 	prompt      float64       // the share of recent calls that came within maxLinger of an answer
-	unorderedIn uint64        // the last term in which one has overtaken another in the log
+	unorderedIn uint64        // the last term in which batches reached the log out of order
 }
 
 func (w *window) oldest() *Inflight {
@@ -73,7 +84,7 @@ func (w *window) noteCall(at time.Time) {
 	}
 }
 
-// noteApplied records that the oldest batch has its results.
+// noteApplied updates the measurements when the oldest batch has been applied.
 func (w *window) noteApplied() {
 	b := w.oldest()
 	w.answered = time.Now()
@@ -81,7 +92,7 @@ func (w *window) noteApplied() {
 	w.rate = float64(len(b.Data)) / w.took.Seconds()
 }
 
-// dropLocked takes the n oldest batches out of the window.
+// dropLocked removes the n oldest batches from the window, and returns them.
 func (p *Proposer) dropLocked(n int) (dropped []*Inflight) {
 	w := &p.inflight
 	dropped, w.batches = slices.Clone(w.batches[:n]), slices.Delete(w.batches, 0, n)
@@ -98,8 +109,10 @@ func (p *Proposer) roundTrip() time.Duration {
 	return p.cfg.RoundTrip()
 }
 
-// awaitRoom returns when the member stops, or a batch may follow the newest. It reports
-// whether that one is done by then. With a trip of 0, no batch follows before.
+// awaitRoom blocks until another batch may be sent, or the member stops. It
+// reports whether the newest batch is done by then. trip is the network
+// round-trip time. If it is 0, batches do not overlap, and awaitRoom waits
+// until the newest batch is done.
 func (p *Proposer) awaitRoom(trip time.Duration) (done bool) {
 	b := p.newest
 	if b == nil {
@@ -107,7 +120,9 @@ func (p *Proposer) awaitRoom(trip time.Duration) (done bool) {
 	}
 	var spaced <-chan time.Time
 	if trip > 0 {
-		// Batches in a burst would fill the window, and leave a gap of a whole batch's time.
+		// Spread the batches evenly over the time that one batch takes. A burst
+		// would fill the window, and the next batch would then have to wait for
+		// that whole time.
 		p.mu.Lock()
 		spaced = time.After(max(p.inflight.took/MaxInflight, minSpacing) - time.Since(b.packed))
 		p.mu.Unlock()
@@ -127,7 +142,8 @@ func (p *Proposer) awaitRoom(trip time.Duration) (done bool) {
 	return false
 }
 
-// mayOverlap reports whether a call waits, and may follow the batches in flight.
+// mayOverlap reports whether a call is queued, and may be sent while the
+// current batches are still in flight.
 func (p *Proposer) mayOverlap(trip time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -141,9 +157,12 @@ func (p *Proposer) mayOverlap(trip time.Duration) bool {
 	return room && quick && (full || w.prompt < mostlyPrompt) && w.unorderedIn < p.cfg.Term()
 }
 
-// Ignored reports that the state has passed over a batch in a term. If it has overtaken another,
-// it is sent again once it is the oldest. A leader of an earlier release lets that
-// happen, and gets one batch at a time for the rest of its term.
+// Ignored tells the proposer that the state has ignored a batch that was
+// appended in the given term. If the reason is that the batch overtook an
+// earlier one, it is sent again once it is the oldest batch in flight.
+//
+// Leaders of earlier releases append batches out of order in this way. For the
+// rest of such a leader's term, the proposer sends only one batch at a time.
 func (p *Proposer) Ignored(number, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

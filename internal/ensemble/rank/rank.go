@@ -9,62 +9,72 @@ import (
 )
 
 const (
-	// DegradedWrite is the time for a write from which a voter is degraded, and StalledWrite
-	// that from which its disk counts for no quorum.
+	// A voter is degraded if a write to its disk takes DegradedWrite or longer.
+	// If a write takes StalledWrite or longer, the voter no longer counts
+	// towards a quorum that can commit.
 	DegradedWrite = 200 * time.Millisecond
 	StalledWrite  = 5 * time.Second
 )
 
-// Report is what a voter says of itself in its answer to a probe (D36).
+// Report is a voter's description of itself, which it sends in its answer to a
+// probe (D36).
 type Report struct {
-	Write     time.Duration // of its disk
-	Delay     time.Duration // for which its goroutines wait for a processor
-	StepDowns int           // in how many terms within the cooldown it has stepped down, or led while degraded
-	Stopping  bool
+	Write time.Duration // how long a write to the voter's disk takes
+	Delay time.Duration // how long its goroutines wait for a CPU
 
-	// Rank fills in the rest. Each voter ranks itself, so all compare the same ranks,
-	// whoever leads.
-	Healthy bool          // it belongs to a majority with quick disks, and good links between all
-	Serves  int           // the healthy voters to which it has no bad link, itself included
+	// StepDowns is the number of recent terms, within the cooldown period, in
+	// which the voter stepped down or led while degraded.
+	StepDowns int
+
+	Stopping bool
+
+	// View.Rank fills in the remaining fields. Each voter computes its own
+	// rank, so all voters compare the same ranks, no matter which of them
+	// leads.
+	Healthy bool          // the voter is in a majority with fast disks and good links between all
+	Serves  int           // how many healthy voters it has no bad link to, including itself
 	Commits bool          // it reaches a quorum whose disks work
-	Cut     []string      // the members that it does not reach, although another voter does
-	Quorum  time.Duration // until enough others have stored an entry
+	Cut     []string      // the members that it cannot reach, although another voter can
+	Quorum  time.Duration // how long enough other voters for a quorum take to store an entry
 	Reached []string      // the members that answer its probes
-	Good    []string      // those of them with good links
+	Good    []string      // the members in Reached to which it has a good link
 }
 
 // Peer is a member that answers a voter's probes.
 type Peer struct {
 	Report
 	Link   Quality
-	Trip   time.Duration // the mean of the last probes
-	Legacy bool          // it is of a release that sends no Report
+	Trip   time.Duration // the mean round-trip time of the recent probes
+	Legacy bool          // the member runs an earlier release, which sends no Report
 }
 
 // Quality grades a link by its last probes.
 type Quality int
 
-// The qualities. A link that loses some packets is usable, but not good.
+// These are the grades of a link. A link that loses some packets is Usable, but
+// not Good.
 const (
 	Bad Quality = iota
 	Usable
 	Good
 )
 
-// sees reports whether a peer finds its link to a member good. One that cannot tell gets
-// the benefit of the doubt.
+// sees reports whether p considers its own link to member id good. A peer of an
+// earlier release cannot report its links, so they are assumed to be good.
 func (p Peer) sees(id string) bool { return p.Legacy || slices.Contains(p.Good, id) }
 
-// View is all that one voter knows.
+// View is everything that one voter knows about itself and about the members
+// that it probes.
 type View struct {
 	Self   string
 	Voters []string
 	Own    Report
 	Peers  map[string]Peer
-	Silent []string // the members that it probes in vain
+	Silent []string // the members that do not answer this voter's probes
 }
 
-// Rank returns Own with its rank.
+// Rank returns a copy of v.Own in which the fields that make up the voter's
+// rank have been filled in.
 func (v View) Rank() Report {
 	r := v.Own
 	var quick []string
@@ -103,8 +113,11 @@ func (v View) Rank() Report {
 	return r
 }
 
-// QuorumDelay returns the longest delay in the least busy quorum that this voter is part of,
-// leaving out its own. No choice of a leader avoids that delay. It is 0 without a quorum.
+// QuorumDelay returns the scheduling delay that this voter must expect from the
+// rest of a quorum. It picks the least busy voters that form a quorum together
+// with this voter, and returns the longest delay among them, not counting this
+// voter's own. No choice of leader can avoid that delay. The result is 0 if
+// this voter does not reach a quorum.
 func (v View) QuorumDelay() time.Duration {
 	delays := []time.Duration{0}
 	for _, id := range v.Voters {
@@ -119,7 +132,8 @@ func (v View) QuorumDelay() time.Duration {
 	return 0
 }
 
-// connected reports whether so many of some peers have good links between all of them.
+// connected reports whether ids contains count peers that all have good links
+// to each other.
 func (v View) connected(ids []string, count int) bool {
 	for i := 0; count > 0 && i+count <= len(ids); i++ {
 		apart := func(id string) bool { return !v.Peers[id].sees(ids[i]) || !v.Peers[ids[i]].sees(id) }
@@ -130,10 +144,12 @@ func (v View) connected(ids []string, count int) bool {
 	return count == 0
 }
 
-// Vetoes reports whether this voter objects to another as the leader. Only a healthy
-// one does, because its majority can elect a leader of its own.
+// Vetoes reports whether this voter objects to voter id as the leader. It
+// objects if its link to that voter is bad, or if that voter is degraded and
+// would have to step down for this one. Only a healthy voter objects, because
+// it belongs to a majority that can elect a leader of its own.
 func (v View) Vetoes(id string) bool {
 	p := v.Peers[id]
-	p.Quorum = max(p.Quorum, p.Trip) // a host that keeps pausing may not notice that itself
+	p.Quorum = max(p.Quorum, p.Trip) // a host that keeps pausing may not notice its own pauses
 	return v.Own.Healthy && (p.Link == Bad || !p.Healthy && !p.Legacy && v.Own.needed(p.Report))
 }

@@ -11,27 +11,32 @@ import (
 )
 
 const (
-	// BusyDelay is how long a runnable goroutine waits on a busy host.
+	// BusyDelay is the scheduling delay from which a host counts as busy.
 	BusyDelay = load.Busy
 
-	// A healthy leader steps down for a quicker voter only if its disk takes SluggishWrite, or
-	// its host or quorum SluggishWait. A CPU quota stops a process for up to 100 ms.
+	// A healthy leader steps down for a faster voter only if its disk takes at
+	// least SluggishWrite for a write, or if its scheduling delay or its wait
+	// for a quorum is at least SluggishWait. SluggishWait is above 100 ms
+	// because a CPU quota can pause a process for that long.
 	SluggishWrite = 10 * time.Millisecond
 	SluggishWait  = 120 * time.Millisecond
 
-	// SpeedUp is by how much that voter has to be quicker.
+	// SpeedUp is how many times faster a voter must be able to commit before a
+	// healthy leader steps down for it.
 	SpeedUp = 3
 
-	// maxStepDowns is after how many of them a voter's cooldown holds even beside a degraded leader.
-	// A load that degrades any leader would otherwise pass leadership round, and no session
-	// would expire.
+	// maxStepDowns is the value of Report.StepDowns from which a voter no
+	// longer replaces even a degraded leader, as long as that leader can
+	// commit. Without this limit, a load that degrades every leader would keep
+	// the leadership moving from voter to voter. No session would then expire,
+	// because each new leader restarts all timeouts.
 	maxStepDowns = 3
 )
 
 // Reason is why a leader should step down. Users search their logs for these words.
 type Reason string
 
-// The reasons.
+// These are the reasons for stepping down.
 const (
 	SlowDisk Reason = "slow disk"
 	BusyHost Reason = "busy host"
@@ -39,15 +44,17 @@ const (
 	SlowLink Reason = "slow link"
 )
 
-// Move is a change of leader. The zero value is none.
+// Move is a proposed change of leader. The zero value means that the leader
+// should stay.
 type Move struct {
 	To        string
-	OnlySpeed bool // the successor serves the same members, and would commit sooner
+	OnlySpeed bool // the successor serves the same members, and would only commit faster
 }
 
-// Successor returns the voter to which a leader should step down (D36). That one has
-// a higher rank, or the same and is much quicker. So leadership cannot go round while
-// the faults stand still.
+// Successor returns the candidate for which the leader should step down, or the
+// zero Move if there is none (D36). A successor must have a higher rank than
+// the leader, or have the same rank and be much faster. As long as the faults
+// do not change, the leadership therefore cannot move in circles.
 func (v View) Successor(leader string, candidates ...string) (move Move) {
 	now, known := v.report(leader)
 	var best Report
@@ -82,20 +89,22 @@ func (r Report) replaces(leader Report) bool {
 		return true
 	case r.needed(leader):
 		return r.Available()
-	case r.StepDowns > 0: // no healthy voter needs this move
+	case r.StepDowns > 0: // the healthy voters do not need this move, and r is in its cooldown
 		return false
 	}
 	_, notable := leader.slowest()
 	return len(r.Cut) < len(leader.Cut) || notable && SpeedUp*r.cost() < leader.cost()
 }
 
-// needed reports whether the healthy voters need r in place of a leader. That it is degraded
-// is not enough: if all voters are close to a threshold, each is now and then.
+// needed reports whether the healthy voters need r to replace the leader. It is
+// not enough that the leader is degraded, because if all voters are close to a
+// threshold, each of them is degraded from time to time.
 func (r Report) needed(leader Report) bool {
 	return r.Healthy && (r.Serves > leader.Serves || !leader.Commits || !leader.Healthy && 2*r.cost() < leader.cost())
 }
 
-// compare compares two ranks.
+// compare returns a positive number if r ranks higher than o, a negative number
+// if it ranks lower, and 0 if the ranks are equal.
 func (r Report) compare(o Report) int {
 	rank := func(r Report) []int { return []int{count(r.Healthy) * r.Serves, count(r.Commits), -len(r.Cut)} }
 	return slices.Compare(rank(r), rank(o))
@@ -108,10 +117,12 @@ func count(is bool) int {
 	return 0
 }
 
-// cost is how long a commit would take.
+// cost estimates how long a commit would take with this voter as the leader.
 func (r Report) cost() time.Duration { return r.Write + r.Delay + r.Quorum }
 
-// slowest names the largest part of the cost, and reports whether that is worth a move.
+// slowest returns the reason that corresponds to the largest component of the
+// cost. notable reports whether that component is large enough to justify a
+// change of leader.
 func (r Report) slowest() (_ Reason, notable bool) {
 	switch max(r.Write, r.Delay, r.Quorum) {
 	case r.Write:
@@ -122,7 +133,8 @@ func (r Report) slowest() (_ Reason, notable bool) {
 	return SlowLink, r.Quorum >= SluggishWait
 }
 
-// Blame says what is wrong with a leader that has to step down.
+// Blame returns the main reason why a leader has to step down, for the log
+// message.
 func (v View) Blame(leader string, move Move) Reason {
 	r, _ := v.report(leader)
 	switch slowest, _ := r.slowest(); {

@@ -22,7 +22,7 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// identity is what this member says of itself in every handshake.
+// identity returns the identity that this member sends in every handshake.
 func (p *peers) identity() raftnet.Identity {
 	n := p.node
 	return raftnet.Identity{
@@ -31,9 +31,13 @@ func (p *peers) identity() raftnet.Identity {
 	}
 }
 
-// admit rejects a peer from another ensemble, one that was removed, and one that
-// was restored from an old copy of its disk. The last has forgotten its votes and
-// could vote twice in one term, so the check runs before any Raft message (D18).
+// admit checks the identity in a peer's handshake. It rejects a peer that
+// belongs to another ensemble, a peer that was removed, and a peer that was
+// restored from an old copy of its disk.
+//
+// A peer that runs on an old copy has forgotten its recent votes, and could
+// vote twice in one term. The check therefore runs before any raft message is
+// accepted (D18).
 func (p *peers) admit(remote raftnet.Identity) error {
 	n := p.node
 	cluster, storage := p.cluster(), p.storageOf(remote.ID)
@@ -49,14 +53,18 @@ func (p *peers) admit(remote raftnet.Identity) error {
 	})
 	switch {
 	case remote.ID == n.cfg.ID && remote.Incarnation == n.store.Incarnation:
-		return nil // this member has dialed itself, at an address that it did not know as its own
+		// This member has dialed itself, at an address that it did not
+		// recognize as its own.
+		return nil
 	case remote.ID == n.cfg.ID:
 		return fmt.Errorf("%w: the peer has this member's id, %q", state.ErrBadArguments, remote.ID)
 	case cluster != "" && remote.Cluster != "" && cluster != remote.Cluster:
 		return p.errOtherCluster(remote)
 	case storage != "" && storage != remote.Storage:
 		p.noteReplaced(remote.ID)
-		return nil // the peer is a new replica, and may ask the leader for the place of the old one
+		// The peer has a member's ID but a new data directory. It is admitted
+		// so that it can ask the leader to let it replace the old replica.
+		return nil
 	case removed && !p.notifiesOfRemoval(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
 	case predates(remote.Incarnation, incarnation) || olderRun(remote, p.lastHandshake(remote.ID)):
@@ -73,7 +81,8 @@ func (p *peers) noteReplaced(id string) {
 	}
 }
 
-// remember records a handshake, unless the peer has had a later incarnation.
+// remember records a peer's handshake, unless a handshake from a later start of
+// that peer is already recorded.
 func (p *peers) remember(remote raftnet.Identity) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,7 +93,9 @@ func (p *peers) remember(remote raftnet.Identity) {
 	if !met && len(p.known) >= maxKnown {
 		maps.DeleteFunc(p.known, func(id string, _ raftnet.Identity) bool { return !inSorted(p.members, id) })
 	}
-	if last.Storage == remote.Storage { // handshakes may overtake each other
+	// Handshakes may arrive out of order, so an older one without an ensemble
+	// ID must not erase the ID.
+	if last.Storage == remote.Storage {
 		remote.Cluster = cmp.Or(remote.Cluster, last.Cluster)
 	}
 	p.known[remote.ID] = remote
@@ -95,11 +106,14 @@ func olderRun(remote, last raftnet.Identity) bool {
 	return last.Storage == remote.Storage && predates(remote.Incarnation, last.Incarnation)
 }
 
-// predates reports whether an incarnation comes from an older copy of a
-// directory than newest does. The upper half of an incarnation counts starts
-// and the lower half is random, so two starts from the same copy differ. The
-// first release adds 1 for each start instead, so a slightly higher number is
-// accepted.
+// predates reports whether incarnation comes from an older copy of a data
+// directory than newest does. An incarnation identifies one start of a member.
+// Its upper 32 bits count the starts and its lower 32 bits are random, so two
+// starts from copies of the same directory have the same count but different
+// numbers.
+//
+// zk's first release simply adds 1 at each start, so a slightly higher number
+// with the same count is accepted as a later start.
 func predates(incarnation, newest uint64) bool {
 	return incarnation < newest || incarnation > newest+1<<16 && incarnation>>32 == newest>>32
 }
@@ -109,8 +123,10 @@ func errOlderCopy(id string) error {
 		"empty the directory and restart it", state.ErrWiped, id)
 }
 
-// errEarlierRun is errOlderCopy for a handshake. That may have waited in the listen
-// queue while this member was paused, and outlived the process that sent it.
+// errEarlierRun returns errOlderCopy with an added caveat, for use when a
+// handshake has an outdated incarnation. Such a handshake can be harmless: it
+// may have waited in the listen queue while this member was paused, and the
+// peer that sent it may have restarted since.
 func errEarlierRun(id string) error {
 	return fmt.Errorf("%w; but if %q was only restarted and keeps running, do nothing: "+
 		"this connection is left over from its earlier run", errOlderCopy(id), id)
@@ -122,8 +138,9 @@ func (p *peers) errOtherCluster(remote raftnet.Identity) error {
 		state.ErrClusterMismatch, p.node.cfg.ID, p.cluster(), remote.ID, remote.Cluster)
 }
 
-// storageOf returns a member's storage id, or "" if it is unknown. The newest
-// configuration knows best, then the state, the log, and the last handshake.
+// storageOf returns the storage ID of a member's data directory, or "" if it is
+// unknown. It consults its sources in order of reliability: raft's newest
+// configuration, the state, the log, and finally the member's last handshake.
 func (p *peers) storageOf(id string) string {
 	if !p.node.life.booting() {
 		if addr := string(p.node.raftAddress(id)); addr != id {
@@ -141,8 +158,9 @@ func (p *peers) storageOf(id string) string {
 	return p.known[id].Storage
 }
 
-// checkStorage rejects a peer that has a member's id but another data directory. It does
-// not know what that member has voted for and acknowledged.
+// checkStorage rejects a peer that has a member's ID but a different data
+// directory. Such a peer cannot act as that member, because it does not know
+// how the member has voted or which entries the member has acknowledged.
 func (p *peers) checkStorage(remote raftnet.Identity) error {
 	if storage := p.storageOf(remote.ID); storage != "" && storage != remote.Storage {
 		return fmt.Errorf("%w: %q responds with a different data directory", state.ErrUnavailable, remote.ID)
@@ -150,9 +168,10 @@ func (p *peers) checkStorage(remote raftnet.Identity) error {
 	return nil
 }
 
-// mustRejoin reports whether a peer has no place in the ensemble as this member
-// knows it, but could get one from the leader. A peer that names the ensemble has
-// been a member, even if the state has forgotten it.
+// mustRejoin reports whether a peer has lost its membership, as far as this
+// member knows, but could get it back by asking the leader. A peer whose
+// handshake has an ensemble ID counts as a former member, even if the state no
+// longer has a record of it.
 func (p *peers) mustRejoin(remote raftnet.Identity) bool {
 	n := p.node
 	if !n.canReplace() || n.life.booting() {
@@ -162,10 +181,13 @@ func (p *peers) mustRejoin(remote raftnet.Identity) bool {
 	return p.checkStorage(remote) != nil || !n.isServer(remote.ID) && wasMember
 }
 
-// handleHello tells a peer whether it is still a member, and whether this member
-// belongs to an ensemble.
+// handleHello responds to a kindHello call. The response tells the caller
+// whether the caller is still a member, and whether this member belongs to an
+// ensemble.
 func (p *peers) handleHello(from raftnet.Identity) []byte {
-	err := p.admit(from) // admit runs again, because the peer may have been removed since its handshake
+	// The handshake has already passed admit, but the peer may have been
+	// removed since then.
+	err := p.admit(from)
 	if err == nil && p.mustRejoin(from) {
 		err = fmt.Errorf("%w: %q", state.ErrNotMember, from.ID)
 	}
@@ -175,14 +197,16 @@ func (p *peers) handleHello(from raftnet.Identity) []byte {
 	return response(nil, codec.AppendBool(nil, p.cluster() != ""))
 }
 
-// admitRaft decides which requests reach raft: those of members, and in elections
-// only those of voters.
+// admitRaft returns an error if an incoming raft request must not reach raft.
+// Only members may send raft requests, and only voters may send requests that
+// concern elections.
 func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 	n := p.node
 	select {
 	case <-n.life.booted:
-		// The request waits for the boot, because a rejected candidate would
-		// lose a whole election timeout.
+		// A request that arrives while this member is starting is delayed
+		// rather than rejected, because a rejected candidate would lose a whole
+		// election timeout.
 	case <-n.life.done():
 		return state.ErrUnavailable
 	}
@@ -210,17 +234,23 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 	return err
 }
 
-// admitCandidate rejects an observer's part in an election. But a candidate whose
-// log is newer may have been promoted by an entry that this member has missed,
-// and raft would refuse it by the stale configuration (D45). Raft uses the id in
-// the header only for that check, so it gets a voter's. The vote itself goes to
-// the header's address.
+// admitCandidate checks an election request, and rejects it if the sender is an
+// observer.
+//
+// There is an exception for a candidate whose log is newer than this member's,
+// because it may have been promoted by an entry that this member has missed.
+// Raft would reject that candidate on the basis of its stale configuration
+// (D45), so admitCandidate replaces the ID in the header with the ID of a known
+// voter. This is safe because raft uses the ID only for that check, and gives
+// its vote to the address in the header.
 func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, log logEnd) error {
 	n := p.node
 	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
-	// A first entry may be older than the ensemble that this instance has met since.
+	// A candidate with only one log entry is trying to bootstrap. That attempt
+	// may predate an ensemble that this instance has met since, so the
+	// candidate gets no vote.
 	if log.index == 1 && n.lastIndex() == 0 && len(n.markers.met.get()) > 0 {
 		return fmt.Errorf("%w: it has met an ensemble, so it does not vote for a bootstrap", state.ErrUnavailable)
 	}
@@ -234,8 +264,11 @@ func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, 
 	return nil
 }
 
-// adoptCluster keeps this member to the log of one ensemble: the first that sends
-// it entries. Raft would take the first entry of one ensemble for that of another.
+// adoptCluster makes sure that this member's log holds the entries of only one
+// ensemble. A member without an ensemble adopts the first one that sends it
+// entries or a snapshot, and from then on rejects raft requests from other
+// ensembles. Raft itself would mistake the first entry of one ensemble for the
+// first entry of another.
 func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 	cluster := p.cluster()
 	if remote.Cluster == "" || cluster == remote.Cluster {
@@ -244,7 +277,9 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 	if cluster != "" {
 		return p.errOtherCluster(remote)
 	}
-	p.remember(remote) // its handshake has come too early for that
+	// At the time of its handshake the peer was not yet known to belong to this
+	// ensemble, so the handshake is recorded now.
+	p.remember(remote)
 	entries, _ := rpc.(*raft.AppendEntriesRequest)
 	if _, snapshot := rpc.(*raft.InstallSnapshotRequest); snapshot || entries != nil && len(entries.Entries) > 0 {
 		p.mu.Lock()
@@ -254,8 +289,10 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 	return nil
 }
 
-// connRefused stops this member when the peer at addr says that it has no place in
-// the ensemble. A member that still boots is refused again later.
+// connRefused is called when the peer at addr has refused a connection. It
+// stops this member if the reason shows that the member has no place in the
+// ensemble. A refusal is ignored while the member is still starting, because
+// the member will be refused again later.
 func (p *peers) connRefused(remote raftnet.Identity, addr string, err *raftnet.RefusedError) {
 	n, code := p.node, refusalCode(err)
 	if code != 0 && !n.life.booting() && (code != state.ErrClusterMismatch || p.hasWrongLog(remote, addr, err)) {
@@ -263,8 +300,10 @@ func (p *peers) connRefused(remote raftnet.Identity, addr string, err *raftnet.R
 	}
 }
 
-// hasWrongLog decides who is wrong if a peer is of another ensemble. It is never a member
-// that has had a leader, or one that discovers its peers.
+// hasWrongLog is called when a peer turns out to belong to another ensemble. It
+// reports whether the fault lies with this member, whose data directory then
+// holds the log of the wrong ensemble. It never blames a member that has
+// already had a leader, or that uses Config.Discover.
 func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error) bool {
 	cfg := p.node.cfg
 	if p.node.hadLeader.Load() || cfg.Discover != nil {
@@ -279,7 +318,8 @@ func (p *peers) hasWrongLog(remote raftnet.Identity, addr string, refusal error)
 	return e.Proves()
 }
 
-// refusalCode returns why admit of a peer has refused a connection, or 0.
+// refusalCode returns the error code with which a peer's admit method has
+// refused a connection. It returns 0 if err is not such a refusal.
 func refusalCode(err error) state.Code {
 	refused, ok := errors.AsType[*raftnet.RefusedError](err)
 	if !ok {
@@ -288,7 +328,9 @@ func refusalCode(err error) state.Code {
 	if c, ok := refused.Cause.(state.Code); ok {
 		return c
 	}
-	for _, r := range [...]struct { // the first release sends only text
+	// zk's first release sends no code, so the code is derived from the text of
+	// the refusal.
+	for _, r := range [...]struct {
 		code state.Code
 		text string
 	}{
@@ -304,8 +346,9 @@ func refusalCode(err error) state.Code {
 	return 0
 }
 
-// notifyRegressed tells a follower to stop, because its log ends before an entry
-// that it has acknowledged. The first release does not know the call.
+// notifyRegressed tells a follower to stop because it has lost data: its log
+// ends before an entry that it had acknowledged. The call is made in the
+// background. zk's first release does not implement it.
 func (p *peers) notifyRegressed(id string, _ uint64) {
 	n := p.node
 	n.life.Spawn(func() {
@@ -321,12 +364,16 @@ func (p *peers) notifyRegressed(id string, _ uint64) {
 	})
 }
 
-// checkNoCopyRuns fails if another process runs on this data directory or on a copy of
-// it. The others would reject the process that came first, although its log has
-// more. So a member at a new address checks its old ones before it calls a peer.
+// checkNoCopyRuns returns an error if another process is running on this
+// member's data directory, or on a copy of it. A member that starts at a new
+// address looks for such a process at its previous addresses, before it calls
+// any peer.
+//
+// Without this check, the other members would accept the newer process and
+// reject the one that started first, although the first one has the longer log.
 func (p *peers) checkNoCopyRuns(ctx context.Context) error {
 	n := p.node
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Election/2) // after that raft campaigns by itself
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Election/2) // later, raft would campaign by itself
 	defer cancel()
 	addrs, _ := p.resolve(ctx, n.cfg.ID)
 	for _, addr := range addrs {

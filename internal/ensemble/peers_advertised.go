@@ -10,29 +10,40 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 )
 
-// This file checks the addresses that instances advertise (D71). The first members
-// reach each other where they were discovered, so a wrong address would show only
-// when one of them moves, or another joins. An instance cannot check its own: a
-// host-local address works from there, and a forwarded port may not.
+// This file checks that instances can be reached at the addresses that they
+// advertise (D71). The first members of an ensemble reach each other at the
+// addresses where they were discovered. Without a check, a wrong advertised
+// address would therefore go unnoticed until one of them moves, or another
+// member joins.
+//
+// Each address is checked by other instances, because an instance cannot check
+// its own. A host-local address works only from the instance itself, whereas a
+// forwarded port may work only from outside.
 
 const (
-	// setAdvertise is the remedy for an instance whose address does not lead to it.
+	// setAdvertise is the advice that is added to messages about an instance
+	// that cannot be reached at its advertised address.
 	setAdvertise = "set its Config.Advertise to an address that the others can reach, or open the firewall"
 
-	// wrongFor is how long a running member's address must fail before it is reported.
+	// wrongFor is how long the advertised address of a running member must keep
+	// failing before the failure is reported.
 	wrongFor = 30 * time.Second
 )
 
-// leadsTo reports whether an address leads to the instance with a storage id.
+// leadsTo dials addr, and reports whether the instance that responds has the
+// given storage ID.
 func (p *peers) leadsTo(addr, storage string, timeout time.Duration) bool {
 	ctx, cancel := p.node.load.WithTimeout(p.node.life.ctx, timeout)
 	defer cancel()
-	_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil) // the handshake identifies a peer even if it refuses
+	// The error is ignored, because the handshake identifies the peer even if
+	// it refuses the call.
+	_, who, _ := p.net.CallAddr(ctx, addr, kindHello, nil)
 	return who.Storage == storage
 }
 
-// checkAdvertised marks the probe of an instance that waits to bootstrap, if its
-// advertised address does not lead to it.
+// checkAdvertised checks the advertised address of a probed instance that is
+// waiting to bootstrap. It sets p.Misadvertised if the instance cannot be
+// reached at that address.
 func (d *discovery) checkAdvertised(p *bootstrap.Probe, timeout time.Duration) {
 	who := p.Instance
 	waits := p.Err == nil && p.LastIndex == 0 && who.Cluster == "" && d.node.lastIndex() == 0
@@ -46,9 +57,10 @@ func (d *discovery) checkAdvertised(p *bootstrap.Probe, timeout time.Duration) {
 	p.Misadvertised = fmt.Sprintf("advertises %s, which does not lead to it: %s", who.Addr, setAdvertise)
 }
 
-// checkAddresses looks for running members whose advertised addresses do not work. The
-// leader checks the others, and they check the leader. That costs nothing for a member
-// that was last dialed at its advertised address.
+// checkAddresses looks for members that are running but cannot be reached at
+// their advertised addresses. The leader checks all other members, and each of
+// them checks the leader. No call is made to a member that was last dialed at
+// its advertised address.
 func (p *peers) checkAddresses() {
 	n, ids := p.node, []string{p.node.leader()}
 	if n.leading() {
@@ -62,7 +74,8 @@ func (p *peers) checkAddresses() {
 		n.life.run(func() {
 			ctx, cancel := p.node.load.WithTimeout(n.life.ctx, probeTimeout)
 			defer cancel()
-			// A member that is down says nothing about its address.
+			// The member must respond at some address first. If it is down, a
+			// failure does not show that its advertised address is wrong.
 			if _, err := p.call(ctx, id, kindHello, nil); err != nil || p.leadsTo(who.Addr, who.Storage, probeTimeout) {
 				return
 			}
@@ -73,8 +86,9 @@ func (p *peers) checkAddresses() {
 	}
 }
 
-// WrongAddress describes a member that has lately been reached only at another address
-// than it advertises. It is "" if there is none.
+// WrongAddress returns a warning about a member that has recently been
+// reachable only at an address other than the one that it advertises. It
+// returns "" if there is no such member.
 func (m *Membership) WrongAddress() string {
 	found := m.peers.misadvertised.list()
 	if len(found) == 0 {

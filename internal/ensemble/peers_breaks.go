@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// broke reports whether a broken connection may be why a call has just failed.
+// broke reports whether a call to a member that has just failed with err may
+// have failed because a connection broke.
 func (p *peers) broke(id string, err error) bool {
 	_, rejected := errors.AsType[*raftnet.RemoteError](err)
 	_, responded := errors.AsType[state.Code](err)
@@ -23,7 +24,9 @@ func (p *peers) broke(id string, err error) bool {
 	return p.net.BrokeWithin(id, time.Second)
 }
 
-// outlastBreaks repeats a call to a member for as long as its connections break.
+// outlastBreaks runs call, and retries it for as long as it fails because
+// connections to the member break, or until ctx is done. It returns the result
+// of the last attempt.
 func (p *peers) outlastBreaks(ctx context.Context, id string, call func() error) error {
 	err := call()
 	for p.broke(id, err) && wait.Sleep(ctx, retryEvery) {

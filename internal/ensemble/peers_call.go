@@ -16,53 +16,57 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// The calls between members, besides raft's. Each is idempotent. A member
-// responds to a kind that it does not know with ErrUnimplemented.
+// These constants identify the calls that members make to each other in
+// addition to raft's RPCs. Every call is idempotent. A member responds with
+// ErrUnimplemented to a kind that it does not know.
 const (
-	kindHello      = 1  // am I a member, and have you an ensemble?
-	kindForward    = 2  // a batch, to the leader
-	kindHeartbeat  = 3  // live sessions, to the leader
-	kindReadIndex  = 4  // the committed zxid, from the leader
-	kindTerm       = 5  // your term, for a read index
-	kindLeaderDown = 6  // is the leader gone, silent or degraded for you too?
-	kindAdmin      = 7  // a membership change, to the leader
-	kindStatus     = 8  // your role and your zxid
-	kindHealth     = 9  // your serverStats
-	kindBootstrap  = 10 // your bootstrap.Status
-	kindRegressed  = 11 // you have lost acknowledged entries
-	kindReach      = 12 // your round trips to these members; only to or from an earlier release
-	kindGoodbye    = 13 // this member is shutting down
-	kindCheckDisk  = 14 // write something, for the leader
-	kindRenew      = 15 // kindHeartbeat, whose response also says what the sender has to apply
-	// 16 is retired: earlier releases ask for padding with it, and can do without.
-	kindArrival     = 17 // are bytes of my batch coming in, and slowly?
-	kindProbe       = 18 // your rank, and as much padding as this request has
-	kindRenewInTerm = 19 // kindRenew, with the sender's term: see witness
-	kindJobs        = 20 // do your workers still need the quorum?
-	kindLag         = 21 // how many requests lie between these zxids?
+	kindHello      = 1  // asks whether the caller is still a member, and the callee has an ensemble
+	kindForward    = 2  // sends a batch of writes to the leader
+	kindHeartbeat  = 3  // tells the leader which sessions are alive
+	kindReadIndex  = 4  // asks the leader for the committed zxid
+	kindTerm       = 5  // asks for the callee's term, in a read-index round
+	kindLeaderDown = 6  // asks whether the callee also finds the leader gone, silent or degraded
+	kindAdmin      = 7  // asks the leader for a membership change
+	kindStatus     = 8  // asks for the callee's role and zxid
+	kindHealth     = 9  // asks for the callee's serverStats
+	kindBootstrap  = 10 // asks for the callee's bootstrap.Status
+	kindRegressed  = 11 // tells the callee that it has lost entries that it had acknowledged
+	kindReach      = 12 // asks for the callee's round trips to given members; only to or from earlier releases
+	kindGoodbye    = 13 // announces that the caller is shutting down
+	kindCheckDisk  = 14 // asks the callee to make a test write to its disk, for the leader
+	kindRenew      = 15 // like kindHeartbeat, but the response also says what the caller must apply
+	// Kind 16 is retired and must not be reused. Earlier releases still send it
+	// to ask for padding, but they work without a response.
+	kindArrival     = 17 // asks the leader whether the caller's batch is still arriving, slowly
+	kindProbe       = 18 // asks for the callee's rank, with as much padding as the request has
+	kindRenewInTerm = 19 // like kindRenew, but with the caller's term: see witness
+	kindJobs        = 20 // asks whether the callee's workers still need the quorum
+	kindLag         = 21 // asks how many requests lie between given zxids
 
-	kindSpace = 32 // the voters' budget of space, and your own
+	kindSpace = 32 // exchanges space budgets: see space_poll.go
 
-	kindSurvivor = 48 // what you have, for a recovery
-	kindPromise  = 49 // enter this generation
-	kindRecover  = 50 // a recovery, to the survivor with the newest log
+	kindSurvivor = 48 // asks a survivor what data it has, for a recovery of the quorum
+	kindPromise  = 49 // asks a survivor to enter a new generation
+	kindRecover  = 50 // passes a request for a recovery to the survivor with the newest log
 )
 
-// The first byte of every response.
+// Every response begins with one of these bytes.
 const (
 	responseOK        byte = 0
 	responseNotLeader byte = 1
-	responseError     byte = 2 // a code and a text follow
+	responseError     byte = 2 // followed by an error code and a text
 )
 
-// refusalCauses are why a handshake is refused. A cause travels as its index.
+// refusalCauses lists the reasons for which a handshake can be refused. A
+// reason is sent over the network as its index in this list.
 var refusalCauses = []error{0: state.ErrNotMember, 1: state.ErrWiped, 2: state.ErrClusterMismatch}
 
-// maxErrorText bounds the text of an error in a response, which may quote an
-// address of any length.
+// maxErrorText limits the length of an error's text in a response. The limit is
+// needed because the text may quote an address of any length.
 const maxErrorText = 64 << 10
 
-// retryEvery is the pause of a loop that waits for another member to be ready.
+// retryEvery is the pause between attempts in loops that wait for another
+// member to become ready.
 const retryEvery = 10 * time.Millisecond
 
 var (
@@ -70,7 +74,8 @@ var (
 	errNoLeader  = errors.New("no leader is known")
 )
 
-// response encodes an error, or else a body.
+// response encodes the response to a call. It encodes err if err is not nil,
+// and body otherwise.
 func response(err error, body []byte) []byte {
 	switch {
 	case err == nil:
@@ -83,7 +88,7 @@ func response(err error, body []byte) []byte {
 	return codec.AppendString(b, text[:min(len(text), maxErrorText)])
 }
 
-// remoteError is an error as it travels between members.
+// remoteError is an error that another member has returned in a response.
 type remoteError struct {
 	code state.Code
 	text string
@@ -107,10 +112,11 @@ func readResponse(b []byte) (codec.Reader, error) {
 	return r, e
 }
 
-// call calls another member.
+// call sends a request to another member, and returns a reader for the body of
+// the response.
 func (p *peers) call(ctx context.Context, id string, kind byte, body []byte) (codec.Reader, error) {
 	b, err := p.net.Call(ctx, id, kind, body)
-	if errors.Is(err, raftnet.ErrTooLarge) { // another attempt does not help
+	if errors.Is(err, raftnet.ErrTooLarge) { // retrying would not help
 		err = fmt.Errorf("%w: %w", state.ErrTooLarge, err)
 	}
 	if err != nil {
@@ -119,8 +125,10 @@ func (p *peers) call(ctx context.Context, id string, kind byte, body []byte) (co
 	return readResponse(b)
 }
 
-// linkAllowance returns how long a call may take on the link to a member that this one
-// leads. That is several round trips, because it may have to dial.
+// linkAllowance returns how much time the leader should allow for network
+// latency in a call to a member. The result is four round trips, because the
+// call may have to dial first. It is 0 if the leader has not heard from the
+// member recently.
 func (p *peers) linkAllowance(id string) time.Duration {
 	heard := p.net.Heard(id)
 	if heard.IsZero() || time.Since(heard) > p.node.cfg.Heartbeat+p.net.RoundTrip(id) {
@@ -129,7 +137,8 @@ func (p *peers) linkAllowance(id string) time.Duration {
 	return 4 * p.net.RoundTrip(id)
 }
 
-// callLeader calls the leader, if one is known and it is not this member.
+// callLeader makes a call to the leader. It returns errNoLeader if no leader is
+// known, and errNotLeader if this member is itself the leader.
 func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.Reader, error) {
 	switch id := p.node.leader(); id {
 	case "":
@@ -141,9 +150,11 @@ func (p *peers) callLeader(ctx context.Context, kind byte, body []byte) (codec.R
 	}
 }
 
-// nextLeader returns a leader that raft does not know yet, because it is waiting
-// for the disk to store that leader's term or a vote. Otherwise it is "". Leases
-// need no disk, so they must not wait for that.
+// nextLeader returns the ID of a new leader that has contacted this member, but
+// that raft does not report yet because raft is waiting for the disk to store
+// that leader's term or a vote. In all other cases it returns "". Renewing a
+// session's lease needs no disk write, so the renewal can use this leader
+// instead of waiting for the disk.
 func (p *peers) nextLeader() string {
 	n := p.node
 	if n.store.Writing() == 0 {
@@ -163,7 +174,9 @@ func Nonce() uint64 {
 	return binary.BigEndian.Uint64(b[:])
 }
 
-// gather asks several members or addresses at once, and waits for all of them.
+// gather calls ask concurrently for each of ids, which are member IDs or
+// addresses, and waits for all calls to return. It returns the results and the
+// errors, both keyed by the elements of ids.
 func gather[T any](ids []string, ask func(id string) (T, error)) (answers map[string]T, failures map[string]error) {
 	var mu sync.Mutex
 	var all sync.WaitGroup

@@ -13,18 +13,28 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// This file records what is known of a peer that may be a stranger, and has the facts
-// of a bootstrap.Evidence. Only Evidence.Proves says what they prove (D70).
+// This file collects evidence that a peer belongs to the same installation of
+// the service as this instance. Evidence is needed because an instance's list
+// of addresses (from Config.Peers, Join or Discover) may be stale, and then
+// lead to an instance of an unrelated installation.
+//
+// The functions here only gather the facts for a bootstrap.Evidence.
+// Evidence.Proves alone decides whether the facts are sufficient (D70).
 
-// staleFor is the longest time for which a list may lead to an address that has
-// changed hands. CoreDNS keeps an answer for 30 s, and a node may have another cache.
+// staleFor is the longest time for which a list of peers is assumed to keep
+// returning an address after another process has taken over that address.
+// CoreDNS caches an answer for 30 s, and the machine may have a DNS cache of
+// its own.
 const staleFor = time.Minute
 
-// contact is what the handshakes with one data directory have shown.
+// contact is what this instance has learned from its handshakes with one peer,
+// which is identified by its data directory. The field dialed is true if this
+// instance has dialed the peer, and called is true if the peer has dialed this
+// instance.
 type contact struct {
 	dialed, called bool
-	proven         bool   // it is of this installation
-	cluster        string // as it has said last
+	proven         bool   // the peer is proven to belong to this installation
+	cluster        string // the ensemble ID in the peer's latest handshake
 }
 
 func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
@@ -36,7 +46,8 @@ func (p *peers) noteContact(remote raftnet.Identity, dialed bool) {
 	})
 }
 
-// prove notes that a data directory is of this installation.
+// prove records that the peer with the given storage ID belongs to this
+// installation.
 func (p *peers) prove(storage string) { p.updateContact(storage, func(c *contact) { c.proven = true }) }
 
 func (p *peers) updateContact(storage string, change func(*contact)) {
@@ -56,10 +67,15 @@ func (p *peers) contactWith(storage string) contact {
 	return p.contacts[storage]
 }
 
-// observe records one sighting of the peers that a list links with this instance. It adds
-// to e how many they are, and whether the link has lasted. A sighting counts only if time
-// is all that the evidence lacks. So proven peers do not crowd out the others, and
-// a call that comes from no list starts no minute.
+// observe records that an address list has just connected this instance with
+// the peers in found, and adds two facts to e. It sets e.Several if found has
+// more than one distinct peer, and e.Lasted if the first peer has been seen for
+// at least staleFor.
+//
+// The sighting is recorded only if time is all that e still lacks to be a
+// proof. As a result, peers that are already proven take up no room in the
+// bounded set p.sighted, and a call that did not come from an address list does
+// not start the clock.
 func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {
 	e.Several = slices.ContainsFunc(found, func(who raftnet.Identity) bool { return who.Storage != found[0].Storage })
 	if e.NeedsTime() {
@@ -67,11 +83,18 @@ func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {
 	}
 }
 
-// settled reports whether this process has had its address for so long that no stale list leads here.
+// settled reports whether this process has had its address for at least
+// staleFor. After that time, no stale list of another installation should still
+// contain the address.
 func (p *peers) settled() bool { return time.Since(p.began) >= staleFor }
 
-// names reports whether an address of the list means the very peer that it has led to. The user
-// has written that IP address, or it is this host's, or the peer announces that name.
+// names reports whether addr, an address from this instance's list, identifies
+// exactly the peer that responded there, so that it cannot be a stale address.
+// This is so if:
+//
+//   - addr is an IP address that the user has configured, or the loopback
+//     address; or
+//   - addr has a host name, and the peer announces the same address.
 func (p *peers) names(addr string, who raftnet.Identity) bool {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -81,25 +104,33 @@ func (p *peers) names(addr string, who raftnet.Identity) bool {
 	return ip == "127.0.0.1" || ip == "::1" || slices.Contains(append(cfg.givenAddrs(), cfg.DiscoverNames...), addr)
 }
 
-// lists reports whether this member expects a peer's id at the address that the peer
-// announces. Another ensemble's member that matches both was once one of ours.
+// lists reports whether this member expects a member with the peer's ID at the
+// address that the peer announces. If a member of another ensemble matches both
+// the ID and the address, it was once a member of this ensemble.
 func (p *peers) lists(who raftnet.Identity) bool {
 	n := p.node
 	i := slices.IndexFunc(n.cfg.Peers, func(peer Peer) bool { return peer.ID == who.ID && Reachable(peer.Addr) })
-	if i >= 0 { // what the member has announced may be an IP address that another has now
+	// Config.Peers takes precedence over the address that the member last
+	// announced, which may be an IP address that another process has by now.
+	if i >= 0 {
 		return n.cfg.Peers[i].Addr == who.Addr
 	}
 	return n.isServer(who.ID) && p.lastAddr(who.ID) == who.Addr
 }
 
-// trustsNames reports whether a matching address proves anything of a rival. Installations
-// whose lists lack the domain announce the same names, but then both run this member's id.
+// trustsNames reports whether a matching host name counts as evidence that a
+// rival ensemble belongs to this installation.
+//
+// Unrelated installations announce the same host names if their address lists
+// omit the domain. That case can be recognized, because the rival then also
+// runs a member with this member's ID (r.twin).
 func (p *peers) trustsNames(r rival) bool {
 	cfg := p.node.cfg
 	return r.running > 0 && (!r.twin || len(cfg.givenAddrs()) == 0 && cfg.Discover == nil)
 }
 
-// announcesOtherName reports whether the host name in addr has led to a peer with another.
+// announcesOtherName reports whether addr has a host name, and the peer that
+// responded there announces a different address that also has a host name.
 func announcesOtherName(who raftnet.Identity, addr string) bool {
 	return who.Addr != addr && raftnet.HasHostName(who.Addr) && raftnet.HasHostName(addr)
 }

@@ -12,15 +12,18 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Another history is a second tree that may grant the same locks: another ensemble (D26),
-// or a later generation of this one (D55). Every search for one uses these addresses,
-// and this round of calls.
+// This file searches for another history, meaning a second tree that could
+// grant the same locks as this one. That tree belongs either to another
+// ensemble, after a split brain (D26), or to a later generation of this
+// ensemble, after a recovery of the quorum (D55). Every such search takes its
+// addresses from peers.addresses, and calls them with peers.search.
 
-// addresses are where another history may run.
+// addresses lists the places to search for another ensemble, or for a later
+// generation of this one.
 type addresses struct {
 	given   []string // from the configuration or Discover
 	members []string
-	leftOut []string // of the members that recoveries have left out
+	leftOut []string // of the members that recoveries of the quorum have left out
 }
 
 func (a addresses) all() []string { return slices.Concat(a.given, a.members, a.leftOut) }
@@ -43,14 +46,16 @@ func (p *peers) memberAddrs(ctx context.Context, ids []string) (addrs []string) 
 	return addrs
 }
 
-// sighting is what runs at an address.
+// sighting describes the instance that a search has found at one address.
 type sighting struct {
-	who   raftnet.Identity // zero if the address is silent; Cluster tells another ensemble from ours
-	later bool             // its recovery has left this member behind
+	who   raftnet.Identity // zero if nothing responded; Cluster shows which ensemble it belongs to
+	later bool             // the instance has recovered the quorum without this member
 	rival rival
 }
 
-// search asks at each address once. A later generation that it finds takes effect at once.
+// search makes one hello call to each address, and returns what it found, by
+// address. If it finds that the quorum was recovered without this member, the
+// member stops serving immediately (see learnGeneration).
 func (p *peers) search(ctx context.Context, addrs []string) map[string]sighting {
 	found, _ := gather(without(union(addrs), []string{"", p.node.cfg.Advertise}), func(addr string) (sighting, error) {
 		who, err := p.hello(ctx, addr)
@@ -59,7 +64,8 @@ func (p *peers) search(ctx context.Context, addrs []string) map[string]sighting 
 	return found
 }
 
-// successors returns the addresses of later generations.
+// successors returns, in sorted order, the addresses at which a search has
+// found instances that have recovered the quorum without this member.
 func successors(found map[string]sighting) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(found)), func(addr string) bool { return !found[addr].later })
 }

@@ -15,25 +15,39 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// This file decides who belongs to this ensemble (D70). Installations of one chart have
-// the same ids, and take over each other's addresses while the DNS has the old answers.
-// So neither an id nor an address proves anything.
+// This file decides which peers belong to this ensemble (D70). Neither a peer's
+// ID nor its address is enough for that. Two installations of the same Helm
+// chart have the same member IDs, and one can take over the other's IP
+// addresses while DNS still returns the old answers.
 //
-//	afterwards      the peer names this ensemble, or has the storage id recorded for its id
-//	in a bootstrap  each of the two has dialed the other, so both lists agree; or it is
-//	                proven that the one list which leads to the other is not stale
-//	in a join       the peer names an ensemble that this instance has dialed, or that an
-//	                operator has told to add it; and it asks to be added only at Join, or
-//	                if it is proven that its list really leads there
+// The rule depends on the phase that this instance is in:
 //
-// Any other peer is a stranger. It may ask what runs here, and ask to be added. It gets
-// no other call through, and its address is not remembered.
+//   - Once the instance has an ensemble, a peer belongs if its handshake has
+//     that ensemble's ID, or has the storage ID that is recorded for the peer's
+//     member ID.
+//   - During a bootstrap, a peer belongs if each of the two has dialed the
+//     other, which shows that their address lists agree. If only one list leads
+//     to the other instance, that list must be proven not to be stale.
+//   - During a join, a peer belongs if it is from an ensemble that this
+//     instance has dialed, or that an operator has told to add this instance.
+//     The instance itself asks to be added only at the addresses in
+//     Config.Join, or where its list is proven to lead to the intended
+//     ensemble.
+//
+// Any other peer is called a stranger. A stranger may ask what is running at
+// this address, and may ask to be added. All its other calls are rejected, and
+// its address is not remembered.
 
-// met notes a handshake that both ends have accepted, and remembers a member's address.
+// met is called for each handshake that both ends have accepted. It collects
+// evidence on whether the peer belongs to this installation, and remembers the
+// peer's address if the peer is a member.
 func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	if remote.Cluster == "" || p.cluster() == "" {
 		p.noteContact(remote, dialed)
-		// One of Peers may be unable to dial. A host name proves nothing, because it may lack the domain.
+		// A peer in Config.Peers may be unable to dial this instance, so a
+		// matching address is accepted as proof too. A matching host name is
+		// not, because a name without a domain is the same in every
+		// installation.
 		e := bootstrap.Evidence{Listed: p.node.cfg.inPeers(remote.ID)}
 		e.Named = e.Listed && p.lists(remote) && !raftnet.HasHostName(remote.Addr)
 		p.observe(&e, remote)
@@ -49,17 +63,19 @@ func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	}
 }
 
-// allow lets an ensemble add this instance, if that has none.
+// allow permits the ensemble with the given ID to add this instance as a
+// member. It does nothing if the instance already has an ensemble.
 func (p *peers) allow(cluster string) {
 	if cluster != "" && p.cluster() == "" {
 		p.allowed.add(cluster)
 	}
 }
 
-// belongs reports whether a peer is of this ensemble, or takes part in its bootstrap.
+// belongs reports whether a peer belongs to this ensemble, or is taking part in
+// its bootstrap.
 func (p *peers) belongs(remote raftnet.Identity) bool {
 	cluster, theirs := p.cluster(), remote.Cluster
-	if theirs == "" { // the connection may be older than the peer's ensemble
+	if theirs == "" { // the peer may have joined an ensemble since this connection was opened
 		if last := p.lastHandshake(remote.ID); last.Storage == remote.Storage {
 			theirs = last.Cluster
 		}
@@ -72,14 +88,15 @@ func (p *peers) belongs(remote raftnet.Identity) bool {
 	switch {
 	case storage != "" && storage == remote.Storage:
 		return true
-	case cluster != "": // a first voter may start after the others have bootstrapped
+	case cluster != "": // one of the initial voters may start after the others have bootstrapped
 		return acquainted && storage == "" && !p.node.life.booting() && p.node.isServer(remote.ID)
 	}
 	return acquainted
 }
 
-// mayAdd reports whether a peer is of an ensemble that may add this instance. The first
-// entries from there make it a member.
+// mayAdd reports whether a peer is from an ensemble that is permitted to add
+// this instance. The instance becomes a member of that ensemble when it
+// receives the first log entries from it.
 func (p *peers) mayAdd(remote raftnet.Identity) bool {
 	c := p.contactWith(remote.Storage)
 	theirs := cmp.Or(remote.Cluster, c.cluster)
@@ -90,20 +107,26 @@ func (p *peers) mayAdd(remote raftnet.Identity) bool {
 	return true
 }
 
-// isMember is belongs without a member's other replicas.
+// isMember is like belongs, but it returns false for a peer that has this
+// member's own ID, or that has another member's ID with a different data
+// directory.
 func (p *peers) isMember(remote raftnet.Identity) bool {
 	return remote.ID != p.node.cfg.ID && p.belongs(remote) && p.checkStorage(remote) == nil
 }
 
-// admitCaller refuses the call of a stranger. It also refuses a bootstrapper that this
-// instance has given up, because others may have bootstrapped since.
+// admitCaller returns an error if a call comes from a peer that is not known to
+// belong to this ensemble. It also rejects a bootstrapper that this instance no
+// longer endorses, because other instances may have bootstrapped an ensemble in
+// the meantime.
 func (p *peers) admitCaller(remote raftnet.Identity) error {
-	// mayAdd comes first, because this instance may get its ensemble in between.
+	// mayAdd must be checked before belongs, because this instance may get its
+	// ensemble between the two checks. In the other order, both could then
+	// return false.
 	if p.mayAdd(remote) || p.belongs(remote) && !p.isAbandoned(remote) {
 		return nil
 	}
 	level, code := slog.LevelWarn, state.ErrNotMember
-	if p.cluster() == "" { // the caller may only have been quicker than this instance's own dial
+	if p.cluster() == "" { // the caller may simply have dialed before this instance dialed it
 		level, code = slog.LevelInfo, state.ErrUnavailable
 	}
 	if more, ok := p.warnedStranger.Allow(); ok {
@@ -117,13 +140,18 @@ func (p *peers) isAbandoned(remote raftnet.Identity) bool {
 	if p.hasAbandoned == nil || len(p.node.servers()) > 0 || remote.Cluster != "" {
 		return false
 	}
-	// It may have got an ensemble since this connection's handshake.
+	// The peer may have joined an ensemble since this connection's handshake,
+	// so its latest handshake is checked too.
 	return p.contactWith(remote.Storage).cluster == "" && p.hasAbandoned(remote.Storage)
 }
 
-// displaced reports whether a call has failed because another instance runs at the member's
-// address. That is how a member with a generated id returns with an empty directory. One
-// that is known shows only that addresses have changed hands.
+// displaced reports whether a call to a member has failed because an unknown
+// instance now runs at the member's address. This happens when a member with a
+// generated ID restarts with an empty data directory, and so gets a new ID.
+//
+// displaced returns false if known returns true for the ID of the instance that
+// responded, because that shows only that addresses have been reassigned among
+// the members.
 func displaced(failure error, known func(id string) bool) bool {
 	other, ok := errors.AsType[*raftnet.IdentityError](failure)
 	return ok && other.Want != "" && other.Claimed != other.Want && !known(other.Claimed)

@@ -8,19 +8,21 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// logSummary is what a member learns from its log at the start. No entry is known
-// to be committed before there is a leader. But to elect one, the members need to
-// know their ensemble, and where the others were.
+// logSummary is what a member learns by scanning its log when it starts. The
+// member cannot apply the log yet, because no entry is known to be committed
+// until there is a leader. To elect a leader, however, the members need to know
+// the ID of their ensemble and the last addresses of the others.
 type logSummary struct {
-	cluster  string // "" if the log does not prove it
-	proposed string // the ensemble's id in the first epoch, which may not be committed
+	cluster  string // the ensemble's ID, or "" if the log does not prove it
+	proposed string // the ensemble ID in the first epoch entry, which may not be committed
 	complete bool   // the log begins at index 1
 	members  map[string]state.Member
 }
 
-// scan takes the next entry. The id in the first epoch counts only if that entry
-// was committed. A later stamp proves it, by saying that its leader had applied
-// something.
+// scan adds the next log entry to the summary. The ensemble ID in the first
+// epoch entry is valid only if that entry was committed. scan accepts the ID
+// once it sees a later entry whose stamp shows that the leader had already
+// applied something.
 func (s *logSummary) scan(l *raft.Log) {
 	s.complete = s.complete || l.Index == 1
 	if l.Type != raft.LogCommand {

@@ -10,7 +10,9 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 )
 
-// onlyLooks is the whole request of a probe that does not come from the caller's list.
+// onlyLooks is the one-byte request of a probe whose address did not come from
+// the caller's address list. It tells the receiver not to count the probe as
+// evidence that the caller's list leads there.
 const onlyLooks = 0
 
 func identityOf(p *bootstrap.Probe) raftnet.Identity {
@@ -20,11 +22,13 @@ func identityOf(p *bootstrap.Probe) raftnet.Identity {
 	}
 }
 
-// probe calls whichever instance is at an address.
+// probe asks whichever instance runs at addr for its identity and its bootstrap
+// status.
 func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstrap.Probe {
 	result := p.probeOnce(ctx, addr, request)
-	// An earlier release names its ensemble only in a handshake, and this
-	// connection's may be too old. So the probe dials again.
+	// An earlier release sends its ensemble ID only in the handshake, and this
+	// connection may have been opened before the peer had an ensemble. The
+	// probe therefore dials again to get a fresh handshake.
 	if result.LastIndex > 1 && result.Instance.Cluster == "" {
 		p.net.HangUp(addr)
 		if again := p.probeOnce(ctx, addr, request); again.Err == nil || again.Instance.Cluster != "" {
@@ -44,7 +48,8 @@ func (p *peers) probeOnce(ctx context.Context, addr string, request []byte) boot
 		return result
 	}
 	r, err := readResponse(b)
-	// Without Discover, an earlier release sends only its status.
+	// The status may be the whole response, because an earlier release sends
+	// nothing more unless it uses Discover.
 	result.Status, result.Err = readStatus(&r, err)
 	if result.Err != nil || r.Len() == 0 {
 		return result

@@ -12,25 +12,29 @@ import (
 )
 
 const (
-	// maxRecent bounds how many other ensembles, or members of them, are remembered.
+	// maxRecent is the maximum number of elements in a recent set, such as
+	// other ensembles or their members.
 	maxRecent = 16
 
-	// recentFor is how long they are remembered after they were last seen.
+	// recentFor is how long an element stays in a recent set after it was last
+	// added.
 	recentFor = 3 * splitBrainEvery
 )
 
-// recent is a set that forgets what is not added again.
+// recent is a bounded set of strings. An element expires unless it is added
+// again within recentFor.
 type recent struct {
-	arrived chan struct{} // there is a new element
+	arrived chan struct{} // signaled when a new element is added
 
 	mu    sync.Mutex // guards added
 	added map[string]period
 }
 
-// period is when something has happened first and last.
+// period holds the times at which something happened first and last.
 type period struct{ first, last time.Time }
 
-// extend returns the period with the present moment as its end.
+// extend returns a copy of p that ends now. If p is zero, the result also
+// begins now.
 func (p period) extend() period {
 	p.last = time.Now()
 	if p.first.IsZero() {
@@ -45,7 +49,9 @@ func newRecent() *recent {
 	return &recent{arrived: make(chan struct{}, 1), added: map[string]period{}}
 }
 
-// add returns for how long the element has been in the set.
+// add adds an element to the set, or renews it, and returns how long the
+// element has been in the set. If the set is full, a new element is dropped and
+// add returns 0.
 func (r *recent) add(element string) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,7 +74,9 @@ func (r *recent) list() []string {
 	return slices.Collect(maps.Keys(r.added))
 }
 
-// every returns the elements that have been in the set for d, and begins their time anew.
+// every returns the elements that have kept being added over a period of at
+// least d, and restarts their periods. Repeated calls therefore return each
+// element about once every d.
 func (r *recent) every(d time.Duration) (due []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

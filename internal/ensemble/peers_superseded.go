@@ -13,10 +13,15 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// A member that a recovery has left behind stores that as soon as it learns of it,
-// and tells the others. It then gives no lease and takes no write, but keeps its data,
-// and may even have a leader. Only a recovery into a still later generation ends this,
-// which is how an operator undoes a mistaken one (D55).
+// This file handles a member that has been superseded, or left behind: an
+// operator has recovered the quorum without it, and the recovered members have
+// moved on to a later generation (D55).
+//
+// As soon as a member learns that it is superseded, it stores that fact and
+// tells the other members. From then on it grants no leases and accepts no
+// writes. It keeps its data, however, and may even have a leader. The only way
+// out of this state is a recovery into an even later generation, which is how
+// an operator undoes a mistaken recovery.
 
 const (
 	leftBehind = "the quorum was recovered without this member, which may have writes that the others lack: " +
@@ -31,14 +36,15 @@ const (
 
 var errLeftBehind = errors.New(supersededEnsemble)
 
-// learnGeneration records that a recovery of this ensemble into generation has
-// succeeded. If that has left this member behind, it stops serving and tells
-// the voters.
+// learnGeneration records that a recovery of this ensemble into the given
+// generation has succeeded. If this member has a log from an earlier
+// generation, the recovery has left it behind, so the member stops serving and
+// tells the voters.
 func (p *peers) learnGeneration(generation uint64) {
 	n := p.node
-	// The log is read before the generation. A new member gets a leader's term
-	// before its entries, so in the other order it could seem to have a log of
-	// an old generation.
+	// The last log index must be read before the generation. A new member
+	// receives the leader's term before it receives any entries, so in the
+	// other order it could wrongly appear to have a log from an old generation.
 	if generation == 0 || n.lastIndex() == 0 || generation <= n.generation() {
 		return
 	}
@@ -63,7 +69,9 @@ func (p *peers) learnGeneration(generation uint64) {
 	}
 }
 
-// generations is the body of a kindHello call from a member with a log.
+// generations is the body of a kindHello call from a member that has a log. It
+// holds the caller's own generation, and the newest generation that the caller
+// knows of.
 type generations struct{ own, newest uint64 }
 
 func appendGenerations(b []byte, g generations) []byte {
@@ -72,23 +80,27 @@ func appendGenerations(b []byte, g generations) []byte {
 
 func readGenerations(r *codec.Reader) generations {
 	g := generations{own: r.Uvarint()}
-	if r.Len() > 0 { // earlier releases leave it out
+	if r.Len() > 0 { // earlier releases do not send this field
 		g.newest = r.Uvarint()
 	}
 	return g
 }
 
-// helloRequest has this member's generation, and the newest that it knows of.
+// helloRequest encodes the body of a kindHello call: this member's generation,
+// which the caller passes in, and the newest generation that the member knows
+// of.
 func (p *peers) helloRequest(generation uint64) []byte {
 	return appendGenerations(nil, generations{own: generation, newest: p.node.newestGeneration()})
 }
 
-// hello asks the instance at an address whether this member still belongs to its
-// ensemble. The error matches ErrOtherHistory if a recovery has left it behind.
-// The handshake identifies the instance even if that refuses the call.
+// hello asks the instance at addr whether this member still belongs to that
+// instance's ensemble. The error matches ErrOtherHistory if the quorum was
+// recovered without this member. hello returns the instance's identity from the
+// handshake, even if the instance refuses the call.
 func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _ error) {
 	var request []byte
-	// The log is read before the generation, for the reason given in learnGeneration.
+	// The last log index must be read before the generation, for the reason
+	// given in learnGeneration.
 	hasLog := p.node.lastIndex() > 0
 	generation := p.node.generation()
 	if hasLog {
@@ -98,7 +110,9 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 	if err == nil {
 		_, err = readResponse(body)
 	}
-	// No handshake keeps another ensemble from a member that does not know its own yet.
+	// Until this member knows the ID of its own ensemble, the handshake cannot
+	// reject a peer from another ensemble. The response is therefore ignored
+	// unless the peer is proven to belong to this installation.
 	if p.cluster() == "" && who.Cluster != "" {
 		e := bootstrap.Evidence{Listed: true, Vouched: p.storageOf(who.ID) == who.Storage}
 		p.observe(&e, who)
@@ -116,8 +130,10 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 	return who, err
 }
 
-// generationAt returns the newest generation that an instance knows, or 0 if it does
-// not say. A recovery that undoes that generation must pick a later one.
+// generationAt asks the instance at addr for the newest generation that it
+// knows of. It returns 0 if the instance does not say, or is not the wanted
+// one. This member needs the number because a recovery that undoes that
+// generation must choose a later one.
 func (p *peers) generationAt(ctx context.Context, addr string, want raftnet.Identity) uint64 {
 	body, who, err := p.net.CallAddr(ctx, addr, kindHealth, nil)
 	if err != nil || who.Storage != want.Storage {
@@ -130,8 +146,10 @@ func (p *peers) generationAt(ctx context.Context, addr string, want raftnet.Iden
 	return stats.generation
 }
 
-// compareGenerations reports whether a hello comes from before a recovery. It also
-// learns of one that the caller knows.
+// compareGenerations examines the body of a kindHello call, and reports whether
+// a recovery of the quorum has left the caller behind. Conversely, if the
+// caller knows of a recovery that this member has missed, compareGenerations
+// passes that on to learnGeneration.
 func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (callerLeftBehind bool) {
 	r := codec.NewReader(request)
 	caller := readGenerations(&r)
@@ -144,8 +162,10 @@ func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (calle
 	return caller.own < p.node.committedGeneration()
 }
 
-// noteLeftOut stores the addresses of the members that a recovery leaves out, before
-// the state drops them. Those may have recovered too, and would then call no one here.
+// noteLeftOut stores the addresses of the members that a recovery of the quorum
+// leaves out, before the state drops their records. This member needs the
+// addresses to look for those members later. They may have carried out a
+// recovery of their own, and would then never call any member on this side.
 func (p *peers) noteLeftOut(ids []string) {
 	p.node.markers.leftOut.update(func(addrs []string) []string {
 		for _, id := range ids {

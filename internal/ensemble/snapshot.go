@@ -21,37 +21,42 @@ import (
 )
 
 const (
-	// minLogBytes is how much log there is between snapshots of a small state.
+	// minLogBytes is the default amount of log between two snapshots while the
+	// state is small. For a larger state, see logLimit.
 	minLogBytes = 64 << 20
 
-	// trailingShare is how many times larger a snapshot is than the log that stays
-	// after it. A larger state takes longer to restart, and costs more to send.
-	// But each start reads that log, and the disk must hold it.
+	// trailingShare sets how much log is kept after a snapshot, for members
+	// that restart: the snapshot's size divided by trailingShare. The amount
+	// grows with the state, because a member with a larger state takes longer
+	// to restart, and its snapshot costs more to send. It is only a fraction,
+	// because every start reads that log, and the disk must hold it.
 	trailingShare = 4
 
-	// minShrinkage is how much memory a tree must have lost to be worth a snapshot.
+	// minShrinkage is the minimum by which the tree's memory must have shrunk
+	// before the shrinking triggers a snapshot. See Snapshotter.shrunk.
 	minShrinkage = 16 << 20
 )
 
-// Snapshotter writes snapshots, and so keeps the log short.
+// Snapshotter takes snapshots of the state and compacts the log, so that the
+// log stays short.
 //
-// Invariant: it begins no snapshot that does not fit on the disk, because one that
-// fails half way stops the member.
+// Invariant: it never begins a snapshot that would not fit on the disk, because
+// a snapshot that fails halfway stops the member.
 type Snapshotter struct {
 	node   *node
 	writes *Writer
 	space  *Space
 	stats  *Counters
-	held   *heldSnapshots // nil if snapshots are written
+	held   *heldSnapshots // nil unless the member has no disk: see snapshot_held.go
 
-	applied      chan struct{}                // capacity 1: the state has changed
+	applied      chan struct{}                // capacity 1; signaled when the state has changed
 	latest       atomic.Pointer[SnapshotInfo] // the last snapshot that was written or begun
-	peak         atomic.Int64                 // the most memory that the tree has taken since then
+	peak         atomic.Int64                 // the tree's peak memory since that snapshot
 	warnedNoRoom logging.Limit
 }
 
-// newSnapshotter must run before raft starts, because it may wrap the store's
-// snapshots.
+// newSnapshotter returns the member's Snapshotter. It must be called before
+// raft starts, because it may replace the snapshot store with a wrapper.
 func newSnapshotter(n *node, writes *Writer, space *Space, stats *Counters) *Snapshotter {
 	s := &Snapshotter{node: n, writes: writes, space: space, stats: stats, applied: make(chan struct{}, 1)}
 	if n.store.InMemory {
@@ -61,7 +66,7 @@ func newSnapshotter(n *node, writes *Writer, space *Space, stats *Counters) *Sna
 	return s
 }
 
-// Take writes a snapshot now, and drops the log before it.
+// Take writes a snapshot now, and then compacts the log.
 func (s *Snapshotter) Take() error {
 	if err := s.awaitNoRestore(); err != nil {
 		return err
@@ -80,7 +85,8 @@ func (s *Snapshotter) Take() error {
 	info := *s.latest.Load()
 	info.Took, info.Err = time.Since(began), err
 	if s.held != nil {
-		// Held snapshots are frequent, and the next soon makes up for one that has failed.
+		// A member without a disk logs its snapshots only at debug level. They
+		// are frequent, so the next one soon makes up for a failure.
 		n.log.Debug("snapshot", "zxid", info.Zxid, "err", err)
 	} else if err == nil {
 		n.log.Info("snapshot", "zxid", info.Zxid, "bytes", info.Bytes, "took", info.Took)
@@ -93,7 +99,8 @@ func (s *Snapshotter) Take() error {
 	return err
 }
 
-// write has raft write a snapshot, and cuts the log to what the disk can afford.
+// write asks raft to write a snapshot. It then compacts the log, and shortens
+// it further if the disk is short of space.
 func (s *Snapshotter) write() error {
 	estimate := s.space.footprint()
 	s.space.setWriting(true)
@@ -112,22 +119,27 @@ func (s *Snapshotter) write() error {
 	return s.trimLog()
 }
 
-// compactLog deletes the entries that the newest snapshot covers, with two
-// exceptions. The trailing ones stay for members that restart or are a little
-// behind, also on a follower, which may lead by then. And a leader keeps up to
-// lagBytes for the members that are catching up.
+// compactLog deletes the log entries that the newest snapshot covers, with two
+// exceptions:
+//
+//   - The most recent entries are kept for members that restart or are slightly
+//     behind. A follower keeps them too, because it may be the leader by the
+//     time they are needed.
+//   - A leader keeps up to lagBytes of log for members that are catching up.
 func (s *Snapshotter) compactLog() error {
 	n, log := s.node, raftstore.Retention{Store: s.node.store.Store}
 	last, _ := n.store.LastIndex()
 	to := min(n.store.Covered(), last-min(last, trailingLogs), log.Tail(1, s.space.size()/trailingShare)-1)
 	if has := n.laggards.lowest(n.isServer); has <= to && n.leading() {
-		// Raft also reads the entry before those that it sends.
+		// The last entry that the member has is kept too, because raft reads
+		// the entry before those that it sends.
 		to = min(to, log.Tail(max(has, 1), s.lagBytes())-1)
 	}
 	return n.store.DeleteRange(0, to)
 }
 
-// trimLog deletes as much of the log before the snapshot as the disk needs.
+// trimLog deletes more of the log that the newest snapshot covers, as far as
+// that is needed to keep enough disk space free.
 func (s *Snapshotter) trimLog() error {
 	if v, known := s.space.measure(); known {
 		return s.node.store.Trim(v.trailing(s.space.size()))
@@ -150,10 +162,13 @@ func (s *Snapshotter) checkRoom() error {
 	return fmt.Errorf("snapshot postponed: %w", err)
 }
 
-// logLimit returns how much log is written between snapshots. That is as much as a
-// snapshot takes, so a large state is not rewritten for every small change. Each
-// member takes its first snapshot after another fraction of that. So they take
-// turns from then on, and a quorum is never slowed down at once.
+// logLimit returns how many bytes of log are written between two snapshots. By
+// default this is the size of a snapshot, and at least minLogBytes, so that a
+// large state is not rewritten for every small change.
+//
+// For its first snapshot, each member uses a different fraction of the limit.
+// This staggers the members' snapshots from then on, so that they never slow
+// down a whole quorum at the same time.
 func (s *Snapshotter) logLimit(first bool) int64 {
 	n, limit := s.node, s.node.cfg.SnapshotBytes
 	if limit == 0 {
@@ -166,8 +181,11 @@ func (s *Snapshotter) logLimit(first bool) int64 {
 	return limit
 }
 
-// shrunk reports whether the tree has shrunk to half of its peak. A start builds the
-// tree from the snapshot and the log, so until the next snapshot it needs the peak's memory.
+// shrunk reports whether the tree's memory has dropped to half of its peak
+// since the last snapshot, and by at least minShrinkage. A snapshot is
+// worthwhile then, because a restarting member rebuilds the tree by replaying
+// the log on top of the last snapshot, and so would need the peak amount of
+// memory again.
 func (s *Snapshotter) shrunk() bool {
 	var now int64
 	s.node.machine.Read(func(st *state.State) { now = st.Memory() })
@@ -178,7 +196,9 @@ func (s *Snapshotter) shrunk() bool {
 	return peak-now >= max(now, minShrinkage)
 }
 
-// awaitApplied lets an idle member's loop sleep until its state changes.
+// awaitApplied blocks until the state changes, the disk needs a snapshot, or
+// the member stops. It keeps the snapshot loop from waking up while the member
+// is idle.
 func (s *Snapshotter) awaitApplied() {
 	select {
 	case <-s.applied:
@@ -188,9 +208,9 @@ func (s *Snapshotter) awaitApplied() {
 	}
 }
 
-// run takes a snapshot whenever the log has grown enough, and sooner if the disk
-// needs it or the tree has shrunk. It also takes the entries that all members have
-// out of the cache.
+// run is the Snapshotter's main loop. It takes a snapshot whenever the log has
+// grown by logLimit, and sooner if disk space is short or the tree has shrunk.
+// It also evicts log entries from the store's cache once all members have them.
 func (s *Snapshotter) run() {
 	if s.held != nil {
 		s.runHeld()
@@ -198,20 +218,22 @@ func (s *Snapshotter) run() {
 	}
 	n, store := s.node, s.node.store
 	log := raftstore.Retention{Store: store.Store}
-	// A member that restarts keeps its turn. Otherwise it would write a snapshot
-	// while it replays its log.
+	// Only a member without a snapshot uses the shorter first limit of
+	// logLimit. A restarted member keeps its place in the staggered schedule,
+	// because it would otherwise write a snapshot while it replays its log.
 	for first := store.Covered() == 0; ; {
 		short := false
 		select {
 		case <-time.After(wait.UntilTick(time.Second)):
-		case <-log.Grown(): // large values can add more than the limit in a second
+		case <-log.Grown(): // with large values, the log can grow by more than the limit in a second
 		case <-s.space.due:
 			short = true
 		case <-n.life.done():
 			return
 		}
 		applied, replicated := n.applied.Load(), log.Replicated()
-		// Raft reads the last entry that a member has, whenever it sends the next ones.
+		// The last replicated entry stays in the cache, because raft reads that
+		// entry whenever it sends the following ones to a member.
 		log.Uncache(min(applied, max(replicated, 1)-1))
 		limit := s.logLimit(first)
 		grown := store.LogBytes() >= limit && store.AppendedBytes()-store.AppendedAt(store.Covered()) >= limit
@@ -222,20 +244,24 @@ func (s *Snapshotter) run() {
 			}
 			continue
 		}
-		// After a start nothing new is applied until a leader says what is committed.
+		// There may be nothing new to put in a snapshot. After a start, no
+		// entries are applied until a leader reports what is committed.
 		if applied > store.Covered() {
-			// All members see the tree shrink at once, so they have to find their turns again.
+			// The tree shrinks on all members at the same time, so they all
+			// take a snapshot together. Setting first staggers their following
+			// snapshots again.
 			first = s.Take() != nil && first || shrunk
 		} else if applied == store.Covered() {
-			s.trimLog() // a failure stops the member
-			// trimLog may have signaled due again, and the loop must not spin.
+			s.trimLog() // the error is ignored, because a failure stops the member
+			// trimLog may have signaled s.space.due again, so the loop pauses
+			// to avoid spinning.
 			wait.Sleep(n.life.ctx, spaceBusyEvery)
 		}
 	}
 }
 
-// awaitNoRestore waits until no backup is on its way into the state. It abandons a
-// restore that has stalled.
+// awaitNoRestore blocks until no restore from a backup is in progress. If a
+// restore has stalled, awaitNoRestore abandons it.
 func (s *Snapshotter) awaitNoRestore() error {
 	n := s.node
 	for {
@@ -257,9 +283,15 @@ func (s *Snapshotter) awaitNoRestore() error {
 	}
 }
 
-// freeze begins a snapshot, on raft's goroutine. There is none before the first
-// epoch, because the store cannot end a snapshot at the log's first entry. Nor is
-// there one during a restore, whose parts are only in the log.
+// freeze begins a snapshot by freezing the current state. It runs on raft's
+// goroutine.
+//
+// It returns an error in two cases:
+//
+//   - The first epoch entry has not been applied yet. The store cannot have a
+//     snapshot that ends at the log's first entry.
+//   - A restore is in progress. The parts of the backup that have arrived so
+//     far are stored only in the log.
 func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 	s.node.machine.Read(func(st *state.State) {
 		if st.Cluster == "" {
@@ -279,15 +311,17 @@ func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 	return frozen, nil
 }
 
-// snapshot is the state as it was when it was frozen.
+// snapshot is a frozen copy of the state. It implements raft.FSMSnapshot.
 type snapshot struct {
 	owner  *Snapshotter
 	frozen *state.Frozen
-	users  atomic.Int32          // counts raft and, for a held snapshot, its store and its readers
-	size   func() (int64, error) // of its encoding
+	users  atomic.Int32          // counts raft and, without a disk, heldSnapshots and each reader
+	size   func() (int64, error) // returns the size of the encoded snapshot
 }
 
-// Persist writes the snapshot, or holds it. An error leaves none behind.
+// Persist writes the snapshot to sink. On a member without a disk, it keeps the
+// frozen state in memory instead (see snapshot_held.go). If Persist fails, it
+// leaves no snapshot behind.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	o, began := s.owner, time.Now()
 	var size int64
@@ -317,15 +351,15 @@ func (s *snapshot) measure() (bytes int64, err error) {
 	return bytes, err
 }
 
-// Release frees the old content that was kept for the snapshot, once its last
-// user has called it.
+// Release drops one reference to the snapshot. The last call frees the old
+// versions of changed data that the state has kept for the snapshot.
 func (s *snapshot) Release() {
 	if s.users.Add(-1) == 0 {
 		s.owner.node.machine.Release(s.frozen.View)
 	}
 }
 
-// readSnapshot decodes a snapshot on all processors.
+// readSnapshot decodes a snapshot, using all CPUs in parallel.
 func readSnapshot(r io.Reader) (*state.State, error) {
 	return state.ReadSnapshotWith(r, func(job func() error) func() error {
 		done := make(chan error, 1)
@@ -349,8 +383,9 @@ func (s *stoppable) Write(p []byte) (int, error) {
 	}
 }
 
-// lagBytes returns how much log a leader keeps for members that are behind.
-// Beyond that it is cheaper to send them a snapshot.
+// lagBytes returns how many bytes of log a leader keeps for members that are
+// behind. If a member lacks more than that, it is cheaper to send it a
+// snapshot.
 func (s *Snapshotter) lagBytes() int64 {
 	return max(minLogBytes, s.space.size(), s.node.cfg.SnapshotBytes)
 }

@@ -14,35 +14,43 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// A member without a disk needs a snapshot only to send it to a peer. So it
-// does not encode one. It stores an empty snapshot, and holds on to the frozen
-// state, which shares with the tree all that has not changed since. Such a
-// snapshot is cheap, so the member takes one often and keeps little log (D31).
+// A member without a disk needs a snapshot only when it has to send one to a
+// peer, so it does not encode its snapshots in advance. Instead, it stores an
+// empty snapshot for raft, and holds on to the frozen state in memory. This is
+// called a held snapshot.
+//
+// A held snapshot is cheap, because it shares all unchanged data with the live
+// tree. The member therefore takes one often, and keeps only a short log (D31).
 
 const (
-	// heldLogBytes is the memory that the log takes between two held snapshots.
+	// heldLogBytes is how much memory the log may take, by default, before the
+	// next held snapshot is due.
 	heldLogBytes = 4 << 20
 
-	// Bounds on the memory of the trailing entries, while the log grows and
-	// once it has stopped growing.
+	// These constants limit the memory of the recent log entries that are kept
+	// after a snapshot. busyTrailingBytes applies while the log is growing, and
+	// idleTrailingBytes once it has stopped growing.
 	busyTrailingBytes = 32 << 20
 	idleTrailingBytes = 1 << 20
 )
 
 var errSuperseded = errors.New("a newer snapshot has been installed")
 
-// heldSnapshots is the store of snapshots of a member without a disk. Those
-// that come from a leader are stored as they are, until the next one is held.
+// heldSnapshots is the snapshot store of a member without a disk. For the
+// member's own snapshots, it keeps an empty placeholder in the underlying
+// store, and the frozen state in the map held. A snapshot that is received from
+// a leader is stored in encoded form, until the member's next own snapshot
+// replaces it.
 //
-// Invariant: every empty snapshot in the store is in held.
+// Invariant: every empty snapshot in the underlying store has an entry in held.
 type heldSnapshots struct {
 	raft.SnapshotStore
 	node *node
 	log  raftstore.Retention
 
 	mu    sync.Mutex           // guards the fields below
-	held  map[string]*snapshot // by id; only the newest, except during hold
-	index uint64               // at which the newest ends
+	held  map[string]*snapshot // by snapshot ID; only the newest one, except while hold runs
+	index uint64               // the last log index that the newest held snapshot covers
 }
 
 func newHeldSnapshots(n *node) *heldSnapshots {
@@ -52,8 +60,9 @@ func newHeldSnapshots(n *node) *heldSnapshots {
 	}
 }
 
-// hold completes the empty snapshot of sink, lets it stand for s, and drops the
-// older ones.
+// hold closes sink without writing to it, which stores an empty snapshot, and
+// records s as the real content of that snapshot. It then releases the older
+// snapshots.
 func (h *heldSnapshots) hold(s *snapshot, sink raft.SnapshotSink) error {
 	s.users.Add(1)
 	h.mu.Lock()
@@ -69,13 +78,14 @@ func (h *heldSnapshots) hold(s *snapshot, sink raft.SnapshotSink) error {
 	for _, old := range h.keepOnly(stored[0]) {
 		old.Release()
 	}
-	if stored[0].ID != sink.ID() { // raft must not take this one for its newest
+	if stored[0].ID != sink.ID() { // a newer snapshot was installed, so raft must not treat this one as the newest
 		return errSuperseded
 	}
 	return nil
 }
 
-// keepOnly forgets the other snapshots, and returns them.
+// keepOnly removes all held snapshots other than newest from h.held, and
+// returns them so that the caller can release them.
 func (h *heldSnapshots) keepOnly(newest *raft.SnapshotMeta) (others []*snapshot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -90,7 +100,8 @@ func (h *heldSnapshots) keepOnly(newest *raft.SnapshotMeta) (others []*snapshot)
 	return others
 }
 
-// acquire returns a held snapshot, or nil. The caller must release it.
+// acquire returns the held snapshot with the given ID, or nil if there is none.
+// The caller must call Release on the result.
 func (h *heldSnapshots) acquire(id string) *snapshot {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -101,8 +112,9 @@ func (h *heldSnapshots) acquire(id string) *snapshot {
 	return s
 }
 
-// Open encodes a held snapshot while it is read. The first call encodes it once
-// more to measure it, because raft announces its size.
+// Open returns a reader for a snapshot. A held snapshot is encoded while it is
+// being read. Raft announces a snapshot's size before sending it, so the first
+// Open of a held snapshot encodes it one extra time to measure the size.
 func (h *heldSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s := h.acquire(id)
 	if s == nil {
@@ -127,21 +139,24 @@ func (h *heldSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return meta, &encoding{r, done}, nil
 }
 
-// encoding is a snapshot that a goroutine encodes while it is read.
+// encoding is the reader of a held snapshot, which a goroutine encodes into a
+// pipe.
 type encoding struct {
 	*io.PipeReader
 	done <-chan struct{}
 }
 
-// Close waits for that goroutine.
+// Close closes the pipe, and waits for the encoding goroutine to finish.
 func (e *encoding) Close() error {
 	err := e.PipeReader.Close()
 	<-e.done
 	return err
 }
 
-// due reports whether a new snapshot would free more than limit bytes of log,
-// or of old content. It is also due in place of one that has come from a leader.
+// due reports whether it is time for a new held snapshot. It is time if the
+// snapshot would free more than limit bytes, either of log or of old data that
+// only the previous snapshot still refers to. It is also time if the newest
+// snapshot came from a leader, because such a snapshot is stored in encoded form.
 func (h *heldSnapshots) due(limit int64) bool {
 	n, covered := h.node, h.node.store.Covered()
 	h.mu.Lock()
@@ -161,10 +176,14 @@ func (h *heldSnapshots) due(limit int64) bool {
 	return old > limit || h.log.Tail(covered+1, limit) > covered+1
 }
 
-// trim deletes the entries that the newest snapshot covers, with two exceptions.
-// The trailing ones stay in case this member becomes the leader. And a leader
-// keeps up to lagBytes for members that are behind, so that one that installs a
-// snapshot can continue from there.
+// trim deletes the log entries that the newest snapshot covers, with two
+// exceptions:
+//
+//   - The most recent entries, up to trailingBytes, are kept in case this
+//     member becomes the leader.
+//   - A leader keeps up to lagBytes for members that are behind, so that a
+//     member that installs a snapshot can continue with the entries that follow
+//     it.
 func (h *heldSnapshots) trim(trailingBytes, lagBytes int64) error {
 	n := h.node
 	last, _ := n.store.LastIndex()
@@ -173,7 +192,8 @@ func (h *heldSnapshots) trim(trailingBytes, lagBytes int64) error {
 	return n.store.DeleteRange(0, min(trailing-1, lacked-1, n.store.Covered(), n.applied.Load()))
 }
 
-// runHeld is run for a member that holds its snapshots.
+// runHeld is the main loop that replaces Snapshotter.run on a member without a
+// disk.
 func (s *Snapshotter) runHeld() {
 	n, limit := s.node, s.node.cfg.SnapshotBytes
 	if limit == 0 {
@@ -194,11 +214,11 @@ func (s *Snapshotter) runHeld() {
 			return
 		}
 		if s.held.due(limit) {
-			s.Take() // it logs a failure
+			s.Take() // the error is ignored, because Take logs it
 		}
 		done := trailingBytes == idleTrailingBytes && s.held.log.Replicated() >= n.applied.Load()
 		s.space.compacting.lock()
-		s.held.trim(trailingBytes, s.lagBytes()) // a failure stops the member
+		s.held.trim(trailingBytes, s.lagBytes()) // the error is ignored, because a failure stops the member
 		s.space.compacting.unlock()
 		if done {
 			s.awaitApplied()

@@ -16,60 +16,74 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Invariant: every voter has room for its next snapshot, so compaction can
-// always free space (D43).
+// This file and the other space files keep the tree from outgrowing the voters'
+// disks and memory.
 //
-// A volume has to hold the newest snapshot, the next one, the log between them
-// and a reserve. From that, and from its memory (space_memory.go), each member
-// derives a budget. The leader collects the budgets of the voters and sends every
-// member the smallest. A member checks its own writes against it before it
-// proposes them (space_admission.go), so the state machine knows nothing of all this.
+// Invariant: every voter has room for its next snapshot, so compacting the log
+// can always free space (D43).
+//
+// A member's volume has to hold the newest snapshot, the next snapshot, the log
+// between the two, and a reserve. From this rule and from its memory limit
+// (space_memory.go), each member derives a budget, which says how much more
+// data the member can store. The leader collects the voters' budgets, and sends
+// the smallest to every member (space_poll.go).
+//
+// Each member checks its own writes against that budget before it proposes them
+// (space_admission.go). The state machine therefore knows nothing about
+// budgets.
 
 const (
-	unlimited  = math.MaxInt64 / 4 // leaves room for sums
+	unlimited  = math.MaxInt64 / 4 // small enough that sums do not overflow
 	maxReserve = 64 << 20
 
-	spaceBusyEvery = 100 * time.Millisecond // between measurements while the log grows
-	budgetTTL      = 5 * time.Second        // of a budget that is not renewed
+	spaceBusyEvery = 100 * time.Millisecond // time between measurements while the log is growing
+	budgetTTL      = 5 * time.Second        // how long a budget is fully valid without a renewal
 
-	// limitTTL is how long the size limit of a silent voter still counts. That
-	// covers a restart, and yet a dead voter does not hold up the others for long.
+	// limitTTL is how long the size limit of a voter still applies after the
+	// voter has stopped responding. It is long enough to cover a restart, but
+	// short enough that a dead voter does not restrict the others for long.
 	limitTTL = time.Minute
 
-	// warnPercent of the limit is where operators are warned.
+	// warnPercent is the percentage of the size limit at which operators are
+	// warned.
 	warnPercent = 80
 
-	// scarceBytes is more than the log grows between two polls at the idle
-	// pace. With less room the leader polls at the busy pace.
+	// scarceBytes is the free room below which the leader polls for budgets as
+	// often as it measures its own disk, instead of every pollEvery. It is more
+	// than the log can grow between two polls at the slower pace.
 	scarceBytes = 512 << 20
 
 	seeManual = `; see "The tree is full" in docs/troubleshooting.md`
 )
 
-// budget is what a member can still take, in bytes.
+// budget says how much more data a member, or a set of members, can store. All
+// amounts are in bytes.
 type budget struct {
-	limit   int64  // of the state's size
-	why     string // what sets limit
-	limiter string // the member whose limit it is; earlier releases do not say
+	limit   int64  // the maximum size of the state
+	why     string // describes the setting or resource that determines limit
+	limiter string // the member that limit comes from; earlier releases do not send it
 
-	backup backupLimits // earlier releases send none
+	backup backupLimits // earlier releases do not send these
 
-	member string // the one with the least room
-	room   int64  // for more log and the next snapshot together
-	soon   int64  // room that a write can expect if it waits for compaction
-	spare  int64  // for small writes, when there is no room for a snapshot
+	member string // the member with the least room
+	room   int64  // space for more log and the next snapshot together
+	soon   int64  // the room that a write can expect if it waits for compaction
+	spare  int64  // space for small writes when there is no room for a snapshot
 }
 
 var noBudget = budget{limit: unlimited, room: unlimited, soon: unlimited, spare: unlimited}
 
-// spend returns the budget after so many more bytes of log. It leaves soon as
-// it is, since compaction gets these bytes back.
+// spend returns the budget that is left after the log has grown by the given
+// number of bytes. It does not reduce soon, because compaction will free those
+// bytes again.
 func (b budget) spend(bytes int64) budget {
 	b.room, b.spare = b.room-bytes, b.spare-bytes
 	return b
 }
 
-// onlyLimit returns what stays true of a budget while its member is silent.
+// onlyLimit returns a copy of b that keeps the size limits but not the figures
+// for free space. It is used for a member that has stopped responding, whose
+// limits stay valid while its free space becomes unknown.
 func (b budget) onlyLimit() budget {
 	b.room, b.soon, b.spare = unlimited, unlimited, unlimited
 	return b
@@ -77,7 +91,8 @@ func (b budget) onlyLimit() budget {
 
 func (b budget) nearLimit(size int64) bool { return size >= b.limit/100*warnPercent }
 
-// atLimit and diskFull say what is short, and what to do about it.
+// atLimit and diskFull return messages for operators, which say what has run
+// out and what to do about it.
 func (b budget) atLimit(size int64) string {
 	return fmt.Sprintf("the tree takes %d bytes, and its size limit is %d, set by %s: "+
 		"delete znodes, or raise that limit"+seeManual, size, b.limit, b.why)
@@ -87,7 +102,8 @@ func (b budget) diskFull() string {
 	return fmt.Sprintf("the disk of %q is nearly full: delete znodes, or free space on it", b.member)
 }
 
-// restrict returns what both budgets allow.
+// restrict combines two budgets into one that has the stricter value of each
+// field.
 func (b budget) restrict(o budget) budget {
 	if o.limit < b.limit {
 		b.limit, b.why, b.limiter = o.limit, o.why, o.limiter
@@ -102,8 +118,9 @@ func (b budget) restrict(o budget) budget {
 	return b
 }
 
-// appendBudget encodes the budget of a log that ends at index. A reader ignores
-// what a later release appends.
+// appendBudget encodes b, together with the last log index at which b was
+// valid. A later release may append more fields, because readBudget ignores
+// trailing bytes.
 func appendBudget(to []byte, b budget, index uint64) []byte {
 	to = codec.AppendUvarint(to, index)
 	for _, v := range [...]int64{b.limit, b.room, b.soon, b.spare} {
@@ -133,47 +150,50 @@ func readBudget(r *codec.Reader) (b budget, index uint64, err error) {
 	return b, index, r.Err()
 }
 
-// heldBudget is a budget, and when it was true.
+// heldBudget is a budget together with the moment at which it was valid, so
+// that later growth of the log can be charged to it.
 type heldBudget struct {
 	budget
-	appended int64 // the store's AppendedBytes at that time
+	appended int64 // the store's AppendedBytes at that moment
 	at       time.Time
 }
 
-// fromLeader is the key of the budget that the leader has sent. No member has
-// this id.
+// fromLeader is the key in Space.others for the combined budget that the leader
+// has sent. No member has this ID.
 const fromLeader = ""
 
-// Space is what a member knows of its own disk and memory, and of the voters'.
+// Space tracks how much more data the ensemble can store. It measures this
+// member's disk and memory, and exchanges the results with the other members,
+// so that writes can be checked against the most constrained voter.
 type Space struct {
 	node  *node
 	peers *peers
 	reads *ReadIndex
 	stats *Counters
 
-	due     chan struct{} // capacity 1: the disk needs a snapshot
-	changed chan struct{} // capacity 1: a budget was renewed
+	due     chan struct{} // capacity 1; signaled when a snapshot is needed to free disk space
+	changed chan struct{} // capacity 1; signaled when a budget has been updated
 	learned chan struct{} // closed when learn returns
 
-	beganEmpty atomic.Bool // the tree had no znodes when the member was first up to date
+	beganEmpty atomic.Bool // the tree was empty when this member first caught up after its start
 
 	compacting diskLock // held from the check for room until the snapshot is done
 
-	unmeasured atomic.Int64 // by how much the last snapshot exceeded its estimate
-	free       atomic.Int64 // as last measured; -1 if unknown
+	unmeasured atomic.Int64 // bytes by which the last snapshot exceeded its estimate
+	free       atomic.Int64 // free bytes on the disk, as last measured; -1 if unknown
 
-	measuring     diskLock // orders measurements, and guards the fields below
+	measuring     diskLock // serializes measurements, and guards the fields below
 	capacity      int64
-	writing       bool // a snapshot is under way
+	writing       bool // a snapshot is being written
 	memory        hostmemory.Limit
 	memoryRead    time.Time
 	goLimitAdvice sync.Once
 
 	mu      sync.Mutex // guards the fields below
 	own     heldBudget
-	advised budget                   // what its memory allows, even if MaxDataBytes overrides that
-	others  map[string]heldBudget    // by member, or fromLeader
-	polling map[string]chan struct{} // by member; closed when the leader waits no more for its answer
+	advised budget                   // what this member's memory allows, even if MaxDataBytes overrides it
+	others  map[string]heldBudget    // by member ID, or fromLeader
+	polling map[string]chan struct{} // by member ID; closed when the leader's poll of that member has ended
 }
 
 func newSpace(n *node, p *peers, reads *ReadIndex, stats *Counters) *Space {
@@ -188,8 +208,9 @@ func newSpace(n *node, p *peers, reads *ReadIndex, stats *Counters) *Space {
 	return s
 }
 
-// setWriting notes that a snapshot begins or has ended. It also drops a pending
-// request for a snapshot, which this one serves.
+// setWriting records that a snapshot is beginning (true) or has ended (false).
+// It also drops a pending request for a snapshot, because this snapshot
+// satisfies the request.
 func (s *Space) setWriting(is bool) {
 	s.measuring.lock()
 	defer s.measuring.unlock()
@@ -200,45 +221,55 @@ func (s *Space) setWriting(is bool) {
 	}
 }
 
-// footprint is the state's own estimate of its snapshot.
+// footprint returns the state's own estimate of the size of its snapshot.
 func (s *Space) footprint() (bytes int64) {
 	s.node.machine.Read(func(st *state.State) { bytes = st.Footprint() })
 	return bytes
 }
 
-// size is about how many bytes a snapshot takes.
+// size returns the approximate size of a snapshot in bytes. It is the footprint
+// plus the amount by which the last snapshot exceeded its footprint.
 func (s *Space) size() int64 { return s.footprint() + s.unmeasured.Load() }
 
 // correctEstimate records by how much a written snapshot has exceeded the
-// footprint of its state, so that size includes that.
+// estimate from footprint. The size method adds this difference to later
+// estimates.
 func (s *Space) correctEstimate(footprint, written int64) {
 	s.unmeasured.Store(max(written-footprint, 0))
 }
 
-// volume is a member's disk. Its capacity is what the member has or can have of
-// it: what other programs take does not count.
+// volume describes a member's disk. Its capacity is the space that the member
+// already uses plus the free space, so it excludes the space that other
+// programs use.
 type volume struct {
 	raftstore.Usage
 	capacity int64
 }
 
-// reserve is kept free for deletes, leases, and writes that are under way.
+// reserve returns how much space is kept free for deletes, for leases, and for
+// writes that are already in progress.
 func (v volume) reserve() int64 { return min(v.capacity/16, maxReserve) }
 
-// limit is the largest state of which two snapshots fit, with the reserve and
-// twice as much for the log.
+// limit returns the size of the largest state that the volume can hold. There
+// must be room for two snapshots of the state, for the reserve, and for a log
+// of twice the reserve.
 func (v volume) limit() int64 { return (v.capacity - 3*v.reserve()) / 2 }
 
-// fits reports whether a snapshot can be written now. The margin is small for a
-// small state, whose snapshot is the only way out of a volume full of log.
+// fits reports whether a snapshot of the given size can be written now. The
+// safety margin is small for a small state, because taking a snapshot is the
+// only way to free a volume that is full of log.
 func (v volume) fits(size int64) bool { return v.Free >= size+min(size, v.reserve())/8 }
 
-// trailing is how much of the log may stay after a snapshot.
+// trailing returns how many bytes of log may be kept after a snapshot of the
+// given size.
 func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.reserve(), 0) / 4 }
 
-// measureVolume measures the disk. It removes the log's spare files once space
-// is scarce, and the older snapshot once the member takes half of its capacity.
-// It is false if the free space is unknown. The caller holds measuring.
+// measureVolume measures the disk, and returns false if its free space is
+// unknown. The caller must hold s.measuring.
+//
+// It also frees space when needed. It deletes the log's spare files once space
+// is scarce, and deletes the older snapshot once the member uses more than half
+// of the volume's capacity.
 func (s *Space) measureVolume(size int64) (volume, bool) {
 	s.node.store.MakeRoom(size + scarceBytes)
 	u, ok := s.node.store.Usage()
@@ -250,16 +281,18 @@ func (s *Space) measureVolume(size int64) (volume, bool) {
 		return volume{}, false
 	}
 	s.free.Store(u.Free)
-	// While compaction removes files, the sizes are from different moments and
-	// do not add up. So the last capacity stays.
+	// The capacity is not updated while a snapshot is being written. Compaction
+	// deletes files during that time, so the sizes are from different moments
+	// and their sum would be wrong.
 	if !s.writing || s.capacity == 0 {
 		s.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
 	}
 	return volume{u, s.capacity}, true
 }
 
-// measure renews the member's own budget, and asks for a snapshot when the
-// log has taken half of the room that it has.
+// measure measures the disk and the memory, and updates this member's own
+// budget. It also requests a snapshot once the log has used up half of the room
+// that is available to it.
 func (s *Space) measure() (v volume, known bool) {
 	s.measuring.lock()
 	defer s.measuring.unlock()
@@ -299,8 +332,9 @@ func (s *Space) measure() (v volume, known bool) {
 	return v, known
 }
 
-// budget returns what this member and the voters can take now. The budget that
-// the leader has sent counts only if relayed.
+// budget returns how much more data this member and the voters can store now.
+// The result includes the combined budget that the leader has sent only if
+// relayed is true.
 func (s *Space) budget(relayed bool) budget {
 	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
@@ -320,7 +354,8 @@ func (s *Space) budget(relayed bool) budget {
 	return b
 }
 
-// monitor measures the disk, and on the leader polls the other members.
+// monitor measures the disk periodically until the member stops. On the leader,
+// it also polls the other members for their budgets.
 func (s *Space) monitor() {
 	var polled time.Time
 	life := s.node.life
@@ -333,9 +368,10 @@ func (s *Space) monitor() {
 			polled = time.Now()
 			s.poll()
 		}
-		// The loop keeps its busy pace while a compaction is expected. After
-		// that, or after the log has grown, it runs once more, to pass on the
-		// budgets that this round collects.
+		// While a compaction is expected, the loop runs every spaceBusyEvery.
+		// After the compaction, or after the log has grown, it runs one more
+		// time at that pace, so that the budgets that this iteration collects
+		// are passed on to the other members.
 		if grew || b.soon > b.room {
 			grew = b.soon > b.room
 			wait.Sleep(life.ctx, spaceBusyEvery)
@@ -344,14 +380,15 @@ func (s *Space) monitor() {
 		select {
 		case <-s.node.store.Appends():
 			grew = wait.Sleep(life.ctx, spaceBusyEvery)
-		case <-time.After(wait.UntilTick(time.Second)): // other programs may fill the disk
+		case <-time.After(wait.UntilTick(time.Second)): // other programs may fill the disk at any time
 		case <-life.done():
 		}
 	}
 }
 
-// Usage returns the size of the state, its limit, and the free bytes of this
-// member's disk. The last two are -1 if there is no limit, or it is unknown.
+// Usage returns the size of the state, the limit on that size, and the free
+// space on this member's disk, all in bytes. The limit is -1 if there is none,
+// and free is -1 if it is unknown.
 func (s *Space) Usage() (size, limit, free int64) {
 	limit = s.budget(true).limit
 	if limit == unlimited {
@@ -360,8 +397,10 @@ func (s *Space) Usage() (size, limit, free int64) {
 	return s.size(), limit, s.free.Load()
 }
 
-// Warning says why writes that grow the tree are refused or soon will be, or that
-// MaxDataBytes lets it outgrow the memory. It is empty while there is enough space.
+// Warning returns a message for operators if space is short, and "" otherwise.
+// The message explains why writes that grow the tree are being rejected or soon
+// will be, or warns that Config.MaxDataBytes allows the tree to outgrow the
+// memory.
 func (s *Space) Warning() string {
 	s.mu.Lock()
 	advised := s.advised

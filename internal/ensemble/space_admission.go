@@ -11,59 +11,81 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// The proposer checks each write against the budget (see space.go) just before
-// it packs the write. Unless space is ample, it first waits until the member's
-// earlier batches are applied. So a refusal keeps its place in the order of the answers.
+// This file rejects writes for which there is no space. The proposer checks
+// each write against the budget (see space.go) just before it packs the write
+// into a batch.
+//
+// Unless space is ample, the proposer first waits until the member's earlier
+// batches have been applied. A rejected write therefore gets its error only
+// after the earlier writes have got their results.
 
 const (
-	// ampleBytes is more than a batch adds to the state and the log, parents
-	// included. With so much left the proposer does not look at the requests.
-	// Where values are large, it takes room for ampleValues of them.
+	// ampleBytes is the free space from which the proposer skips checking
+	// individual requests. It is more than one batch can add to the state and
+	// the log, including parent znodes that the batch creates. If
+	// Config.MaxValueSize is large, there must also be room for ampleValues
+	// values of that size.
 	ampleBytes  = 32 << 20
 	ampleValues = 2 * (1 + maxWriters)
 
-	// smallWrite is the largest request that may still pass when space is
-	// short. It is enough for a lock's znode, or the renewal of a record.
+	// smallWrite is the size of the largest request that may still be admitted
+	// when space is short. It is enough to create a lock's znode, or to renew a
+	// record.
 	smallWrite = 1 << 10
 
-	// Over the limit, small ephemerals are admitted while they add little to it,
-	// or while there are few: fewEphemerals, and as many as fit into that margin. The
-	// latter keeps locks and workers going where the limit has dropped far below the size.
+	// When the tree is over its size limit, a small ephemeral znode can still
+	// be created in two cases:
+	//
+	//   - The tree exceeds the limit by no more than a margin, which is at most
+	//     maxLeaseMargin.
+	//   - The tree has few ephemerals: fewer than fewEphemerals plus the number
+	//     of small writes that fit into the margin. This keeps locks and
+	//     workers running if the limit has dropped far below the tree's size.
 	maxLeaseMargin = 16 << 20
 	fewEphemerals  = 1000
 
-	// maxWriters is for how many members a write leaves room. Each of them may
-	// admit one against the same budget at the same time.
+	// maxWriters is the number of members that are assumed to write at the same
+	// time. Each member admits writes against its own copy of the budget, so a
+	// write is admitted only if there is room in the log for up to this many
+	// writes of its size.
 	maxWriters = 3
 
 	// maxSpaceWait is how long writes wait for compaction to make room.
 	maxSpaceWait = 5 * time.Second
 )
 
-// allowance is a budget that writes are charged to, one after the other.
+// allowance is a working copy of the budget, from which the cost of each
+// admitted write is deducted in turn.
 type allowance struct {
 	budget
-	size    int64 // of the state
+	size    int64 // the size of the state, including the admitted writes
 	unknown bool  // the member has just started, so budget and size may be wrong
 }
 
-// ample reports whether any batch fits, after those in flight with so many bytes.
+// ample reports whether there is room for any possible batch, in addition to
+// the batches in flight, which have inflight bytes in total.
 func (a *allowance) ample(maxValue, inflight int) bool {
 	need := max(ampleBytes, ampleValues*int64(maxValue)) + int64(inflight)*(ampleBytes/state.MaxBatchBytes)
 	return !a.unknown && min(a.limit, a.room)-a.size >= need
 }
 
-// charge admits a request, or returns why not. If wait is true the request may
-// fit once a compaction is done, or the budget is known; with a nil error it may
-// also go at once.
+// charge decides whether there is space for one request. It deducts the cost of
+// a request that fits, and returns an error that explains why any other request
+// does not.
+//
+// If wait is true, the caller should wait and try again, because the request
+// may fit once a compaction has finished or the budget is known. If wait is
+// true and err is nil, the caller may also send the request without waiting.
 func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
-	q, _ := state.ReadRequest(raw) // the state refuses what cannot be read
+	q, _ := state.ReadRequest(raw) // the state machine will reject a malformed request
 	g, bytes := st.GrowthOf(&q), int64(len(raw))
 	if a.unknown && g.Stores {
 		return true, nil
 	}
 	small := bytes <= smallWrite
-	// A BackupGate has judged the whole backup, so its parts need only room on the disk.
+	// The parts of a backup are exempt from the size limit, because a
+	// BackupGate has already checked the backup as a whole. They only need room
+	// on the disk.
 	if after := a.size + g.Bytes; g.Bytes > 0 && after > a.limit && q.Kind != state.ReqPart {
 		margin := min(a.limit/32, maxLeaseMargin)
 		few := after <= a.limit+margin || int64(st.Size().Ephemerals) < fewEphemerals+margin/smallWrite
@@ -82,20 +104,23 @@ func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 	return wait, nil
 }
 
-// admission is the proposer's gate. It runs on the proposer's goroutine.
+// admission implements proposer.Gate by checking writes against the space
+// budget. Its methods run on the proposer's goroutine.
 type admission struct {
 	node  *node
 	space *Space
 	stats *Counters
 
 	left    allowance // as of the last call of Ample
-	stalled time.Time // since when writes wait for space; zero if they do not
+	stalled time.Time // when writes began to wait for space; zero if they are not waiting
 	warned  logging.Limit
 }
 
 // Ample implements proposer.Gate.
 func (g *admission) Ample(inflight int) bool {
-	unknown := !g.space.knowsEnough() // this is read first, so that the budget and the size are at least as new
+	// knowsEnough is called first, so that the budget and the size are at least
+	// as recent as its result.
+	unknown := !g.space.knowsEnough()
 	g.left = allowance{g.space.budget(true), g.space.size(), unknown}
 	if !g.left.ample(g.node.cfg.MaxValueSize, inflight) {
 		return false
@@ -104,8 +129,9 @@ func (g *admission) Ample(inflight int) bool {
 	return true
 }
 
-// Admit implements proposer.Gate. If a compaction will make room, it waits for a
-// new budget.
+// Admit implements proposer.Gate. If the first call does not fit now but will
+// fit after a compaction, Admit waits for an updated budget, and then returns 0
+// and nil so that the proposer asks again.
 func (g *admission) Admit(calls []*Call) (n int, err error) {
 	a, timeout := g.left, maxSpaceWait
 	if !g.stalled.IsZero() {

@@ -11,29 +11,39 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// A budget's limit holds for such znodes as the tree has now. A backup may have others,
-// so the budget also has limits that do not depend on the tree (D81).
+// This file checks whether a backup fits before it is restored (D81).
+//
+// A budget's ordinary size limit cannot be used for that. It is derived from
+// the ratio of size to memory of the znodes that the tree has now, and the
+// znodes in a backup may have a different ratio. A budget therefore also has
+// backupLimits, which do not depend on the current tree.
 
-// These index backupLimits. Their order is that of the message.
+// These constants are the indexes into backupLimits. The limits are encoded in
+// this order in the messages between members.
 const (
-	treeSize        = iota // from MaxDataBytes and the disk
-	treeMemory             // the tree's share of the memory
-	bothTrees              // the memory for the present tree and the backup, under a hard limit
-	bothTreesAndLog        // the same on a member that has the backup's parts in its log, in memory
+	treeSize        = iota // the maximum size of the tree, from MaxDataBytes and the disk
+	treeMemory             // the memory that the tree may use
+	bothTrees              // the memory for the current tree and the backup together, under a hard limit
+	bothTreesAndLog        // like bothTrees, for a member whose log, with the backup's parts, is in memory
 	backupLimitKinds
 )
 
 const (
-	// A full tree is above its limit by the batches that were in flight, and by the
-	// ephemerals of the margin. So its backup may be too: by this share, up to maxOvershoot.
+	// A backup may exceed a limit by the limit divided by overshootShare, and
+	// at most by maxOvershoot. This tolerance lets a backup of a full tree be
+	// restored. A full tree is slightly over its limit, because of the batches
+	// that were in flight and the small ephemerals that are admitted beyond the
+	// limit.
 	overshootShare = 8
 	maxOvershoot   = 2 * maxLeaseMargin
 
-	// smallBackup takes no more memory than a burst of writes, so it fits beside any tree.
+	// smallBackup is the memory up to which a backup is assumed to fit next to
+	// any tree, because it needs no more memory than a burst of writes does.
 	smallBackup = 16 << 20
 )
 
-// backupLimit is a number of bytes, and what sets it. The zero value is no limit.
+// backupLimit is a limit in bytes, with a description of what sets the limit.
+// The zero value means no limit.
 type backupLimit struct {
 	bytes int64
 	why   string
@@ -41,8 +51,10 @@ type backupLimit struct {
 
 func (l backupLimit) below(bytes int64) bool { return l.bytes > 0 && l.bytes < bytes }
 
-// refuses reports whether a backup is too large to replace the present tree. That may be
-// far above a limit which was lowered, and a restore that does not grow it must still work.
+// refuses reports whether a backup is too large to replace the current tree,
+// given the sizes of both. A backup that is no larger than the current tree is
+// always accepted. The tree may be far above a limit that was lowered, and a
+// restore that does not grow the tree must still work then.
 func (l backupLimit) refuses(backup, present int64) bool {
 	backup -= min(l.bytes/overshootShare, maxOvershoot)
 	return l.below(backup) && present < backup
@@ -51,22 +63,24 @@ func (l backupLimit) refuses(backup, present int64) bool {
 // backupLimits has one limit of each kind.
 type backupLimits [backupLimitKinds]backupLimit
 
-// lower lets the smaller limit of that kind count.
+// lower replaces the limit of the given kind with to, if to is stricter.
 func (l *backupLimits) lower(kind int, to backupLimit) {
 	if l[kind].bytes == 0 || to.below(l[kind].bytes) {
 		l[kind] = to
 	}
 }
 
-// BackupGate judges one backup. It implements backup.Limits.
+// BackupGate checks whether there is enough disk space and memory to restore
+// one backup. It implements backup.Limits.
 type BackupGate struct {
 	space *Space
 	own   backupLimits
-	all   backupLimits // of this member and the voters
+	all   backupLimits // the strictest limits among this member and the voters
 }
 
-// BackupGate returns the gate for a restore. Like a write, it waits a little if the member
-// has just started, and does not know the voters' limits yet.
+// BackupGate returns a gate that checks a backup against the current limits. If
+// the member has just started and does not know the voters' limits yet,
+// BackupGate first waits for them for up to maxSpaceWait, as a write does.
 func (s *Space) BackupGate(ctx context.Context) *BackupGate {
 	select {
 	case <-s.learned:
@@ -77,10 +91,11 @@ func (s *Space) BackupGate(ctx context.Context) *BackupGate {
 	return &BackupGate{s, s.ownBudget().backup, s.budget(true).backup}
 }
 
-// OpenGate returns a gate that refuses no backup.
+// OpenGate returns a gate that accepts every backup.
 func (s *Space) OpenGate() *BackupGate { return &BackupGate{space: s} }
 
-// Tree returns ErrNoSpace unless znodes of that cost can replace the tree.
+// Tree returns ErrNoSpace if a backup whose znodes have the cost c is too large
+// to replace the current tree.
 func (g *BackupGate) Tree(c state.Cost) error {
 	const advice = "raise that limit, or restore a subtree with zkctl restore"
 	present := g.present()
@@ -90,7 +105,9 @@ func (g *BackupGate) Tree(c state.Cost) error {
 	if l := g.all[treeMemory]; l.refuses(c.Memory, present.Memory) {
 		return noSpace("in memory they exceed the tree's limit of %d, set by %s: "+advice, l.bytes, l.why)
 	}
-	return g.besideTree(&g.all, max(peakMemory(c), c.Size), c.Size) // a member has first the parts, then the znodes
+	// During a restore, a member first holds the encoded parts of the backup,
+	// and then the decoded znodes, so it needs the larger of the two amounts.
+	return g.besideTree(&g.all, max(peakMemory(c), c.Size), c.Size)
 }
 
 func (g *BackupGate) present() (c state.Cost) {
@@ -98,11 +115,15 @@ func (g *BackupGate) present() (c state.Cost) {
 	return c
 }
 
-// peakMemory counts a third more for what znodes take beyond their size. The state's
-// estimate of that is low, and the collector falls behind among many small objects.
+// peakMemory estimates the most memory that a tree with the cost c can take. It
+// adds a third to the overhead, meaning the memory that the znodes take beyond
+// their size. The state underestimates that overhead, and the garbage collector
+// falls behind when there are many small objects.
 func peakMemory(c state.Cost) int64 { return c.Memory + max(c.Memory-c.Size, 0)/3 }
 
-// Text returns ErrNoSpace unless this member can spare so much memory to read a backup.
+// Text returns ErrNoSpace if this member cannot spare the given amount of
+// memory next to its current tree. It is called with the memory that is needed
+// to convert a zkctl backup into a state.
 func (g *BackupGate) Text(memory int64) error { return g.besideTree(&g.own, memory, 0) }
 
 func (g *BackupGate) besideTree(limits *backupLimits, memory, logged int64) error {
@@ -125,7 +146,9 @@ func noSpace(format string, args ...any) error {
 	return &zkerr.Error{Code: state.ErrNoSpace, Err: fmt.Errorf(format, args...)}
 }
 
-// Refuse counts a refusal by Tree or Text, and returns the error for a backup of so many bytes.
+// Refuse returns the error for a restore that Tree or Text has rejected with
+// why, and counts the rejection in the metrics. bytes is the size that the
+// znodes take in the backup.
 func (g *BackupGate) Refuse(bytes int64, why error) error {
 	g.space.stats.NoSpace.Add(1)
 	g.space.stats.Failures.Add(1)

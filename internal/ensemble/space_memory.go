@@ -10,35 +10,44 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// A member's memory has to hold the tree twice while it installs a snapshot, and
-// three times if the snapshot is in memory too (D81). The limit that follows goes
-// into the budget of space.go as a size, like that of a disk.
+// This file derives a limit on the tree's size from the member's memory (D81).
+// While a member installs a snapshot, its memory has to hold two copies of the
+// tree, or three if the snapshot itself is stored in memory. The resulting
+// limit is converted from memory to snapshot size, so that it fits into the
+// same budget as the disk's limit (see space.go).
 
 const (
-	// memoryReserve is for the runtime, the feed, the log's cache and queued writes.
+	// memoryReserve is the memory that is set aside for the Go runtime, the
+	// feed, the log's cache and queued writes.
 	memoryReserve = 100 << 20
 
-	// machineReserve is what the kernel and a process with an empty tree take under steady
-	// writes. Unlike memoryReserve, it has nothing to spare.
+	// machineReserve replaces memoryReserve if the only limit is the machine's
+	// memory. It is what the kernel and a process with an empty tree use under
+	// steady writes. Unlike memoryReserve, it includes no safety margin.
 	machineReserve = 70 << 20
 
-	// minTreeMemory is what a tree may always take. GOMEMLIMIT may be far below
-	// what the process can have, and a tree this small endangers hardly any.
+	// minTreeMemory is the memory that the tree may always use, however low the
+	// memory limit is. GOMEMLIMIT may be far below the memory that is really
+	// available, and a tree this small puts hardly any process at risk.
 	minTreeMemory = 32 << 20
 
-	// restoreLoan is how much of memoryReserve a restore may use, so that two trees fit
-	// which have overshot their limit.
+	// restoreLoan is the part of memoryReserve that a restore may use. It lets
+	// the current tree and the backup fit into memory together even if both are
+	// slightly over the limit.
 	restoreLoan = 20 << 20
 
-	// neutralBytes count as both size and memory of every tree. So the few znodes
-	// of a new tree do not decide its limit.
+	// neutralBytes is added to both the size and the memory of the tree when
+	// their ratio is computed. Without it, the few znodes of a new tree would
+	// determine the ratio, and with it the limit.
 	neutralBytes = 1 << 20
 
-	// memoryEvery is how often the limit is read. A container can be resized while it runs.
+	// memoryEvery is how often the memory limit is read again, because a
+	// container can be resized while it runs.
 	memoryEvery = 5 * time.Second
 )
 
-// memoryBudget returns what the member's memory allows. The caller holds measuring.
+// memoryBudget returns the budget that follows from this member's memory limit.
+// The caller must hold s.measuring.
 func (s *Space) memoryBudget() budget {
 	if time.Since(s.memoryRead) >= memoryEvery {
 		s.memory, s.memoryRead = s.node.cfg.Memory(), time.Now()
@@ -53,12 +62,16 @@ func (s *Space) memoryBudget() budget {
 	}
 	room := (s.memory.Bytes - memoryReserve) / copies
 	if s.memory.Kind == hostmemory.Machine {
-		// Nobody has chosen this limit, so it refuses only a tree that cannot live with its own garbage.
+		// The limit is the machine's memory, which no operator has chosen as a
+		// limit. No room is therefore kept for a second copy of the tree, and
+		// the tree only has to fit together with the garbage that its writes
+		// produce.
 		room = s.memory.Live(s.memory.Bytes - machineReserve)
 	}
 	room = max(room, minTreeMemory)
-	// The limit is the size at which a tree of such znodes as this one has fills the room.
-	// Both figures must be of one state, because a replay changes the tree quickly.
+	// The memory in room is converted to a size limit by the current tree's
+	// ratio of size to memory. Both figures are read under one lock, because
+	// the tree changes quickly while the log is being replayed.
 	var size, memory int64
 	s.node.machine.Read(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
 	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)
@@ -69,7 +82,9 @@ func (s *Space) memoryBudget() budget {
 		live := max(hard.Live(max(hard.Bytes-memoryReserve, copies*minTreeMemory)), room)
 		b.backup[both] = backupLimit{live + hard.Live(restoreLoan), s.describe(hard)}
 	}
-	// With a large heap of its own, the host is killed before the tree is at warnPercent.
+	// Without GOMEMLIMIT, a host program with a large heap of its own would be
+	// killed before the tree reaches warnPercent of its limit. This warning
+	// therefore comes earlier, at half of the limit.
 	if s.memory.Garbage > 0 && memory >= room/2 {
 		s.goLimitAdvice.Do(func() {
 			s.node.log.Warn("the tree takes half of what the memory allows: set GOMEMLIMIT, "+

@@ -14,20 +14,24 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Members exchange the budgets of space.go in one call, kindSpace. The leader
-// makes it regularly, and every other member once, when it has started.
+// Members exchange their space budgets (see space.go) with the kindSpace call.
+// The leader makes this call to every other member periodically. Each other
+// member makes it once, to the leader, after it has started.
 
 const (
-	// exchangeTimeout bounds that call.
+	// exchangeTimeout is the timeout of one kindSpace call.
 	exchangeTimeout = time.Second
 
-	// maxVoterWait is how long a leader that has just started holds up writes for
-	// a voter that does not answer.
+	// maxVoterWait is how long a leader that has just started delays writes
+	// while it waits for the budget of a voter that does not respond.
 	maxVoterWait = 200 * time.Millisecond
 )
 
-// learn finds out the tree's size and limit. A member that has just started knows
-// neither: it has applied only its snapshot, and has heard no other's budget.
+// learn waits until this member has caught up, and then fetches the voters'
+// budgets. A member that has just started needs both steps before it can check
+// writes. It does not know the tree's current size, because it has applied only
+// its snapshot, and it does not know the size limit, because it has not
+// received another member's budget.
 func (s *Space) learn() {
 	defer wait.Signal(s.changed)
 	defer close(s.learned)
@@ -48,8 +52,10 @@ func (s *Space) learn() {
 	}
 }
 
-// knowsEnough reports whether writes can be checked. An empty tree is not at its
-// limit, so a new ensemble need not wait for learn.
+// knowsEnough reports whether this member knows enough about the tree's size
+// and limit to check writes. This is normally true once learn has returned. It
+// is true earlier if the tree is empty, because an empty tree cannot be at its
+// limit, so the first writes of a new ensemble do not have to wait.
 func (s *Space) knowsEnough() bool {
 	select {
 	case <-s.learned:
@@ -63,8 +69,9 @@ func (s *Space) knowsEnough() bool {
 	return s.beganEmpty.Load()
 }
 
-// askLeader tells the leader this member's budget, and notes the voters'. If that
-// fails, the leader's next poll does both.
+// askLeader sends this member's budget to the leader, and records the voters'
+// combined budget from the response. A failure is ignored, because the leader's
+// next poll exchanges the same information.
 func (s *Space) askLeader() {
 	leader := s.node.leader()
 	if leader == "" || leader == s.node.cfg.ID {
@@ -75,9 +82,13 @@ func (s *Space) askLeader() {
 	}
 }
 
-// poll sends the voters' budget to every other member, and notes those of
-// the voters as they answer. An observer that runs out of space stops alone. It
-// returns a channel for each voter, which is closed when its call has ended.
+// poll sends the voters' combined budget to every other member in the
+// background, and records the voters' own budgets from their responses. It
+// returns one channel for each other voter, which is closed when the call to
+// that voter has ended.
+//
+// The budgets of observers are ignored, so an observer that runs out of space
+// stops without restricting the other members.
 func (s *Space) poll() (answered []chan struct{}) {
 	others, voters := s.peers.others(), s.node.voters()
 	s.keepVoters(voters)
@@ -100,9 +111,10 @@ func (s *Space) poll() (answered []chan struct{}) {
 	return answered
 }
 
-// keepVoters forgets the budgets of the members that have no vote. A new leader
-// also takes over the limit that the last one has sent, because the voter with
-// that limit may be restarting.
+// keepVoters forgets the budgets of members that are not voters. On a new
+// leader, it also keeps the size limit that the previous leader has sent, as
+// the limit of the voter that it came from. That voter may be restarting, and
+// so be unable to report its limit itself.
 func (s *Space) keepVoters(voters []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,7 +144,8 @@ func (s *Space) pollMember(id string, request []byte) {
 	}
 }
 
-// noteVoter is how the leader takes the budget of a member, if that has a vote.
+// noteVoter records, on the leader, the budget that a member has reported. It
+// ignores members that are not voters.
 func (s *Space) noteVoter(id string, held heldBudget) {
 	if !s.node.isVoter(id) {
 		return
@@ -145,7 +158,8 @@ func (s *Space) noteVoter(id string, held heldBudget) {
 	wait.Signal(s.changed)
 }
 
-// noteLeader takes the budget of all voters.
+// noteLeader records the voters' combined budget, which the leader has sent. It
+// replaces all budgets that were recorded for other members.
 func (s *Space) noteLeader(held heldBudget) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,8 +178,9 @@ func (s *Space) exchange(id string, request []byte) (heldBudget, error) {
 	return s.holdBudget(&r)
 }
 
-// handleExchange notes another member's budget. The leader answers with that of
-// all voters, and every other member with its own.
+// handleExchange responds to a kindSpace call, and records the budget in the
+// request. The leader responds with the voters' combined budget, and any other
+// member responds with its own budget.
 func (s *Space) handleExchange(ctx context.Context, from string, fromTheLeader bool, r *codec.Reader) []byte {
 	held, err := s.holdBudget(r)
 	switch {
@@ -174,8 +189,9 @@ func (s *Space) handleExchange(ctx context.Context, from string, fromTheLeader b
 	case fromTheLeader:
 		s.noteLeader(held)
 	case s.node.leading() && held.limiter == from:
-		// Only a member's own budget counts. A deposed leader's poll may carry
-		// another member's limit.
+		// The leader records the budget only if the limit in it is the caller's
+		// own. A deposed leader that is still polling may send the limit of
+		// another member.
 		s.noteVoter(from, held)
 		select {
 		case <-s.learned:
@@ -186,7 +202,8 @@ func (s *Space) handleExchange(ctx context.Context, from string, fromTheLeader b
 	return response(nil, s.encode(s.ownBudget()))
 }
 
-// ownBudget returns what this member alone can take now.
+// ownBudget returns how much more data this member can store now, without
+// regard to the other members.
 func (s *Space) ownBudget() budget {
 	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
@@ -199,14 +216,15 @@ func (s *Space) encode(b budget) []byte {
 	return appendBudget(nil, b, last)
 }
 
-// holdBudget reads another member's budget. Whatever this member's log has
-// beyond that member's will be charged to it.
+// holdBudget decodes another member's budget, and notes the position in this
+// member's log at which the budget was valid. Entries after that position will
+// be charged to the budget, because the other member has yet to store them.
 func (s *Space) holdBudget(r *codec.Reader) (heldBudget, error) {
 	b, index, err := readBudget(r)
 	if err != nil {
 		return heldBudget{}, fmt.Errorf("%w: %w", state.ErrMarshalling, err)
 	}
-	if b.backup == (backupLimits{}) { // an earlier release has only one limit
+	if b.backup == (backupLimits{}) { // an earlier release sends only the size limit, which then applies to backups
 		b.backup[treeSize] = backupLimit{b.limit, b.why}
 	}
 	return heldBudget{b, s.node.store.AppendedAt(index), time.Now()}, nil

@@ -17,13 +17,16 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// transport is how raft reaches the others. It adjusts what raft sends.
+// transport is the raft.Transport through which raft sends messages to the
+// other members. It wraps raftnet's transport, and adjusts raft's outgoing
+// requests, for example by adding entries to a request, delaying it or retrying
+// it.
 type transport struct {
 	raftnet.RaftTransport
 	node   *node
 	health *health
 	stats  *Counters
-	slots  chan struct{} // holds a token for each snapshot that has a slot
+	slots  chan struct{} // a semaphore that limits how many observers receive a snapshot at a time
 }
 
 func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transport {
@@ -34,9 +37,9 @@ func newTransport(n *node, net *raftnet.Net, h *health, stats *Counters) *transp
 
 var _ raft.WithPreVote = (*transport)(nil) // without this interface, raft would silently skip pre-votes
 
-// AppendEntries sends entries to a member. It may send more or fewer than raft
-// has asked for. It then changes args.Entries, from which raft reads what was
-// sent.
+// AppendEntries sends log entries to a member. It may send more or fewer
+// entries than raft has asked for. In that case it updates args.Entries,
+// because raft reads that field after the call to learn what was sent.
 func (t *transport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -44,9 +47,9 @@ func (t *transport) AppendEntries(
 	if heartbeat {
 		t.AwaitHeartbeat(id)
 	}
-	// A deposed leader's raft goes on sending for as long as it waits for the
-	// disk. Its requests are dropped, because a member that hears a leader
-	// votes for no one else.
+	// On a deposed leader, raft keeps sending requests for as long as it is
+	// waiting for the disk. These requests are dropped, because a member that
+	// hears from a leader does not vote for anyone else.
 	if !t.node.leadsIn(args.Term) {
 		return errNotLeader
 	}
@@ -59,7 +62,9 @@ func (t *transport) AppendEntries(
 	began := time.Now()
 	err := t.RaftTransport.AppendEntries(id, addr, args, resp)
 	for failures := 0; t.repeats(string(id), args, &failures, err); {
-		entries, _ := t.appendLimits(string(id)) // a link that keeps breaking may never carry more
+		// The retry is cut down to the normal limit, because a link that keeps
+		// breaking may never deliver a larger request.
+		entries, _ := t.appendLimits(string(id))
 		args.Entries = args.Entries[:min(len(args.Entries), entries)]
 		err = t.RaftTransport.AppendEntries(id, addr, args, resp)
 	}
@@ -67,13 +72,19 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-// quickRepeats is how often a request with the end of the log is repeated, which takes
-// about a commitTimeout. Without new entries, raft would wait that long for its next attempt.
+// quickRepeats is how many times a failed AppendEntries is retried if it
+// reaches the end of the log. Together, the retries take about one
+// commitTimeout, which is how long raft itself would wait before its next
+// attempt unless new entries arrive.
 const quickRepeats = 8
 
-// repeats reports whether to send a failed request again. There is no limit if its
-// connection broke, or its receiver's disk is stalled. Raft would back off further after
-// each such failure, and so leave that member idle for up to 10 s once the fault is over.
+// repeats reports whether a failed AppendEntries should be sent again, and
+// waits for the pause before the retry, if there is one.
+//
+// A request is retried without limit if its connection broke, or if the
+// receiver's disk is stalled. If raft saw these failures, it would lengthen its
+// backoff after each one, and so leave the member without entries for up to
+// 10 s after the fault is over. For other failures, see quickRepeats.
 func (t *transport) repeats(id string, args *raft.AppendEntriesRequest, failures *int, err error) bool {
 	switch {
 	case err == nil || !t.node.leads(id, args.Term):
@@ -95,9 +106,11 @@ func (t *transport) repeats(id string, args *raft.AppendEntriesRequest, failures
 // many instances are joining.
 const joinBatchDelay = 100 * time.Millisecond
 
-// batchDuringJoins delays entries for an observer that is up to date, while many
-// instances are joining. Raft adds one member at a time, and each takes several
-// entries. Sent one by one, n joins would cost the leader a multiple of n² requests.
+// batchDuringJoins delays a request to an up-to-date observer while many
+// instances are joining, so that more entries are sent in one request. Raft
+// adds one member at a time, and each join takes several entries. If every
+// entry were sent separately to every member, n joins would cost the leader on
+// the order of n² requests.
 func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest) {
 	n, l := t.node, t.node.leadership.Load()
 	if l == nil || !l.joins.long() || len(args.Entries) == 0 {
@@ -106,17 +119,22 @@ func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest)
 	if n.isVoter(id) || args.PrevLogEntry+maxLag < n.raft.LastIndex() || !wait.Sleep(l.ctx, joinBatchDelay) {
 		return
 	}
-	// In a later term the commit index may be another leader's.
+	// The commit index is refreshed after the delay, but only within the
+	// request's term. In a later term, the commit index may come from another
+	// leader.
 	if commit := n.raft.CommitIndex(); n.store.Term() == args.Term {
 		args.LeaderCommitIndex = commit
 	}
 }
 
-// addEntries makes a request carry the whole of a round, once that has begun,
-// and nothing of the next. A round is a group of entries that the leader
-// commits together: see raftstore.Rounds. It also fills up the request of a
-// member that is far behind: that lacks thousands of entries, and most of them
-// are small.
+// addEntries adjusts the entries of a request to match the leader's rounds. A
+// round is a group of entries that the leader flushes and replicates together
+// (see raftstore.Rounds). addEntries waits until the round of the request's
+// first entry has begun, and then makes the request carry all of that round and
+// nothing of a round that has not begun.
+//
+// It also adds entries to the request for a member that is far behind. Such a
+// member lacks thousands of entries, most of which are small.
 func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 	if len(args.Entries) == 0 {
 		return
@@ -124,7 +142,9 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 	released := t.node.store.Rounds.Await(args.PrevLogEntry + 1)
 	args.Entries = args.Entries[:min(uint64(len(args.Entries)), released-args.PrevLogEntry)]
 	next := args.PrevLogEntry + uint64(len(args.Entries)) + 1
-	last, _ := t.node.store.LastIndex() // raft updates its own last index only after a round has begun
+	// The last index is read from the store, because raft updates its own copy
+	// only after a round has begun.
+	last, _ := t.node.store.LastIndex()
 	last = min(last, released)
 	if next > last {
 		return
@@ -136,7 +156,8 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 			return
 		}
 		l := new(raft.Log)
-		// In a newer term the entry may be another leader's.
+		// If the term has changed, the entry may have been written by another
+		// leader, and must not be sent.
 		if t.node.store.GetLog(next, l) != nil || t.node.store.Term() != args.Term {
 			return
 		}
@@ -146,17 +167,23 @@ func (t *transport) addEntries(id string, args *raft.AppendEntriesRequest) {
 }
 
 const (
-	// maxAppendSmall is how many small entries a member with a fast disk gets at once, on any link.
+	// maxAppendSmall is how many small entries one request may carry to a
+	// member with a fast disk, however slow the link is. See also linkCarries.
 	maxAppendSmall = 8 * maxAppendEntries
 
-	// bulkWrite is the duration of a write from which a disk may not keep up
-	// with only maxAppendSmall entries in each.
+	// bulkWrite is the write latency from which a member's disk counts as slow.
+	// Such a disk may not keep up if each write has only maxAppendSmall
+	// entries.
 	bulkWrite = 20 * time.Millisecond
 )
 
-// appendLimits returns how much a request to a member may carry on any link. A slow disk
-// pays for each write and not for each byte, so it gets its whole backlog.
-// Other members get less, because their backlog may be due to a low-bandwidth link.
+// appendLimits returns how many entries and bytes one request to a member may
+// carry, however slow the link is.
+//
+// A member with a slow disk gets its whole backlog in one request, up to the
+// protocol's limits, because such a disk takes its time per write rather than
+// per byte. Other members get less, because their backlog may be caused by a
+// low-bandwidth link.
 func (t *transport) appendLimits(id string) (entries, bytes int) {
 	stats := t.health.roster.get(id).lastAnswer()
 	if stats.write < bulkWrite {
@@ -165,9 +192,12 @@ func (t *transport) appendLimits(id string) (entries, bytes int) {
 	return int(cmp.Or(min(stats.maxEntries, raftnet.MaxEntries), oldMaxEntries)), raftnet.AppendTarget
 }
 
-// linkCarries returns up to how many bytes a request may have more entries than appendLimits says.
-// A distant member needs that, because it gets one request for each round trip. It is what a few
-// round trips carry at the pace of the last request, so it stays small on a low-bandwidth link.
+// linkCarries returns the size in bytes up to which a request may have more
+// entries than appendLimits allows. A distant member needs such larger
+// requests, because it receives only one request per round trip.
+//
+// The result is the amount that the link can carry in a few round trips, at the
+// speed of the last request. It therefore stays small on a low-bandwidth link.
 func (t *transport) linkCarries(id string) int {
 	net := t.health.peers.net
 	bytes, took := net.LastAppend(id)
@@ -175,10 +205,14 @@ func (t *transport) linkCarries(id string) int {
 	return int(int64(bytes) * int64(within) / int64(max(took, 1)))
 }
 
-// withholdConfig keeps an uncommitted configuration from members that have no
-// vote in it. A voter that had the entry of its own demotion would neither
-// campaign nor vote for a shorter log. If the leader died then, the others might
-// still need that vote (D45). No commit waits for these members.
+// withholdConfig cuts a request short before an uncommitted configuration
+// entry, if the receiver is not a voter in that configuration (D45). This
+// delays no commit, because such members do not count towards the quorum.
+//
+// The purpose is to keep a voter from learning of its own demotion too early. A
+// voter that has that entry neither campaigns nor votes for a candidate with a
+// shorter log. If the leader died at that point, the other voters might be
+// unable to elect a leader without that vote.
 func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	n := t.node
 	uncommitted := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration && l.Index > n.raft.CommitIndex() }
@@ -186,7 +220,9 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	if i < 0 || t.votesAfter(id, args.Entries[i]) {
 		return
 	}
-	if i == 0 { // nothing is left to send, and without a wait raft would call again at once
+	// Nothing is left to send. The request waits briefly for the commit,
+	// because raft would otherwise call again immediately.
+	if i == 0 {
 		ctx, cancel := context.WithTimeout(n.life.ctx, retryEvery)
 		defer cancel()
 		n.await(ctx, func(*state.State) bool { return !uncommitted(args.Entries[0]) })
@@ -197,9 +233,11 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	}
 }
 
-// votesAfter reports whether a member votes in the newest configuration, which is that of
-// entry or a later one. Raft sends the last entry of its log before it adopts its configuration.
+// votesAfter reports whether a member is a voter in the newest configuration,
+// which is the one in entry or a later one. If entry is the last entry of the
+// log, votesAfter also decodes the entry itself, because raft may send that
+// entry before it has adopted the configuration.
 func (t *transport) votesAfter(id string, entry *raft.Log) bool {
-	adopted := entry.Index < t.node.raft.LastIndex() // read first, or isVoter could be older
+	adopted := entry.Index < t.node.raft.LastIndex() // must be read before isVoter, which could otherwise be stale
 	return t.node.isVoter(id) && (adopted || slices.Contains(Servers(entry), state.Server{ID: id, Voter: true}))
 }

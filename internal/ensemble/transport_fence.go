@@ -8,9 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fencedTransport keeps the responses of later generations from raft, which would
-// adopt their terms. A peer may enter one after it has admitted the request.
-// It also asks for no vote while this member may not campaign.
+// fencedTransport wraps transport to keep this member's raft apart from later
+// generations, which begin when the quorum is recovered (D55). It turns a
+// response from a later generation into an error, because raft would otherwise
+// adopt the term in that response. Such a response is possible because a peer
+// may enter a new generation after it has admitted the request.
+//
+// fencedTransport also fails all requests for votes and pre-votes while this
+// member is not allowed to campaign.
 type fencedTransport struct{ *transport }
 
 func checkResponse(err error, asked, answered uint64) error {

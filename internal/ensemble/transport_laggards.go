@@ -10,22 +10,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// laggards are the members that a leader is bringing up to date. It keeps the log
-// that they still need. Otherwise a member on a slow link would find that log gone
-// after each snapshot, and need the next (D31). The zero value is ready to use.
+// laggards tracks the members that are behind, and that the leader is bringing
+// up to date. The leader keeps the log entries that these members still need.
+// Otherwise a member on a slow link could finish receiving a snapshot only to
+// find that the following entries have been compacted, and would need one
+// snapshot after another (D31). The zero value is ready to use.
 type laggards struct {
 	mu   sync.Mutex // guards byID
 	byID map[string]laggard
 }
 
 type laggard struct {
-	has   uint64    // the index up to which it has the log, or is receiving a snapshot
-	since time.Time // when it began to catch up
-	bytes int64     // sent to it since then
+	has   uint64    // the member's last log index, or the index of the snapshot that it is receiving
+	since time.Time // when the member began to catch up
+	bytes int64     // bytes sent to the member since then
 }
 
-// advance records that a member is behind, and that it was sent so many more bytes
-// since began.
+// advance records that a member is still behind, that it has the log up to the
+// index has, and that it was sent the given number of additional bytes. If the
+// member is not tracked yet, began is recorded as the time at which it began to
+// catch up.
 func (ls *laggards) advance(id string, has uint64, began time.Time, bytes int64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -62,8 +66,9 @@ func (ls *laggards) get(id string) (l laggard, ok bool) {
 	return l, ok
 }
 
-// lowest returns the index up to which all laggards have the log. It forgets
-// those for which isMember is false.
+// lowest returns the log index that all tracked members have reached, or
+// math.MaxUint64 if there are none. It also stops tracking the members for
+// which isMember returns false.
 func (ls *laggards) lowest(isMember func(id string) bool) uint64 {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -78,11 +83,13 @@ func (ls *laggards) lowest(isMember func(id string) bool) uint64 {
 	return index
 }
 
-// slowAppend is the duration of an AppendEntries from which its receiver counts
-// as behind, however few entries it lacks. Those may be large.
+// slowAppend is the duration from which an AppendEntries counts as slow. After
+// a slow request, the receiver counts as behind even if it lacks only a few
+// entries, because those entries may be large.
 const slowAppend = 500 * time.Millisecond
 
-// noteProgress records the outcome of an AppendEntries.
+// noteProgress updates the set of laggards with the outcome of an
+// AppendEntries.
 func (t *transport) noteProgress(
 	id string, args *raft.AppendEntriesRequest, began time.Time, err error, accepted bool,
 ) {

@@ -11,31 +11,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft sends a snapshot to all members that need one at once. When a fleet grows,
-// they would fill the leader's link and processors, and all arrive late. So
-// observers wait for a slot (D57). Voters do not, since a quorum may need them.
+// This file limits how many snapshots the leader sends at a time (D57). Raft
+// sends a snapshot simultaneously to all members that need one. When many
+// members join, those transfers would saturate the leader's network link and
+// CPUs, and would all finish late. An observer must therefore wait for one of a
+// few slots before it is sent a snapshot. A voter does not wait, because it may
+// be needed for the quorum.
 
 const (
-	// maxSnapshotSends is how many observers get a snapshot at a time.
+	// maxSnapshotSends is the number of slots, and so of observers that are
+	// sent a snapshot at the same time.
 	maxSnapshotSends = 2
 
-	// minSendRate is how many bytes an observer must take in a second to keep its
-	// slot. A slower one gets the rest without a slot: it costs the leader little,
-	// and would hold up the others.
+	// minSendRate is how many bytes per second an observer must receive to keep
+	// its slot. A slower observer gives up its slot, and receives the rest of
+	// the snapshot without one. Such a transfer costs the leader little, and
+	// would otherwise hold up the waiting observers.
 	minSendRate = 1 << 20
 )
 
 var errNotOpened = errors.New("the snapshot is read before it has a slot")
 
-// sendableSnapshots is the store of snapshots as raft sees it. A leader opens a
-// snapshot only to send it, and that is put off until the receiver has a slot. By then
-// there may be a newer one, and the log may no longer continue the older.
+// sendableSnapshots wraps the snapshot store that raft uses. A leader opens a
+// snapshot only to send it, so the wrapper defers the opening until the
+// receiver has a slot. By that time there may be a newer snapshot, and the log
+// entries that follow the older one may have been compacted.
 type sendableSnapshots struct {
 	raft.SnapshotStore
 	node *node
 }
 
-// Open returns a deferredSnapshot on a leader.
+// Open returns a deferredSnapshot if this member is the leader. Otherwise it
+// opens the snapshot in the underlying store.
 func (s sendableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.node.life.booting() || s.node.raft.State() != raft.Leader {
 		return s.SnapshotStore.Open(id)
@@ -44,14 +51,15 @@ func (s sendableSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, e
 	return &d.meta, d, nil
 }
 
-// deferredSnapshot stands for whichever snapshot is the newest when open is called.
+// deferredSnapshot is a snapshot reader that is not yet bound to a snapshot.
+// Its open method binds it to whichever snapshot is the newest at that time.
 type deferredSnapshot struct {
 	store raft.SnapshotStore
-	meta  raft.SnapshotMeta // raft reads from it what was sent
-	data  io.ReadCloser     // nil unless it is open
+	meta  raft.SnapshotMeta // set by open; raft reads it afterwards to learn what was sent
+	data  io.ReadCloser     // nil before open and after Close
 }
 
-// open opens the newest snapshot, and makes args describe it.
+// open opens the newest snapshot, and updates args to describe that snapshot.
 func (d *deferredSnapshot) open(args *raft.InstallSnapshotRequest) error {
 	stored, err := d.store.List()
 	if err != nil || len(stored) == 0 {
@@ -75,7 +83,7 @@ func (d *deferredSnapshot) Read(p []byte) (int, error) {
 	return d.data.Read(p)
 }
 
-// Close may be called twice.
+// Close closes the snapshot if it is open. It is safe to call Close twice.
 func (d *deferredSnapshot) Close() error {
 	data := d.data
 	d.data = nil
@@ -85,15 +93,17 @@ func (d *deferredSnapshot) Close() error {
 	return data.Close()
 }
 
-// InstallSnapshot sends a snapshot once the member has a slot.
+// InstallSnapshot sends the newest snapshot to a member. If the member is an
+// observer, InstallSnapshot first waits for a free slot.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, addr raft.ServerAddress,
 	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
 	deferred, ok := data.(*deferredSnapshot)
 	if !ok {
-		// Only a leader gets a deferredSnapshot. So this member no longer led
-		// when raft opened the snapshot.
+		// sendableSnapshots returns a deferredSnapshot only on the leader, so
+		// this member had already lost its leadership when raft opened the
+		// snapshot.
 		return errNotLeader
 	}
 	freeSlot, err := t.awaitSlot(string(id), args.Term)
@@ -111,8 +121,8 @@ func (t *transport) InstallSnapshot(
 	if err := deferred.open(args); err != nil {
 		return err
 	}
-	defer deferred.Close()                // raft would close it only after the next member has got the slot
-	if t.node.store.Term() != args.Term { // the snapshot may be another leader's
+	defer deferred.Close()                // raft would close it only after the slot has been passed on
+	if t.node.store.Term() != args.Term { // the snapshot may have come from a later leader
 		return errNotLeader
 	}
 	paced := &pacedReader{r: deferred, tooSlow: time.AfterFunc(time.Second, freeSlot)}
@@ -124,8 +134,11 @@ func (t *transport) InstallSnapshot(
 	return err
 }
 
-// awaitSlot waits for as long as id is an observer that this member leads in term.
-// end may be called more than once.
+// awaitSlot blocks until a slot for sending a snapshot is free, and returns a
+// function that frees the slot again. That function may be called more than
+// once. A voter needs no slot, so awaitSlot also returns as soon as it finds
+// that id is a voter. It returns errNotLeader if this member is no longer the
+// leader of id in the given term.
 func (t *transport) awaitSlot(id string, term uint64) (end func(), _ error) {
 	n := t.node
 	for !n.isVoter(id) {
@@ -143,12 +156,14 @@ func (t *transport) awaitSlot(id string, term uint64) (end func(), _ error) {
 	return func() {}, nil
 }
 
-// pacedReader puts off a timer by a second for each minSendRate bytes that are read.
+// pacedReader detects a slow snapshot transfer. It resets the timer tooSlow to
+// one second whenever another minSendRate bytes have been read, so the timer
+// fires only if the transfer falls below that rate.
 type pacedReader struct {
 	r       io.Reader
 	sent    func(bytes int)
 	tooSlow *time.Timer
-	read    int // since the timer was last set
+	read    int // bytes read since the timer was last reset
 }
 
 func (p *pacedReader) Read(b []byte) (int, error) {

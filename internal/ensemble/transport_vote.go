@@ -12,20 +12,28 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A voter flushes its log, and stores a term and a vote, before it responds. A
-// candidate waits for that as long as the voter's disk is working on it (D60).
+// This file lets elections succeed on slow disks (D60). Before a voter responds
+// to a request for its vote, it flushes its log and stores the new term and its
+// vote, which can take longer than the election timeout. The candidate
+// therefore holds (pauses) its election timer for as long as the voter's disk
+// is working on those writes.
 
 const (
-	// writesPerVote is how many writes a vote may take, with one to spare.
+	// writesPerVote is the number of disk writes to allow for one vote. A vote
+	// takes up to three, and the fourth is a margin.
 	writesPerVote = 4
 
-	// headStart lets raft take up the held timer before it sees a pre-vote. If both
-	// were waiting for it, it would pick one at random.
+	// headStart is how long RequestPreVote delays a granted pre-vote, so that
+	// raft notices the held election timer before it sees the response. If both
+	// events were pending, raft would choose between them at random.
 	headStart = time.Millisecond
 )
 
-// RequestPreVote holds the election timer once the pre-vote may succeed. Raft sets
-// that timer before it stores its own term and vote, and looks at it only afterwards.
+// RequestPreVote asks a voter for a pre-vote. If the voter grants it,
+// RequestPreVote holds the election timer, because a real election may follow.
+// Raft starts that timer before it stores its own term and vote, and checks the
+// timer only afterwards, so on a slow disk the election could otherwise time
+// out during those writes.
 func (t *transport) RequestPreVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
@@ -42,9 +50,13 @@ func (t *transport) RequestPreVote(
 	return nil
 }
 
-// RequestVote asks again until the voter responds, or the campaign is over. The campaign
-// may wait long for one voter's disk, so a lost request to another must not be final. A
-// voter that has stored its vote meanwhile grants the repeated request too.
+// RequestVote asks a voter for its vote, and retries until the voter responds
+// or the campaign is over. A voter that has already stored its vote for this
+// candidate grants the repeated request too.
+//
+// Retrying matters because a campaign can last long while it waits for one
+// voter's disk. A request to another voter that gets lost must not cost that
+// voter's vote for the whole campaign.
 func (t *transport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
@@ -58,7 +70,8 @@ func (t *transport) RequestVote(
 			n.ballots.add(args.Term, string(id))
 			return nil
 		}
-		// Raft's election times out within two timeouts, unless a disk holds the timer.
+		// Raft gives up an election within twice the election timeout, unless
+		// the timer is being held for a slow disk.
 		open := time.Since(began) < 2*n.load.Stretch(n.cfg.Election) || n.timer.held()
 		if !open || !wait.Sleep(ctx, wait.Backoff(attempt)) || !t.campaigns(args.Term) || !n.mayCampaign() {
 			return err
@@ -70,18 +83,21 @@ func (t *transport) campaigns(term uint64) bool {
 	return t.node.campaigning() && t.node.store.Term() == term
 }
 
-// awaitSlowVoter holds the election timer while a voter's disk is slow. It returns when
-// ctx is canceled or the campaign is over.
+// awaitSlowVoter polls a voter that has been asked for its vote, and holds the
+// election timer while that voter reports a slow disk. It returns when ctx is
+// canceled or the campaign is over.
 func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) {
 	n, began := t.node, time.Now()
 	release := func() {}
 	defer func() { release() }()
 	for wait.Sleep(ctx, n.cfg.Election/4) && t.campaigns(term) {
-		// The probe ignores ctx, because canceling a call closes its connection.
+		// The probe does not use ctx, because canceling a call closes its
+		// connection.
 		stats, err := t.health.probe(n.life.ctx, id)
-		// If a quorum has responded, the vote is split, and another election can
-		// do without this voter. Then it gets only as long as this member's disk
-		// would need.
+		// If a quorum has responded and the campaign is still running, the vote
+		// is split, and a new election could succeed without this voter. In
+		// that case, the timer is held only for as long as a vote would take on
+		// this member's own disk.
 		needed := 1+n.ballots.count(term) <= len(n.voters())/2
 		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
 		releaseLast := release

@@ -12,30 +12,41 @@ import (
 )
 
 const (
-	// Every is how often an idle host is sampled.
+	// Every is the interval at which the scheduling delay is sampled while the
+	// host is idle.
 	Every = 500 * time.Millisecond
 
-	// Busy is the delay from which a host is busy.
+	// Busy is the scheduling delay from which a host counts as busy. Shorter
+	// delays do not stretch timeouts.
 	Busy = 50 * time.Millisecond
 
-	// halfLife is how quickly timeouts shrink after a burst. It does not end on all hosts at once.
+	// halfLife is the time in which the allowance halves after a burst of load.
+	// It shrinks gradually because a burst does not end on all hosts at the
+	// same time.
 	halfLife = 2 * time.Second
 )
 
-// Meter has the delay of one member. A nil or zero Meter measures none. It takes no lock,
-// because a holder that is preempted would keep it for a lap.
+// Meter measures the scheduling delay of one member's process. A nil or zero
+// Meter reports no delay. Meter uses no locks, because a goroutine that was
+// preempted while holding one would block the others until it is scheduled
+// again.
 type Meter struct {
-	samples atomic.Pointer[samples] // nil unless Run runs
-	peak    atomic.Pointer[peak]    // nil before the first
+	samples atomic.Pointer[samples] // nil unless Run is running
+	peak    atomic.Pointer[peak]    // nil until the first peak is recorded
 }
 
 type samples struct {
 	last, before time.Duration
-	due          time.Time // of the next
-	busySince    time.Time // zero unless the last two were both long; one may be a pause of the process
+	due          time.Time // when the next sample is due
+
+	// busySince is when the host became busy. It is zero unless both of the
+	// last two samples were long, because a single long sample may be a pause
+	// of the process.
+	busySince time.Time
 }
 
-// peak is a delay that has lasted.
+// peak is a sustained scheduling delay, with the time at which it was recorded.
+// Its effect decays with halfLife.
 type peak struct {
 	delay time.Duration
 	at    time.Time
@@ -48,13 +59,20 @@ func (p *peak) decayed() time.Duration {
 	return time.Duration(float64(p.delay) * math.Exp2(-float64(time.Since(p.at))/float64(halfLife)))
 }
 
-// Run samples the delay until ctx is canceled. yield waits until a processor is free.
-// changed is for timeouts that cannot ask the Meter when they expire. Several goroutines
-// call it, whenever the allowance may have changed.
+// Run samples the scheduling delay until ctx is canceled. The function yield
+// must block until the calling goroutine has waited its turn for a CPU.
+//
+// Run calls changed whenever the allowance may have changed, so that the caller
+// can update timeouts that cannot consult the Meter when they expire. changed
+// is called from several goroutines.
 func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 	defer m.samples.Store(nil)
-	// The first sample of a burst takes a whole lap, which is too late. A timer's goroutine
-	// jumps the run queue, unless another takes its place, so there are several.
+	// These timers call changed while a sample is overdue. When a burst of load
+	// begins, the sample itself has to wait for a whole pass through the run
+	// queue, and by then timeouts could already have expired. A timer's
+	// goroutine runs sooner, because Go puts it at the front of the run queue.
+	// Another goroutine can displace it from there, so there are several
+	// timers.
 	var overdue [6]*time.Timer
 	for i := range overdue {
 		overdue[i] = time.AfterFunc(math.MaxInt64, changed)
@@ -71,7 +89,9 @@ func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 		if !wait.Sleep(ctx, time.Until(s.due)) {
 			return
 		}
-		// A late timer shows that the process lacks processors. The yield adds the wait in Go's run queue.
+		// The sample has two parts. The lateness of the timer shows how long
+		// the process has waited for a CPU, and yield adds the time spent in
+		// Go's run queue.
 		yield()
 		s.last, s.before = time.Since(s.due), s.last
 		if min(s.last, s.before) < Busy {
@@ -87,8 +107,10 @@ func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 	}
 }
 
-// Raise has timeouts allow for a delay, such as that of members that this one depends on.
-// The allowance shrinks slowly, so the delay must be one that has lasted.
+// Raise makes timeouts allow for at least the given scheduling delay, for
+// example the delay of other members that this member depends on. The effect
+// wears off slowly, so pass only a delay that has been sustained, and not a
+// single measurement.
 func (m *Meter) Raise(delay time.Duration) {
 	if delay >= Busy && delay > m.peak.Load().decayed() {
 		m.peak.Store(&peak{min(delay, MaxAllowance/laps), time.Now()})
@@ -102,7 +124,9 @@ func (m *Meter) current() *samples {
 	return m.samples.Load()
 }
 
-// Delay returns how long a runnable goroutine waits on this host. A sample that still waits counts too.
+// Delay returns how long a runnable goroutine currently waits for a CPU on this
+// host. It is the longest of the last two samples and the time by which the
+// next sample is overdue.
 func (m *Meter) Delay() time.Duration {
 	s := m.current()
 	if s == nil {
@@ -111,10 +135,11 @@ func (m *Meter) Delay() time.Duration {
 	return max(s.last, s.before, time.Since(s.due))
 }
 
-// LastingDelay is Delay, but a single pause of the process does not count.
+// LastingDelay is like Delay, but it ignores a single pause of the process.
 func (m *Meter) LastingDelay() time.Duration { return min(m.Delay(), m.lasting()) }
 
-// lasting returns the longest delay that two samples in a row have shown of late, or that Raise was given.
+// lasting returns the longest recent delay that two consecutive samples have
+// shown, or that was passed to Raise.
 func (m *Meter) lasting() time.Duration {
 	s := m.current()
 	if s == nil {
@@ -123,7 +148,7 @@ func (m *Meter) lasting() time.Duration {
 	return max(m.peak.Load().decayed(), min(s.last, max(s.before, time.Since(s.due))))
 }
 
-// BusyFor returns for how long this host has been busy, or 0.
+// BusyFor returns how long this host has been busy, or 0 if it is not busy.
 func (m *Meter) BusyFor() time.Duration {
 	s := m.current()
 	if s == nil || s.busySince.IsZero() {

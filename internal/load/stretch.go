@@ -9,14 +9,18 @@ import (
 )
 
 const (
-	// laps is how often a call may wait for a processor, at both ends together. It may have to dial.
+	// laps is the number of times that one call between members may have to
+	// wait for a CPU, counting both ends, and including a dial. The allowance
+	// is this multiple of the scheduling delay.
 	laps = 8
 
-	// MaxAllowance is the most that is added to a timeout.
+	// MaxAllowance is the longest time that is added to a timeout.
 	MaxAllowance = 20 * time.Second
 )
 
-// Allowance returns how much longer a call may take between hosts with that delay.
+// Allowance returns how much time to add to the timeout of a call between hosts
+// that have the given scheduling delay. It returns 0 if the delay is less than
+// Busy.
 func Allowance(delay time.Duration) time.Duration {
 	if delay < Busy {
 		return 0
@@ -24,22 +28,27 @@ func Allowance(delay time.Duration) time.Duration {
 	return laps * min(delay, MaxAllowance/laps)
 }
 
-// Allowance returns how much longer a call may take now. It is 0 on idle hosts.
+// Allowance returns how much time to add to the timeout of a call under the
+// current load. It returns 0 while the hosts are idle.
 func (m *Meter) Allowance() time.Duration { return max(Allowance(m.Delay()), m.Lasting()) }
 
-// Lasting is Allowance, but a single pause of the process adds nothing. In return it
-// notices a burst one lap later.
+// Lasting is like [Meter.Allowance], but it ignores a single pause of the
+// process. The price is that it notices a burst of load later, by one pass
+// through the run queue.
 func (m *Meter) Lasting() time.Duration { return Allowance(m.lasting()) }
 
-// Beyond returns what a call to a host with that delay needs beyond the allowance.
+// Beyond returns how much time to add, on top of this Meter's allowance, to the
+// timeout of a call to a host that has the given scheduling delay.
 func (m *Meter) Beyond(delay time.Duration) time.Duration {
 	return max(Allowance(delay)-m.Allowance(), 0)
 }
 
-// Stretch adds the allowance to a timeout.
+// Stretch returns timeout plus the current allowance.
 func (m *Meter) Stretch(timeout time.Duration) time.Duration { return timeout + m.Allowance() }
 
-// Discount returns the part of a duration that the load does not explain. What is above 0 stays so.
+// Discount subtracts the current allowance from a measured duration, and so
+// returns the part that the load does not explain. If took is positive, the
+// result is positive too.
 func (m *Meter) Discount(took time.Duration) time.Duration {
 	if took <= 0 {
 		return took
@@ -47,8 +56,11 @@ func (m *Meter) Discount(took time.Duration) time.Duration {
 	return max(took-m.Allowance(), 1)
 }
 
-// WithTimeout is context.WithTimeout for a stretched timeout. That follows the load, because
-// a burst may begin or end during a call. So the context adds no Deadline.
+// WithTimeout is like context.WithTimeout, but it extends the timeout by the
+// allowance. The allowance is evaluated again while the context runs, because a
+// burst of load may begin or end during a call. The expiry time is therefore
+// not known in advance, and the context's Deadline method reports only the
+// parent's deadline.
 func (m *Meter) WithTimeout(parent context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	c := &stretched{parent: parent, meter: m, due: time.Now().Add(timeout)}
 	c.Context, c.cancel = context.WithCancelCause(parent)
@@ -68,7 +80,7 @@ type stretched struct {
 	cancel context.CancelCauseFunc
 	parent context.Context
 	meter  *Meter
-	due    time.Time // on an idle host
+	due    time.Time // when the context expires if the allowance is 0
 
 	mu    sync.Mutex // guards timer
 	timer *time.Timer
@@ -84,11 +96,14 @@ func (c *stretched) check() {
 	}
 }
 
-// Value skips the inner context. Package context would otherwise find it, and give
-// derived contexts its error in place of that of Err.
+// Value looks up key in the parent, bypassing the embedded cancelable context.
+// Package context would otherwise find the embedded context through Value, and
+// derived contexts would then get its error, context.Canceled, instead of the
+// error that Err returns.
 func (c *stretched) Value(key any) any { return c.parent.Value(key) }
 
-// AfterFunc spares each derived context a goroutine.
+// AfterFunc lets package context propagate cancellation to derived contexts
+// without starting a goroutine for each of them.
 func (c *stretched) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(c.Context, f) }
 
 func (c *stretched) Err() error {

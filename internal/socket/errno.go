@@ -8,19 +8,23 @@ import (
 	"syscall"
 )
 
-// windowsErrnos has the meaning of each socket error that zk looks for.
+// windowsErrnos maps Windows socket errors to the equivalent constants of
+// package syscall. It covers only the errors that zk checks for.
 var windowsErrnos = map[syscall.Errno]syscall.Errno{
 	64:    syscall.ECONNRESET,    // ERROR_NETNAME_DELETED, from overlapped I/O
 	10047: syscall.EAFNOSUPPORT,  // WSAEAFNOSUPPORT
 	10049: syscall.EADDRNOTAVAIL, // WSAEADDRNOTAVAIL
-	10053: syscall.ECONNRESET,    // WSAECONNABORTED, if the reset has answered a write
+	10053: syscall.ECONNRESET,    // WSAECONNABORTED, if the reset was the response to a write
 	10054: syscall.ECONNRESET,    // WSAECONNRESET
 	10061: syscall.ECONNREFUSED,  // WSAECONNREFUSED
 }
 
-// Normalize makes a socket's error match the constant of package syscall that it
-// means. On Windows it does not by itself: sockets have numbers of their own there,
-// and those constants are invented. This package's own errors are normalized.
+// Normalize wraps a socket error so that errors.Is matches it with the
+// equivalent constant of package syscall, such as ECONNREFUSED. This is needed
+// only on Windows, where sockets have their own error numbers, and the
+// constants in package syscall are made-up values that no socket returns.
+//
+// The errors that this package returns are already normalized.
 func Normalize(err error) error { return normalize(runtime.GOOS, err) }
 
 func normalize(goos string, err error) error {

@@ -18,24 +18,34 @@ import (
 	"time"
 )
 
-// maxCall is the most bytes in one Read or Write of a guarded connection.
+// maxCall is the maximum number of bytes that a guard passes to one Read or
+// Write of the underlying connection.
 const maxCall = 32 << 10
 
-// idleRead is the most that the reader of an idle connection asks for. The guard then keeps
-// no more either, because a member has thousands of them.
+// idleRead is the largest Read that callers make while they wait on an idle
+// connection. For a Read of at most this size, the guard frees its buffer if
+// the buffer is any larger, because a member may have thousands of idle
+// connections.
 const idleRead = 1 << 10
 
-// Guard returns a connection that behaves like a socket, whatever c does (D77).
-// Deadlines work, Close returns at once and ends every call, and no address is nil.
-// Call it wherever a connection enters zk.
+// Guard wraps c so that it behaves like a socket, however c itself is
+// implemented (D77). Call it wherever a connection enters zk. On the returned
+// connection:
 //
-// It returns c itself if that is a socket, has the method NeedsNoGuard, or is TLS
-// over one of these. Otherwise the result has a ConnectionState exactly if c has one.
+//   - Deadlines work.
+//   - Close returns immediately, and interrupts all calls in progress.
+//   - LocalAddr and RemoteAddr never return nil.
+//
+// Guard returns c unchanged if c is a socket, has a NeedsNoGuard method, or is
+// a TLS connection over one of those. Otherwise the wrapper has a
+// ConnectionState method if and only if c has one.
 func Guard(c net.Conn) net.Conn {
 	if !needsGuard(c) {
 		return c
 	}
-	c.SetDeadline(time.Time{}) // ours no longer replace one that was left behind
+	// The guard keeps deadlines itself, so setting one on the guard would not
+	// replace a deadline that was left on c.
+	c.SetDeadline(time.Time{})
 	g := &guard{conn: c, closed: make(chan struct{}), gone: make(chan struct{})}
 	for _, d := range [...]*direction{&g.in, &g.out} {
 		d.closed, d.moved, d.done = g.closed, make(chan struct{}, 1), make(chan result, 1)
@@ -46,7 +56,9 @@ func Guard(c net.Conn) net.Conn {
 	return g
 }
 
-// needsGuard goes by the type, because no call tells whether a deadline will work.
+// needsGuard reports whether c must be wrapped in a guard. It decides by the
+// type of c, because there is no way to ask a connection whether its deadlines
+// work.
 func needsGuard(c net.Conn) bool {
 	switch c := c.(type) {
 	case *net.TCPConn, *net.UnixConn:
@@ -65,13 +77,15 @@ type handshaker interface {
 	HandshakeContext(ctx context.Context) error
 }
 
-// Secured has the methods of *tls.Conn that it takes to check a peer's identity.
+// Secured has the methods of *tls.Conn that are needed to check a peer's
+// identity.
 type Secured interface {
 	tlsState
 	handshaker
 }
 
-// AsTLS returns c if it is a *tls.Conn, or the guard of one.
+// AsTLS returns c as a [Secured], and reports whether c is a *tls.Conn or a
+// guard that wraps one.
 func AsTLS(c net.Conn) (Secured, bool) {
 	if g, ok := c.(secureGuard); ok {
 		_, ok = g.conn.(*tls.Conn)
@@ -81,7 +95,8 @@ func AsTLS(c net.Conn) (Secured, bool) {
 	return t, ok
 }
 
-// Abort closes c without the closing alert of TLS, which may wait for a silent peer.
+// Abort closes c without sending TLS's close_notify alert, because sending the
+// alert can block if the peer is not reading.
 func Abort(c net.Conn) error {
 	if t, ok := c.(*tls.Conn); ok {
 		return Abort(t.NetConn())
@@ -89,8 +104,9 @@ func Abort(c net.Conn) error {
 	return c.Close()
 }
 
-// AwaitClosed waits until the connection below a closed guard is closed too. It returns
-// at once if c has no guard.
+// AwaitClosed blocks until the underlying connection of a closed guard has been
+// closed too, which the guard's Close method does in the background.
+// AwaitClosed returns immediately if c has no guard.
 func AwaitClosed(c net.Conn) {
 	switch c := c.(type) {
 	case secureGuard:
@@ -104,15 +120,17 @@ func AwaitClosed(c net.Conn) {
 	}
 }
 
-// guard makes each call of conn on a goroutine, with a buffer of its own. So the
-// caller can leave while the call goes on.
+// guard is the wrapper that Guard returns. It runs each Read and Write of conn
+// on a separate goroutine, with a buffer that the guard owns. The guard's
+// caller can therefore return at a deadline or on Close, even if the call to
+// conn is still blocked.
 type guard struct {
 	conn    net.Conn
 	in, out direction
-	unread  []byte // the rest of the last read; in.mu guards it
+	unread  []byte // data from the last read that the caller has not taken yet; guarded by in.mu
 	closed  chan struct{}
-	gone    chan struct{} // closed once the Close of conn has returned
-	once    sync.Once     // Close
+	gone    chan struct{} // closed once conn.Close has returned
+	once    sync.Once     // makes Close idempotent
 }
 
 type secureGuard struct {
@@ -128,7 +146,7 @@ func (g *guard) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	if len(g.unread) == 0 && d.err == nil {
-		if !d.busy.Load() { // otherwise the read that has timed out gets the next bytes
+		if !d.busy.Load() { // if busy, an earlier read has timed out and will deliver the next bytes
 			size := min(len(p), maxCall)
 			if size <= idleRead && cap(d.buf) > idleRead {
 				d.buf, g.unread = nil, nil
@@ -150,8 +168,9 @@ func (g *guard) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Write fails for good once it has timed out, as that of TLS does: nobody knows how
-// much was sent.
+// Write writes p to the underlying connection. As with a TLS connection, once a
+// write has timed out all later writes fail, because it is unknown how much was
+// sent.
 func (g *guard) Write(p []byte) (sent int, _ error) {
 	d := &g.out
 	d.mu.Lock()
@@ -171,12 +190,15 @@ func (g *guard) Write(p []byte) (sent int, _ error) {
 	return sent, d.err
 }
 
-// HandshakeContext completes the handshake of conn, if it has one, under the read
-// deadline. A failure closes the connection.
+// HandshakeContext runs the handshake of the underlying connection, if it has
+// one, subject to the read deadline. If the handshake fails, the connection is
+// closed.
 func (g *guard) HandshakeContext(ctx context.Context) error {
 	d := &g.in
 	h, ok := g.conn.(handshaker)
-	if !ok || d.used.Load() { // it is complete, and a read may have the lock
+	// After a successful read the handshake is complete. This is checked before
+	// locking, because a blocked Read may hold the lock.
+	if !ok || d.used.Load() {
 		return nil
 	}
 	d.mu.Lock()
@@ -199,8 +221,10 @@ func (g *guard) Close() error {
 		close(g.closed)
 		go func() {
 			defer close(g.gone)
-			// Deadlines may end the calls that Close leaves waiting. One for
-			// writes might also drop what conn has buffered.
+			// Closing conn may not interrupt its blocked calls, but a deadline
+			// in the past may. The write deadline is set only if a write is in
+			// progress, because it might also discard data that conn has
+			// buffered.
 			past := time.Unix(1, 0)
 			g.conn.SetReadDeadline(past)
 			if g.out.busy.Load() {
@@ -212,7 +236,9 @@ func (g *guard) Close() error {
 	return nil
 }
 
-// CloseWrite lets a server's last answer arrive before it closes the connection.
+// CloseWrite shuts down the writing side of the underlying connection in the
+// background. A server uses it so that its last response arrives before it
+// closes the connection.
 func (g *guard) CloseWrite() error {
 	c, ok := g.conn.(interface{ CloseWrite() error })
 	if !ok {
@@ -245,18 +271,19 @@ func orUnknown(a net.Addr) net.Addr {
 	return a
 }
 
-// direction is the reading or the writing half of a guard. It has one call at a time.
+// direction is the reading or the writing half of a guard. It runs at most one
+// call to the underlying connection at a time.
 type direction struct {
 	closed   <-chan struct{}
-	deadline atomic.Value  // of time.Time
-	moved    chan struct{} // capacity 1: the deadline has changed
-	done     chan result   // capacity 1
-	busy     atomic.Bool   // a call's result has not been taken yet
-	used     atomic.Bool   // a call has succeeded
+	deadline atomic.Value  // holds a time.Time
+	moved    chan struct{} // capacity 1; signaled when the deadline changes
+	done     chan result   // capacity 1; receives the result of the call
+	busy     atomic.Bool   // a call has started, and its result has not been taken yet
+	used     atomic.Bool   // at least one call has succeeded
 
-	mu  sync.Mutex // held by the guard's caller; guards the fields below
-	buf []byte     // belongs to the call while busy
-	err error      // has ended this direction
+	mu  sync.Mutex // held during each call of the guard's methods; guards the fields below
+	buf []byte     // owned by the call's goroutine while busy is true
+	err error      // the error that has permanently ended this direction
 }
 
 type result struct {
@@ -273,7 +300,7 @@ func (d *direction) setDeadline(t time.Time) error {
 	return nil
 }
 
-// check returns an error if the caller must not wait.
+// check returns an error if the guard is closed or the deadline has passed.
 func (d *direction) check() error {
 	select {
 	case <-d.closed:
@@ -291,7 +318,7 @@ func (d *direction) start(call func([]byte) (int, error)) {
 	go func() {
 		var r result
 		defer func() {
-			if p := recover(); p != nil { // the caller cannot
+			if p := recover(); p != nil { // the guard's caller cannot recover a panic on this goroutine
 				r.err = fmt.Errorf("panic in a connection: %v\n%s", p, debug.Stack())
 			}
 			d.done <- r
@@ -300,7 +327,9 @@ func (d *direction) start(call func([]byte) (int, error)) {
 	}()
 }
 
-// await returns the result of the call, or an error while that goes on.
+// await waits for the running call, and returns its result. If the deadline
+// passes or the guard is closed first, await returns an error and leaves the
+// call running.
 func (d *direction) await() (result, error) {
 	for {
 		var due <-chan time.Time

@@ -10,13 +10,16 @@ import (
 	"time"
 )
 
-// dialGrace lets a dial that heeds its context report its own error.
+// dialGrace is how long GuardDial keeps waiting for a dial after the context is
+// done. A dial function that respects its context returns within this time, so
+// the caller gets that function's own error.
 const dialGrace = 100 * time.Millisecond
 
 type dialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
-// GuardDial returns a dial that ends soon after its context, whatever dial does. It
-// closes a connection that comes too late.
+// GuardDial wraps a dial function so that it returns soon after its context is
+// done, even if the wrapped function ignores the context. If the wrapped
+// function returns a connection after that, the connection is closed.
 func GuardDial(dial dialFunc) dialFunc {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		var conn net.Conn
@@ -25,7 +28,7 @@ func GuardDial(dial dialFunc) dialFunc {
 		go func() {
 			var err error
 			defer func() {
-				if p := recover(); p != nil { // the caller cannot
+				if p := recover(); p != nil { // the caller cannot recover a panic on this goroutine
 					err = fmt.Errorf("panic in a dial: %v\n%s", p, debug.Stack())
 				}
 				select {

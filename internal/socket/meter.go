@@ -7,19 +7,24 @@ import (
 	"time"
 )
 
-// Meter is a client's connection whose listener counts what the member does on it. Its
-// methods are safe for concurrent use, and do not block.
+// Meter is implemented by a client connection whose listener keeps statistics.
+// The member calls these methods to report the messages and requests that it
+// handles on the connection. The methods are safe for concurrent use, and do
+// not block.
 type Meter interface {
 	MessageReceived()
 	MessageSent()
 
-	// RequestBegan and RequestEnded enclose a read or a write. A wait for a lock or a
-	// change is neither, because its length says nothing of the member.
+	// RequestBegan and RequestEnded are called before and after each read or
+	// write request. They are not called for a request that waits for a lock or
+	// for a change, because the duration of such a wait says nothing about the
+	// member's performance.
 	RequestBegan()
 	RequestEnded(write bool, took time.Duration)
 }
 
-// MeterOf returns nc if that is a Meter, and otherwise one that counts nothing.
+// MeterOf returns nc as a Meter if nc implements the interface, and otherwise a
+// Meter that does nothing.
 func MeterOf(nc net.Conn) Meter {
 	if m, ok := nc.(Meter); ok {
 		return m

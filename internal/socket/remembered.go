@@ -9,16 +9,21 @@ import (
 
 type rememberedKey struct{}
 
-// Trace returns the context for one attempt to connect, and a function that reports
-// whether the attempt went to an address that only the client's memory vouches for.
-// Another ensemble may have that address by now, so its refusal proves nothing.
+// Trace returns a context to use for one connection attempt, and a function
+// that reports whether that attempt went to a remembered address. An address is
+// remembered if the client knows it only from an earlier connection.
+//
+// Callers use this to interpret a rejection. Another ensemble may have taken
+// over a remembered address, so a rejection from there says nothing about the
+// client's own ensemble.
 func Trace(ctx context.Context) (_ context.Context, remembered func() bool) {
 	noted := new(atomic.Bool)
 	return context.WithValue(ctx, rememberedKey{}, noted), noted.Load
 }
 
-// NoteRemembered tells the [Trace] of ctx, if there is one, that the attempt goes
-// to a remembered address.
+// NoteRemembered records that the connection attempt with ctx goes to an
+// address that the client knows only from an earlier connection. It does
+// nothing unless ctx comes from [Trace].
 func NoteRemembered(ctx context.Context) {
 	if noted, ok := ctx.Value(rememberedKey{}).(*atomic.Bool); ok {
 		noted.Store(true)

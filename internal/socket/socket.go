@@ -10,31 +10,37 @@ import (
 	"time"
 )
 
-// userTimeout is how long the other member's kernel may leave data or probes
-// unacknowledged. It also ends a connection whose reader pauses for that long
-// with a full window. It falls between two probes, so that it takes the loss of
-// both to end an idle connection.
+// userTimeout is the TCP_USER_TIMEOUT of the connections between members. A
+// connection fails if the peer's kernel leaves data or keepalive probes
+// unacknowledged for this long. It also fails if the peer stops reading for
+// this long while its receive window is full.
+//
+// The value lies between the second and the third keepalive probe, so an idle
+// connection fails only if two probes in a row are lost.
 const userTimeout = 3500 * time.Millisecond
 
-// keepAlive finds a dead connection that has nothing to send: one that waits for
-// an answer, or for its next use. Only the member that has dialled waits for
-// those, so the other end saves the packets and keeps package net's 15 s.
+// keepAlive detects a dead connection that has no data to send, because it is
+// waiting for a response or for its next use. Only the member that has dialed
+// waits in these ways. The accepting end therefore keeps package net's default
+// of 15 s, which saves packets.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second}
 
-// Dial connects a member to the [Target] of addr. The connection fails within
-// seconds if its packets stop arriving.
+// Dial opens a TCP connection from one member to another, at the [Target] of
+// addr. The connection fails within seconds if its packets stop arriving.
 func Dial(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{Control: control(0), KeepAliveConfig: keepAlive}
 	c, err := d.DialContext(ctx, "tcp", Target(ctx, addr))
 	if err == nil {
-		setTimeout(c, userTimeout) // set after the dial, which it would otherwise limit too
+		setTimeout(c, userTimeout) // set only now, because it would also limit the time for the dial
 	}
 	return c, Normalize(err)
 }
 
-// DialClient connects a client to the [Target] of addr. The connection outlasts
-// pauses and outages. A client has heartbeats, and the session's timeout says how
-// long to wait for them. Giving up sooner would lose the outcome of its writes.
+// DialClient opens a TCP connection from a client to the [Target] of addr.
+// Unlike a connection from [Dial], it survives pauses and outages. A client
+// detects failures with its own heartbeats, and its session timeout determines
+// how long it waits for them. If the connection failed any sooner, the client
+// would lose the outcome of its pending writes.
 func DialClient(ctx context.Context, addr string) (net.Conn, error) {
 	d := net.Dialer{Control: control(0)}
 	c, err := d.DialContext(ctx, "tcp", Target(ctx, addr))
@@ -44,17 +50,19 @@ func DialClient(ctx context.Context, addr string) (net.Conn, error) {
 // Listen returns a listener for the connections of other members.
 func Listen(ctx context.Context, network, addr string) (net.Listener, error) {
 	lc := net.ListenConfig{Control: control(userTimeout)}
-	lc.SetMultipathTCP(false) // such a socket refuses the options
+	lc.SetMultipathTCP(false) // a Multipath TCP socket rejects the socket options
 	l, err := lc.Listen(ctx, network, addr)
 	return l, Normalize(err)
 }
 
-// Adopt gives the user timeout to a connection between members that another
-// listener has accepted. It does nothing unless c is TCP.
+// Adopt sets TCP_USER_TIMEOUT on a connection between members that was accepted
+// by a listener other than [Listen], so that the connection also fails within
+// seconds if the peer is gone. It does nothing unless c is a TCP connection.
 func Adopt(c net.Conn) { setTimeout(c, userTimeout) }
 
-// AllowPauses lets the other end of c stop reading for as long as the deadlines
-// of c allow. It does nothing unless c is TCP.
+// AllowPauses turns off TCP_USER_TIMEOUT on c, so that the peer may stop
+// reading for as long as the deadlines of c allow. It does nothing unless c is
+// a TCP connection.
 func AllowPauses(c net.Conn) { setTimeout(c, 0) }
 
 func control(timeout time.Duration) func(_, _ string, raw syscall.RawConn) error {
@@ -64,7 +72,8 @@ func control(timeout time.Duration) func(_, _ string, raw syscall.RawConn) error
 	}
 }
 
-// setTimeout finds the socket below TLS and our own wrappers.
+// setTimeout sets TCP_USER_TIMEOUT on the socket of c. It unwraps TLS and zk's
+// own wrappers to find that socket.
 func setTimeout(c net.Conn, timeout time.Duration) {
 	switch c := c.(type) {
 	case *tls.Conn:

@@ -9,5 +9,6 @@ import (
 	"time"
 )
 
-// setOptions does nothing: on these systems a connection has only its keepalives.
+// setOptions does nothing on systems other than Linux. There, only keepalives
+// detect a dead connection.
 func setOptions(syscall.RawConn, time.Duration) {}

@@ -11,10 +11,11 @@ import (
 	"strings"
 )
 
-// Perm is a set of permissions on one znode. Children do not inherit it.
+// Perm is a set of permissions on one znode. Children do not inherit the
+// permissions of their parent.
 type Perm uint32
 
-// The five permissions and their union.
+// These are the five permissions of ZooKeeper. PermAll is their union.
 const (
 	PermRead Perm = 1 << iota
 	PermWrite
@@ -24,7 +25,8 @@ const (
 	PermAll = PermRead | PermWrite | PermCreate | PermDelete | PermAdmin
 )
 
-// String prints the letters in ZooKeeper's order, c d r w a.
+// String returns one letter for each permission in the set, in ZooKeeper's
+// order: c (create), d (delete), r (read), w (write) and a (admin).
 func (p Perm) String() string {
 	var b strings.Builder
 	for _, l := range [...]struct {
@@ -45,18 +47,24 @@ type ACL struct {
 	ID     string
 }
 
-// Identity is who a session is, in one scheme. A session may have several.
+// Identity says who a session is in one ACL scheme, for example a user name or
+// an IP address. A session may have several identities.
 type Identity struct {
 	Scheme string
 	ID     string
 }
 
-// authenticated reports whether the identity is one that auth stands for (DM-104).
+// authenticated reports whether the identity counts as authenticated, which is
+// true of the schemes digest, x509 and sasl (DM-104). An ACL entry with the
+// scheme auth expands to only these identities.
 func (id Identity) authenticated() bool {
 	return id.Scheme == SchemeDigest || id.Scheme == SchemeX509 || id.Scheme == SchemeSASL
 }
 
-// The schemes an ACL may name. auth is replaced by the session's own identities when it is stored.
+// These are the schemes of ACL entries and identities. When an ACL is stored,
+// an entry with the scheme auth is replaced by the session's authenticated
+// identities. Only an identity can have the scheme super, which passes every
+// permission check.
 const (
 	SchemeWorld  = "world"
 	SchemeAuth   = "auth"
@@ -67,32 +75,43 @@ const (
 	SchemeSuper  = "super"
 )
 
-// OpenACL returns the default list, which allows all clients everything.
+// OpenACL returns the default ACL, which grants every permission to every
+// client.
 func OpenACL() []ACL { return []ACL{{PermAll, SchemeWorld, "anyone"}} }
 
-// DigestID returns the identity for "user:password" as ZooKeeper computes it (DM-106).
+// DigestID returns the ID of the digest identity for "user:password". As in
+// ZooKeeper, the ID is the user name, a colon, and the base64-encoded SHA-1
+// hash of the whole string (DM-106).
 func DigestID(userPassword string) string {
 	user, _, _ := strings.Cut(userPassword, ":")
 	sum := sha1.Sum([]byte(userPassword))
 	return user + ":" + base64.StdEncoding.EncodeToString(sum[:])
 }
 
-// IsDigestID reports whether s may come from DigestID, so that a password would match it.
+// IsDigestID reports whether s has the form of a result of DigestID. If it does
+// not, no password can match s.
 func IsDigestID(s string) bool {
 	_, hash, _ := strings.Cut(s, ":")
 	sum, err := base64.StdEncoding.Strict().DecodeString(hash)
 	return err == nil && len(sum) == sha1.Size && len(hash) == 28
 }
 
-// AccessList is a stored list. Equal lists are shared through tree.shareACL; nil is the open ACL.
+// AccessList is an ACL as the tree stores it, indexed for fast permission
+// checks. Znodes with equal ACLs share one AccessList (see tree.shareACL). A
+// nil *AccessList stands for the open ACL, which allows everything.
 type AccessList struct {
 	entries []ACL
-	key     string // the list's bytes
-	sum     uint32 // of key
+	key     string // the encoded entries, which are the key in tree.acls
+	sum     uint32 // the checksum of key
 	refs    int
-	sorted  []ACL     // one entry for each scheme and id, in order: a long list costs little more than a short one
-	ranges  []ipRange // the same for the scheme ip, by length and address
-	alone   extras    // shared by the znodes whose only extra is this ACL
+
+	// sorted has one entry for each combination of scheme and ID, in sorted
+	// order. Permission checks use a binary search on it, so that a long ACL
+	// costs little more than a short one.
+	sorted []ACL
+
+	ranges []ipRange // like sorted, for the scheme ip: by prefix length and then by address
+	alone  extras    // shared by all znodes that need no extras other than this ACL
 }
 
 type ipRange struct {
@@ -100,7 +119,8 @@ type ipRange struct {
 	perm Perm
 }
 
-// newACLList indexes a list for Allows.
+// newACLList returns an AccessList for entries, and builds the indexes that
+// Allows searches.
 func newACLList(entries []ACL) *AccessList {
 	l := &AccessList{entries: entries, sorted: entries}
 	for _, a := range entries {
@@ -120,8 +140,8 @@ func newACLList(entries []ACL) *AccessList {
 	return l
 }
 
-// mergePerms turns neighbours with the same key into one entry with all their
-// permissions.
+// mergePerms merges adjacent elements that have the same key into one element
+// with the union of their permissions. It modifies list in place.
 func mergePerms[E any, K comparable](list []E, parts func(*E) (K, *Perm)) []E {
 	out := list[:min(len(list), 1)]
 	for i := 1; i < len(list); i++ {
@@ -139,15 +159,16 @@ func compareRange(r ipRange, p netip.Prefix) int {
 	return cmp.Or(cmp.Compare(r.of.Bits(), p.Bits()), r.of.Addr().Compare(p.Addr()))
 }
 
-// memory estimates the bytes of a stored list. It has each entry twice, and
-// each text once more in its key.
+// memory estimates how many bytes of heap the list uses. Each entry is stored
+// twice (in entries and in sorted), and its strings are stored once more in
+// key.
 func (l *AccessList) memory() int64 { return int64(208 + 80*len(l.entries) + 2*len(l.key)) }
 
 func compareGrantee(a ACL, id Identity) int {
 	return cmp.Or(cmp.Compare(a.Scheme, id.Scheme), cmp.Compare(a.ID, id.ID))
 }
 
-// Entries returns the list as it was given.
+// Entries returns the entries of the ACL in their original order.
 func (l *AccessList) Entries() []ACL {
 	if l == nil {
 		return OpenACL()
@@ -155,10 +176,12 @@ func (l *AccessList) Entries() []ACL {
 	return l.entries
 }
 
-// sameList reports whether two lists, which may be of different trees, have the same entries.
+// sameList reports whether two ACLs have the same entries. Unlike a comparison
+// of the pointers, it also works for ACLs from different trees.
 func sameList(a, b *AccessList) bool { return a == b || a != nil && b != nil && a.key == b.key }
 
-// Allows decides whether any of ids has any of the wanted permissions (DM-101).
+// Allows reports whether the ACL grants at least one of the permissions in want
+// to a session with the identities ids (DM-101).
 func (l *AccessList) Allows(want Perm, ids []Identity) bool {
 	if l == nil || len(l.entries) == 0 || l.grants(want, Identity{SchemeWorld, "anyone"}) {
 		return true
@@ -180,12 +203,14 @@ func (l *AccessList) grants(want Perm, id Identity) bool {
 	return found && l.sorted[i].Perm&want != 0
 }
 
-// grantsAddress makes one search for each length that a range has.
+// grantsAddress reports whether an IP range that contains addr grants one of
+// the permissions in want. It makes one binary search for each prefix length
+// that occurs in the ACL.
 func (l *AccessList) grantsAddress(want Perm, addr netip.Addr) bool {
 	for rest := l.ranges; len(rest) > 0; {
 		bits := rest[0].of.Bits()
 		own, err := addr.Prefix(bits)
-		if err != nil { // the rest are longer than the address
+		if err != nil { // all remaining prefixes are longer than the address
 			return false
 		}
 		if i, found := slices.BinarySearchFunc(rest, own, compareRange); found && rest[i].perm&want != 0 {
@@ -198,7 +223,7 @@ func (l *AccessList) grantsAddress(want Perm, addr netip.Addr) bool {
 }
 
 func parseIPRange(s string) (netip.Prefix, bool) {
-	if strings.Contains(s, ":") && strings.Contains(s, ".") { // no IPv4 within IPv6 (DM-108)
+	if strings.Contains(s, ":") && strings.Contains(s, ".") { // reject IPv4 embedded in IPv6 (DM-108)
 		return netip.Prefix{}, false
 	}
 	if !strings.Contains(s, "/") {
@@ -215,16 +240,18 @@ func parseIPRange(s string) (netip.Prefix, bool) {
 	return p, true
 }
 
-// The usual limits on one list, after auth is expanded. A snapshot has the list
-// once for each of its znodes.
+// These are the default limits on the size of one ACL, which apply after its
+// auth entries have been expanded. The size matters because a snapshot repeats
+// the ACL for every znode that has it.
 const (
 	MaxACL      = 1024
-	MaxACLBytes = 64 << 10 // of the schemes and ids
+	MaxACLBytes = 64 << 10 // the total length of the schemes and IDs
 )
 
-// MeasureACL returns how many entries a list has as it is stored for a session
-// with these identities, and how many bytes their schemes and ids have. It does
-// not look for duplicates.
+// MeasureACL returns the size that an ACL would have if a session with the
+// identities ids stored it, that is, after its auth entries have been expanded.
+// count is the number of entries, and size is the total length of their schemes
+// and IDs in bytes. Duplicate entries are counted too.
 func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	if !slices.ContainsFunc(list, func(a ACL) bool { return a.Scheme == SchemeAuth }) {
 		ids = nil // skip the loop below, since there may be thousands of identities
@@ -238,7 +265,7 @@ func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	}
 	for _, a := range list {
 		if a.Scheme == SchemeAuth {
-			count += max(selves, 1) // an auth entry without identities is refused later
+			count += max(selves, 1) // without identities, FixACL rejects the auth entry later
 			size += selvesSize
 		} else {
 			count++
@@ -248,10 +275,14 @@ func MeasureACL(list []ACL, ids []Identity) (count, size int) {
 	return count, size
 }
 
-// FixACL normalizes a list as create and setACL do before they store it
-// (DM-103). It drops duplicates, expands auth to the session's authenticated
-// identities, and rejects anything unknown. Before FormatSuccessors it also
-// drops the duplicates that the expansion makes.
+// FixACL validates and normalizes an ACL before create or setACL stores it
+// (DM-103). It drops duplicate entries, and expands each auth entry to the
+// authenticated identities among ids. It returns ErrInvalidACL if the ACL is
+// empty, has an unknown scheme or an invalid ID, or has an auth entry that
+// expands to nothing.
+//
+// In formats before FormatSuccessors, FixACL also drops the duplicates that
+// result from the expansion.
 func FixACL(list []ACL, ids []Identity, format uint64) ([]ACL, Code) {
 	if len(list) == 0 {
 		return nil, ErrInvalidACL
@@ -279,7 +310,9 @@ func FixACL(list []ACL, ids []Identity, format uint64) ([]ACL, Code) {
 				return nil, ErrInvalidACL
 			}
 		case SchemeDigest:
-			// Java's split drops trailing empty parts, so "u:" counts as one part (DM-106).
+			// ZooKeeper requires the ID to have exactly two parts, separated by
+			// a colon. Java's split drops trailing empty parts, so "u:" counts
+			// as one part (DM-106).
 			_, hash, _ := strings.Cut(strings.TrimRight(a.ID, ":"), ":")
 			if hash == "" || strings.Contains(hash, ":") {
 				return nil, ErrInvalidACL
@@ -305,7 +338,9 @@ func FixACL(list []ACL, ids []Identity, format uint64) ([]ACL, Code) {
 	return out, 0
 }
 
-// distinct drops entries that are there already. Logs of older releases have lists of any length.
+// distinct returns list without duplicate entries. It uses a map instead of
+// comparing all pairs, because logs written by older releases may contain ACLs
+// of any length.
 func distinct(list []ACL) []ACL {
 	out := make([]ACL, 0, len(list))
 	seen := make(map[ACL]bool, len(list))
@@ -318,7 +353,8 @@ func distinct(list []ACL) []ACL {
 	return out
 }
 
-// maskDigests hides the hashes of digest identities from readers without PermAdmin (DM-50).
+// maskDigests returns a copy of list in which the password hash of each digest
+// entry is replaced by "x". Readers without PermAdmin get this copy (DM-50).
 func maskDigests(list []ACL) []ACL {
 	out := make([]ACL, len(list))
 	for i, a := range list {

@@ -3,19 +3,23 @@
 package state
 
 const (
-	// ElevenDigits is the first sequence number that ZooKeeper's clients misread.
+	// ElevenDigits is the first sequence number with more than ten digits.
+	// ZooKeeper's clients read only ten digits, so they misread this number and
+	// all higher ones.
 	ElevenDigits = 10_000_000_000
 
-	// fewNumbersLeft is the sequence number from which members warn of that.
+	// fewNumbersLeft is the sequence number from which members warn that a
+	// znode's sequence counter is approaching ElevenDigits.
 	fewNumbersLeft = ElevenDigits / 5 * 4
 
-	// MaxAdvance is the highest number that a sequence counter can be advanced
-	// to. Before FormatCounters it is ElevenDigits.
+	// MaxAdvance is the highest value to which an Advance operation can raise a
+	// sequence counter. In formats before FormatCounters, the limit is
+	// ElevenDigits.
 	MaxAdvance = 1_000_000_000_000_000
 )
 
-// HasAdvance reports whether one of ops is an Advance, which needs
-// FormatAdvance.
+// HasAdvance reports whether ops contains an Advance operation. Such a
+// transaction requires FormatAdvance or a later format.
 func HasAdvance(ops []Op) bool {
 	for i := range ops {
 		if ops[i].Kind == Advance {
@@ -25,8 +29,9 @@ func HasAdvance(ops []Op) bool {
 	return false
 }
 
-// checkAdvance requires the permission that raises the counter one child at a
-// time (DM-135).
+// checkAdvance checks an Advance operation, which raises a znode's sequence
+// counter (DM-135). It requires PermCreate, because a session with that
+// permission could also raise the counter by creating children one at a time.
 func (s *State) checkAdvance(d *draft, o *Op, sess *Session) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" || Reserved(o.Path) || o.N < 0 || o.N > MaxAdvance ||
 		o.N > ElevenDigits && s.Format < FormatCounters {
@@ -46,7 +51,8 @@ func (s *State) checkAdvance(d *draft, o *Op, sess *Session) (step, Code) {
 	return step{op: o, path: o.Path}, 0
 }
 
-// advance gives the next sequential child of n at least the number next.
+// advance raises the sequence counter of n, so that the next sequential child
+// of n gets a number of at least next. It never lowers the counter.
 func (t *tree) advance(n *Znode, next int64) {
 	if next > n.extra().creates {
 		t.update(n, func() { n.ownExtra().creates = next })

@@ -4,17 +4,20 @@ package state
 
 import "github.com/zk/zk/internal/zkpath"
 
-// Bounds selects the limits on paths, ACLs and identities. Each request names
-// its own, so members with different settings still apply it alike (DM-136).
+// Bounds selects one of two sets of limits on the size of paths, ACLs and
+// identities. Each request carries its own Bounds, so that all members apply
+// the same limits to it even if they are configured differently (DM-136).
 type Bounds uint8
 
-// The values are bits of a request's first byte, above those of its kind.
+// Usual selects zk's default limits, and Wide selects larger ones. The value is
+// encoded in the first byte of a request, above the bits of the RequestKind.
 const (
 	Usual Bounds = 0
-	Wide  Bounds = 1 << 7 // what ZooKeeper takes by default; from FormatLarge on
+	Wide  Bounds = 1 << 7 // what ZooKeeper accepts by default; requires FormatLarge
 )
 
-// BadPath says what is wrong with path, or nothing.
+// BadPath returns the reason why path is invalid under these limits, or "" if
+// it is valid.
 func (b Bounds) BadPath(path string) string {
 	bytes, depth := b.path()
 	return zkpath.Problem(path, bytes, depth)
@@ -27,16 +30,18 @@ func (b Bounds) path() (bytes, depth int) {
 	return maxPathBytes, maxPathDepth
 }
 
-// ACL returns the most that MeasureACL may count for one list.
+// ACL returns the maximum number of entries and the maximum size in bytes of
+// one ACL, as measured by MeasureACL.
 func (b Bounds) ACL() (count, size int) {
 	if b == Wide {
-		return 1 << 16, 1 << 20 // more than fits into ZooKeeper's default request
+		return 1 << 16, 1 << 20 // more than fits into a request under ZooKeeper's default limit
 	}
 	return MaxACL, MaxACLBytes
 }
 
-// Identities returns how many identities a session may have, and their
-// IdentityBytes. Each permission check costs time in proportion to them.
+// Identities returns the maximum number of identities that a session may have,
+// and their maximum total size as measured by IdentityBytes. The time that a
+// permission check takes is proportional to the session's identities.
 func (b Bounds) Identities() (count, size int) {
 	if b == Wide {
 		return 4096, 1 << 20
@@ -44,7 +49,8 @@ func (b Bounds) Identities() (count, size int) {
 	return MaxIdentities, MaxIdentityBytes
 }
 
-// Fit reports whether a session may have so many identities.
+// Fit reports whether ids is within the limits on the number and the total size
+// of a session's identities.
 func (b Bounds) Fit(ids []Identity) bool {
 	count, size := b.Identities()
 	return len(ids) <= count && IdentityBytes(ids) <= size

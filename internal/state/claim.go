@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// HasClaim reports whether one of ops claims jobs, which needs FormatClaims.
+// HasClaim reports whether ops contains an operation that claims jobs from a
+// queue. Such a transaction requires FormatClaims or a later format.
 func HasClaim(ops []Op) bool {
 	for i := range ops {
 		if ops[i].Kind.Claims() {
@@ -21,7 +22,10 @@ func HasClaim(ops []Op) bool {
 	return false
 }
 
-// claimLimit returns how many claims a queue may have (DM-133).
+// claimLimit returns how many jobs of a queue may be claimed at the same time
+// (DM-133). The limit is the number at the start of the queue's claim-limit
+// znode. There is no limit if that znode does not exist, and the limit is 0 if
+// the number is invalid.
 func (t *tree) claimLimit(queue string) int64 {
 	n := t.nodes.get(zkpath.Join(queue, layout.QueueLimit))
 	if n == nil {
@@ -35,7 +39,9 @@ func (t *tree) claimLimit(queue string) int64 {
 	return int64(limit)
 }
 
-// roomForClaims returns how many more claims a queue may have. It may be negative.
+// roomForClaims returns how many more jobs of a queue may be claimed before its
+// claim limit is reached. The result is negative if the queue already has more
+// claims than the limit allows.
 func (t *tree) roomForClaims(queue string) int64 {
 	room := t.claimLimit(queue)
 	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueClaims)); dir != nil {
@@ -44,22 +50,27 @@ func (t *tree) roomForClaims(queue string) int64 {
 	return room
 }
 
-// newWaiterPath returns the path of a queue's next waiter, without its number.
+// newWaiterPath returns the path at which to create a waiter, which is the
+// sequential znode that represents an idle consumer of a queue. The path lacks
+// the sequence number.
 func newWaiterPath(queue string) string {
 	return zkpath.Join(queue, layout.QueueWaiters+"/"+layout.WaiterPrefix)
 }
 
-// search is what the claims of one transaction share for a queue.
+// search is the progress of one transaction's search for claimable jobs in one
+// queue. All claim operations of the transaction on that queue share it.
 type search struct {
-	entries, claims string // the directories
+	entries, claims string // the paths of the queue's directories of entries and of claims
 	limit           int64
 
-	// last is the entry at which the last claim has stopped. Those before it are
-	// deleted or claimed, so the next claim need not look at them.
+	// last is the entry at which the previous claim operation stopped
+	// searching. The transaction has already deleted or claimed the entries
+	// that were passed over, so the next claim operation resumes here.
 	last freeEntry
 }
 
-// searchOf begins or resumes the search in a queue. It is nil for a bad path.
+// searchOf returns the transaction's search for the given queue, and creates it
+// on first use. It returns nil if the queue's path is invalid.
 func (d *draft) searchOf(queue string) *search {
 	q := d.searches[queue]
 	if q == nil && d.bounds.BadPath(queue) == "" {
@@ -72,8 +83,9 @@ func (d *draft) searchOf(queue string) *search {
 	return q
 }
 
-// rewindSearch precedes the deletion of a znode. If that is a claim which this
-// transaction has made, its entry can be chosen again.
+// rewindSearch is called before the draft records the deletion of a znode. If
+// the znode is a claim that the same transaction has created, the claim's job
+// becomes claimable again, so the search restarts at the head of the queue.
 func (d *draft) rewindSearch(deleted string) {
 	if len(d.searches) == 0 || !d.overlay[deleted].exists {
 		return
@@ -84,8 +96,11 @@ func (d *draft) rewindSearch(deleted string) {
 	}
 }
 
-// checkClaim chooses the entry to claim, and checks the ordinary operations
-// that the claim stands for (DM-131). They need a draft with an overlay.
+// checkClaim checks a Claim or ClaimRun operation. For a Claim, it chooses the
+// next job of the queue, and then checks the ordinary operations that the Claim
+// is equivalent to: counting the delivery and creating the claim znode, or
+// creating a waiter if no job is available (DM-131). The draft must have an
+// overlay, because these operations build on each other.
 func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	q := d.searchOf(o.Path)
 	if q == nil {
@@ -113,14 +128,17 @@ func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, 
 	return out, code
 }
 
-// ticketOf returns the create that a claim stands for, without its path.
+// ticketOf returns the Create operation that makes the ephemeral znode of a
+// claim operation. That znode is called a ticket, and is either a claim or a
+// waiter. The caller fills in the path.
 func ticketOf(o *Op) Op {
 	return Op{Kind: Create, Mode: Ephemeral | Parents, Data: o.Data, Null: o.Null, ACL: o.ACL}
 }
 
-// chooseEntry returns the paths of the next entry and of its claim, or "". The
-// entry was free before the transaction, whose earlier operations have neither
-// deleted nor claimed it.
+// chooseEntry picks the next job to claim, and returns the paths of its entry
+// and of the claim znode to create. Both are empty if no job can be claimed. It
+// picks only an entry that was free before the transaction, and that the
+// transaction's earlier operations have neither deleted nor claimed.
 func (s *State) chooseEntry(d *draft, queue string, q *search) (entry, claim string) {
 	if dir, _ := d.get(q.claims); dir.children >= q.limit {
 		return "", ""
@@ -131,7 +149,7 @@ func (s *State) chooseEntry(d *draft, queue string, q *search) (entry, claim str
 			return true
 		}
 		path := q.claims + e.node.Path()[len(q.entries):]
-		if d.overlay[path].exists { // it had no claim before the transaction
+		if d.overlay[path].exists { // an earlier operation of this transaction has claimed the entry
 			return true
 		}
 		entry, claim = e.node.Path(), path
@@ -140,9 +158,11 @@ func (s *State) chooseEntry(d *draft, queue string, q *search) (entry, claim str
 	return entry, claim
 }
 
-// checkMark checks the create and the delete of an entry's child mark. They
-// raise the entry's cversion, which counts its deliveries. The errors are those
-// of checkCreate and checkDelete, in their order.
+// checkMark checks that the session may count a delivery of a job. A delivery
+// is counted by creating and then deleting a child of the job's entry, called
+// the mark, which raises the entry's cversion. checkMark returns the errors
+// that checkCreate and checkDelete would return for the mark, in the same
+// order.
 func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp) Code {
 	n, _ := d.get(entry)
 	exists := false
@@ -170,15 +190,18 @@ func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp)
 	return 0
 }
 
-// countDelivery has all the effects of creating and deleting mark, without
-// putting it into the tree. It has the entry's ACL, because its path names the job.
+// countDelivery counts one delivery of a job. It produces all the effects of
+// creating and then deleting the znode at the path mark, which is a child of
+// the job's entry, but never inserts that znode into the tree. The events for
+// the mark carry the entry's ACL, because the mark's path reveals the job's
+// name.
 func (s *State) countDelivery(mark string) {
 	entry := s.nodes.get(zkpath.Parent(mark))
 	s.update(entry, func() {
 		entry.ownExtra().creates++
 		entry.childrenChanged(s.Zxid)
 	})
-	s.account(mark, 1, 0) // the mark counts for a moment, and may exceed a soft quota
+	s.account(mark, 1, 0) // the mark briefly counts as usage, so it may exceed a soft quota
 	s.account(mark, -1, 0)
 	acl := entry.ACL()
 	children := Change{Kind: Children, Path: entry.Path(), ACL: acl}
@@ -194,8 +217,9 @@ func (s *State) countDelivery(mark string) {
 	}
 }
 
-// Claimable returns how many claims of a queue would get an entry at the time
-// now, counting up to most. Unless it is 0, next is when another entry is due.
+// Claimable returns the number n of jobs in a queue that could be claimed at
+// the time now, counting no further than most. If next is not 0, it is the time
+// at which another job becomes due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := min(t.roomForClaims(queue), int64(most))
 	if room <= 0 {
@@ -208,16 +232,16 @@ func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) 
 	return n, next
 }
 
-// EachWaiter calls fn for the waiters of a queue in order, until it returns
-// false.
+// EachWaiter calls fn for each waiter of a queue, in order of arrival, until fn
+// returns false. A waiter is the ephemeral znode of an idle consumer.
 func (t *tree) EachWaiter(queue string, fn func(path string, owner SessionID) bool) {
 	if dir := t.nodes.get(zkpath.Join(queue, layout.QueueWaiters)); dir != nil {
 		dir.Numbered(nil, func(n *Znode) bool { return n.kind != nodeEphemeral || fn(n.Path(), n.extra().owner) })
 	}
 }
 
-// WaitsFor returns the queue of a waiter's path, or "" if no waiter has such a
-// path.
+// WaitsFor returns the path of the queue to which a waiter znode belongs. It
+// returns "" if the given path does not have the form of a waiter's path.
 func WaitsFor(waiter string) string {
 	dir := zkpath.Parent(waiter)
 	if _, ok := zkpath.Sequence(waiter); !ok || zkpath.Base(dir) != layout.QueueWaiters {

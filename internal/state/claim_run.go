@@ -8,20 +8,26 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A run claims many jobs of a queue (DM-138). It is the last operation of its
-// transaction, and ends early instead of failing. So it needs no draft: it chooses
-// from the tree as the other operations have left it.
+// A ClaimRun operation claims several consecutive jobs of a queue, called a run
+// (DM-138). It must be the last operation of its transaction, and when it meets
+// a job that it cannot claim, it stops instead of failing. The jobs therefore
+// need not be checked against a draft: they are chosen from the tree itself,
+// after the other operations have been applied.
 
 const (
-	// MaxRunJobs bounds the claims of a run, because it holds the tree's lock.
+	// MaxRunJobs is the maximum number of jobs that one ClaimRun operation
+	// claims. It is limited because the tree stays locked throughout the
+	// operation.
 	MaxRunJobs = 1000
 
-	// MaxRunNames bounds the bytes of the names in a run's result, which a
-	// session's record may have to keep.
+	// MaxRunNames limits the total length in bytes of the job names in the
+	// result of a ClaimRun operation, because the session's record may have to
+	// store that result.
 	MaxRunNames = 64 << 10
 )
 
-// HasRun reports whether one of ops is a ClaimRun, which needs FormatRuns.
+// HasRun reports whether ops contains a ClaimRun operation. Such a transaction
+// requires FormatRuns or a later format.
 func HasRun(ops []Op) bool {
 	for i := range ops {
 		if ops[i].Kind == ClaimRun {
@@ -31,7 +37,8 @@ func HasRun(ops []Op) bool {
 	return false
 }
 
-// checkRun checks what does not depend on the jobs.
+// checkRun makes the checks of a ClaimRun operation that do not depend on which
+// jobs it will claim.
 func (s *State) checkRun(o *Op, sess *Session) (code Code) {
 	switch {
 	case o.Jobs < 1 || o.Jobs > MaxRunJobs || o.N < 0 || len(o.Data) > maxTicketBytes || Reserved(o.Path):
@@ -44,8 +51,9 @@ func (s *State) checkRun(o *Op, sess *Session) (code Code) {
 	return code
 }
 
-// performRun claims the jobs of a run. It returns the directory of the claims,
-// followed by a slash and a name for each.
+// performRun carries out a ClaimRun operation. It returns the path of the
+// queue's directory of claims, followed by "/NAME" for each job that it has
+// claimed.
 func (s *State) performRun(run *step, sess *Session) string {
 	entries := s.chooseRun(run.op, sess)
 	names := append(make([]string, 0, 1+len(entries)), run.path)
@@ -53,23 +61,27 @@ func (s *State) performRun(run *step, sess *Session) string {
 	for _, entry := range entries {
 		name := zkpath.Base(entry.Path())
 		create.Path = zkpath.Join(run.path, name)
-		// The empty stamp enforces no quota, in which such claims need no room (DM-137).
+		// These claims are exempt from quotas (DM-137), so pass an empty stamp,
+		// which turns quota enforcement off.
 		claim, code := s.checkCreate(&d, &create, sess, Stamp{}, s.Zxid, new(int64))
 		if code != 0 {
 			break
 		}
 		claim.op = &create
 		s.perform(&claim, sess, new(Result))
-		s.advance(entry, entry.extra().creates+1) // This counts the delivery, without the events of a mark.
+		s.advance(entry, entry.extra().creates+1) // count the delivery without firing watch events
 		names = append(names, name)
 	}
 	return strings.Join(names, "/")
 }
 
-// chooseRun returns the entries that a run may claim, in order.
+// chooseRun returns the entries that the ClaimRun operation o may claim, in
+// delivery order.
 func (s *State) chooseRun(o *Op, sess *Session) (entries []*Znode) {
 	room, bytes, names := min(s.roomForClaims(o.Path), int64(o.Jobs)), o.N, MaxRunNames
-	if sess.limit > 0 { // The jobs may need ephemerals, as may the session's other users.
+	// Leave a quarter of the session's limit on ephemerals unused, because the
+	// jobs and the session's other users may need ephemerals too.
+	if sess.limit > 0 {
 		room = min(room, sess.limit-sess.limit/4-s.OwnedBy(sess.ID))
 	}
 	s.queues[o.Path].eachDue(beforePriority(0), s.Now, func(e freeEntry) bool {
@@ -86,14 +98,19 @@ func (s *State) chooseRun(o *Op, sess *Session) (entries []*Znode) {
 	return entries
 }
 
-// mayCount reports whether a run may count a delivery of an entry. It leaves an
-// unusual one to a single claim, which reports what is wrong.
+// mayCount reports whether a ClaimRun operation may count a delivery of entry.
+// That requires an ordinary entry, which is not ephemeral, has no children, and
+// lets the session create and delete children. Any other entry is left to a
+// single Claim operation, which reports what is wrong with it.
 func mayCount(entry *Znode, sess *Session) bool {
 	return entry.kind != nodeEphemeral && entry.NumChildren() == 0 &&
 		entry.ACL().Allows(PermCreate, sess.IDs) && entry.ACL().Allows(PermDelete, sess.IDs)
 }
 
-// hadAttempt reports whether an entry has more deliveries than refunds.
+// hadAttempt reports whether the job has already used up an attempt. Half of
+// the entry's Cversion is the number of deliveries, and its Version is the
+// number of deliveries that were refunded, meaning that they did not count as
+// attempts.
 func hadAttempt(entry *Znode) bool {
 	st := entry.Stat()
 	return int32(uint32(st.Cversion)/2) > st.Version

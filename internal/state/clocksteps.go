@@ -9,28 +9,42 @@ import (
 )
 
 const (
-	// driftMillis is the largest difference between two clocks that is only drift.
+	// driftMillis is the largest difference between two clocks that is treated
+	// as ordinary drift rather than as a jump.
 	driftMillis = 1000
 
-	// clockStepsKept bounds the list of clock steps.
+	// clockStepsKept is the maximum number of clock steps that the state
+	// remembers.
 	clockStepsKept = 64
 )
 
-// ClockStep is a jump of the timestamps, in milliseconds. Void is the part of it in which
-// no time has passed. The rest may have passed while no member ran.
+// ClockStep describes a forward jump of the log's timestamps, which began at
+// the time From and covered By milliseconds. Void is the part of the jump that
+// does not correspond to any real elapsed time. The rest of the jump may be
+// real time that passed while no member was running.
 type ClockStep struct{ From, By, Void int64 }
 
-// ClockSteps is what a leader must know of the clocks under earlier ones (DM-82). It is
-// empty before FormatClockSteps. Its list is replaced and never changed, so copies share it.
+// ClockSteps records how the log's timestamps have jumped under earlier
+// leaders. A new leader needs this record so that those jumps do not make TTL
+// znodes expire early (DM-82). The record is empty in formats before
+// FormatClockSteps.
+//
+// The list of steps is always replaced and never modified in place, so copies
+// of a ClockSteps can share it.
 type ClockSteps struct {
-	Since int64 // earlier clock steps are unknown
-	Ahead int64 // the last Stamp.Ahead
+	Since int64 // when recording began; earlier clock steps are unknown
+	Ahead int64 // the value of Ahead in the most recent Stamp
 	list  []ClockStep
 }
 
-// VoidBetween sums up the void parts of the clock steps that began in [from, to). The newest
-// is void as a whole, because downtime looks the same as clocks that are ahead. Older
-// downtime counts, or a program that runs only briefly would never expire a znode.
+// VoidBetween returns how many milliseconds must not count towards a znode's
+// age because of the clock steps that began in [from, to). This is the sum of
+// their Void parts.
+//
+// The most recent clock step on record counts as entirely void, because
+// downtime of the ensemble cannot be told apart from clocks that are ahead. The
+// downtime in older steps does age znodes. Otherwise, a program that only ever
+// runs briefly would never expire a znode.
 func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 	for i, step := range slices.Backward(l.list) {
 		if step.From < from {
@@ -46,12 +60,17 @@ func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 	return sum
 }
 
-// Explain reports whether the clock steps since a time are known, and account for timestamps
-// that are so far ahead.
+// Explain reports whether the recorded clock steps can be trusted to compute
+// the age of a znode that was written at the time since. They can if recording
+// began before that time, and if the record accounts for more than half of
+// ahead, the number of milliseconds by which the timestamps are now ahead of
+// the voters' clocks.
 func (l *ClockSteps) Explain(since, ahead int64) bool { return since > l.Since && l.Ahead > ahead/2 }
 
-// note takes over a stamp that follows the timestamp last. Several stamps may name
-// one clock step, and the first that is beyond it counts.
+// note records the clock step and the Ahead value that a stamp carries. last is
+// the state's time before this stamp. The leader may repeat the same clock step
+// in several stamps, so the step is recorded only for the first stamp that
+// takes the state's time past it.
 func (l *ClockSteps) note(last int64, st Stamp) {
 	if last < st.ClockStep.From+st.ClockStep.By {
 		l.add(st.ClockStep)
@@ -59,7 +78,10 @@ func (l *ClockSteps) note(last int64, st Stamp) {
 	l.setAhead(st.Ahead)
 }
 
-// setAhead notices clocks that were set back. Any clock step may then have been their error.
+// setAhead records how far the timestamps are ahead of the voters' clocks. If
+// that distance has grown by more than drift, the clocks have been set back.
+// Any recorded clock step may then have been caused by wrong clocks rather than
+// by downtime, so up to ahead milliseconds of each step become void.
 func (l *ClockSteps) setAhead(ahead int64) {
 	if ahead-l.Ahead > driftMillis {
 		l.list = slices.Clone(l.list)
@@ -70,8 +92,9 @@ func (l *ClockSteps) setAhead(ahead int64) {
 	l.Ahead = ahead
 }
 
-// add appends a clock step. In a full list the smallest merges into its successor, which
-// makes no znode older.
+// add records a clock step, unless it is small enough to be drift. If the list
+// is full, the smallest step is merged into the step after it. Merging in that
+// direction never makes a znode seem older than before.
 func (l *ClockSteps) add(step ClockStep) {
 	if step.By <= driftMillis {
 		return
@@ -91,8 +114,10 @@ func (l *ClockSteps) add(step ClockStep) {
 	l.list = slices.Delete(l.list, least, least+1)
 }
 
-// restore continues the clock steps of a backup in the ensemble s. The time since it was
-// taken does not age its znodes.
+// restore adjusts the clock steps of a backup that is being restored into the
+// ensemble whose state is s. taken is the time at which the backup was made.
+// The time since then is recorded as a void step, so that it does not count
+// towards the age of the backup's znodes.
 func (l *ClockSteps) restore(taken int64, s *State) {
 	l.setAhead(s.ClockSteps.Ahead + max(taken-s.Now, 0))
 	l.add(ClockStep{From: taken, By: s.Now - taken, Void: s.Now - taken})

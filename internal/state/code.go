@@ -8,11 +8,13 @@ import (
 	"strconv"
 )
 
-// Code is a result code and an error.
+// Code is the numeric result code of a request, where 0 means success. It
+// implements error, so a Code can be returned as an error or matched with
+// errors.Is.
 type Code int32
 
-// The codes that internal packages return. Package zk documents them,
-// and has the others.
+// These are the codes that the internal packages return. Package zk documents
+// their meanings, and declares the remaining codes.
 const (
 	ErrSystem                  Code = -1
 	ErrInconsistent            Code = -2
@@ -87,7 +89,9 @@ func (c Code) Error() string {
 // String returns the code's text.
 func (c Code) String() string { return c.Error() }
 
-// Is makes errors.Is(err, fs.ErrNotExist) and its likes true for the codes that mean the same.
+// Is lets errors.Is match ErrNoNode, ErrNodeExists, ErrNoAuth and ErrClosed
+// against their equivalents in io/fs: fs.ErrNotExist, fs.ErrExist,
+// fs.ErrPermission and fs.ErrClosed.
 func (c Code) Is(target error) bool {
 	switch target {
 	case fs.ErrNotExist:
@@ -102,7 +106,8 @@ func (c Code) Is(target error) bool {
 	return false
 }
 
-// CodeOf returns the code in err: 0 for nil, and ErrSystem for an error that has none.
+// CodeOf returns the Code that err is or wraps. It returns 0 if err is nil, and
+// ErrSystem if err contains no Code.
 func CodeOf(err error) Code {
 	if err == nil {
 		return 0

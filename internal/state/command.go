@@ -10,36 +10,39 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// What a log entry holds. The first byte says which kind of command it is, the
-// second the format version.
+// A command is the payload of a log entry. Its first byte gives its kind, and
+// its second byte is commandVersion. There are two kinds:
 //
-//	batch: requests of one member, numbered, so that each takes effect exactly once
-//	epoch: the first command of each leadership
+//   - A batch holds requests from one member. Batches are numbered, so that
+//     each takes effect exactly once.
+//   - An epoch is the first command that a new leader writes.
 const (
 	commandBatch = 1
 	CommandEpoch = 2
 
-	// commandVersion is the format of stamps and commands themselves, which all
-	// formats share.
+	// commandVersion is the version of the encoding of stamps and commands. It
+	// is the same in all data formats (see NewestFormat).
 	commandVersion = 1
 )
 
-// These bound one log entry. A member packs many requests into it, so that they
-// share one fsync (D9).
+// These constants limit the contents of one log entry. A member packs many
+// requests into one entry, so that they share one fsync (D9).
 const (
 	MaxBatchRequests = 512
-	MaxBatchBytes    = 256 << 10 // a larger request travels alone
+	MaxBatchBytes    = 256 << 10 // a larger request gets a log entry of its own
 	MaxEntryBytes    = 2 << 20
 	MaxSessionName   = 256
 	MaxMemberID      = 128
 
-	// From FormatLarge on, an entry with a single transaction may have
-	// MaxLargeEntryBytes. Clients of every release take a reply of twice MaxValue.
+	// MaxValue is the highest limit that can be configured for the size of a
+	// znode's data. Clients of every release accept a reply of twice that size.
+	// From FormatLarge on, a log entry that holds a single transaction may be
+	// as large as MaxLargeEntryBytes.
 	MaxValue           = 32 << 20
 	MaxLargeEntryBytes = MaxValue + 1<<20
 )
 
-// IsTxn reports whether a request is a transaction.
+// IsTxn reports whether an encoded request is a transaction.
 func IsTxn(raw []byte) bool {
 	kind := kindOf(raw)
 	return kind == ReqTxn || kind == ReqLocal || kind == ReqNumbered
@@ -53,26 +56,38 @@ func kindOf(raw []byte) RequestKind {
 	return RequestKind(raw[0] &^ (byte(Wide) | tenDigitsBit))
 }
 
-// ErrFormat is wrapped by the errors about data that a newer release has
-// written.
+// ErrFormat is wrapped by every error that reports data in a format that only a
+// newer release can read.
 var ErrFormat = errors.New("unknown format: a newer release of this module is needed")
 
-// Stamp is what the leader adds to a command when it proposes it; it rides in raft's Extensions.
+// Stamp holds the time and the settings that the leader attaches to a command
+// when it proposes the command. All members apply the command with these values
+// instead of their own, so they get the same result. The stamp is stored in the
+// Extensions field of raft's log entry.
 type Stamp struct {
-	Now    int64      // milliseconds
-	Quota  bool       // hard quotas are enforced (DM-74)
-	NoTTL  bool       // TTL znodes are refused (DM-20)
-	Format uint64     // the newest format that all members know
-	Check  Checkpoint // the leader's newest: members with another digest at that zxid stop
+	Now    int64  // the ensemble's time, in Unix milliseconds
+	Quota  bool   // whether hard quotas are enforced (DM-74)
+	NoTTL  bool   // whether the creation of TTL znodes is rejected (DM-20)
+	Format uint64 // the newest data format that all members support
 
-	// These need FormatClockSteps.
-	Ahead     int64     // how far Now is ahead of the voters' fastest clock; 0 unless it is more than drift
-	ClockStep ClockStep // the leadership's last, until the state has it
+	// Check is the leader's most recent checkpoint. A member that had a
+	// different digest at that zxid has diverged, and stops.
+	Check Checkpoint
 
-	Term uint64 // of the log entry; not encoded
+	// Ahead and ClockStep are encoded only from FormatClockSteps on.
+	//
+	// Ahead is the number of milliseconds by which Now is ahead of the fastest
+	// voter's clock, or 0 if the difference is only drift. ClockStep is the
+	// most recent jump of the timestamps under this leader, which repeats it in
+	// every stamp until the state has recorded it.
+	Ahead     int64
+	ClockStep ClockStep
+
+	Term uint64 // the raft term of the log entry; not encoded
 }
 
-// Checkpoint is the tree's digest after a certain request.
+// Checkpoint is the digest of the tree after the request with the given zxid
+// was applied. Members compare checkpoints to detect that they have diverged.
 type Checkpoint struct {
 	Zxid Zxid
 	Sum  uint64
@@ -104,7 +119,8 @@ func AppendStamp(b []byte, s Stamp) []byte {
 	return b
 }
 
-// ReadStamp decodes one. ErrFormat is in the error of one that a newer release has made.
+// ReadStamp decodes a stamp. The error matches ErrFormat if the stamp is in a
+// format that only a newer release can read.
 func ReadStamp(b []byte) (s Stamp, err error) {
 	r := codec.NewReader(b)
 	if v := r.Byte(); r.Err() == nil && v != commandVersion {
@@ -124,16 +140,17 @@ func ReadStamp(b []byte) (s Stamp, err error) {
 	return s, r.Done()
 }
 
-// Batch is a batch of requests from one member. Batches are numbered per origin,
-// which is one incarnation of a member. The state applies each number once and
-// in order, so a batch can safely be sent again (P3, P4).
+// Batch is a group of requests that one member, called the origin, submits as a
+// single log entry. Each incarnation of a member, meaning each start of it,
+// numbers its batches consecutively. The state applies each number only once
+// and in order, so a member can safely resend a batch (P3, P4).
 type Batch struct {
 	Origin      string
 	Incarnation uint64
 	Number      uint64
-	Acked       uint64 // the origin has the results of all batches up to this one
+	Acked       uint64 // the origin has received the results of all batches up to this number
 	Requests    [][]byte
-	Joined      Zxid // the origin's stay in the ensemble, from State.Joined; encoded unless it is 0
+	Joined      Zxid // when the origin joined the ensemble (see State.Joined); encoded only if it is not 0
 }
 
 // AppendBatch encodes a batch.
@@ -153,7 +170,8 @@ func AppendBatch(b []byte, f *Batch) []byte {
 	return b
 }
 
-// ReadBatch decodes all but the requests, which alias b.
+// ReadBatch decodes a batch. The requests in it remain encoded, and share their
+// memory with b.
 func ReadBatch(b []byte) (f Batch, err error) {
 	r := codec.NewReader(b)
 	if kind, v := r.Byte(), r.Byte(); r.Err() == nil && (kind != commandBatch || v != commandVersion) {
@@ -177,13 +195,14 @@ func ReadBatch(b []byte) (f Batch, err error) {
 	return f, r.Done()
 }
 
-// Member is what the state knows of a member besides raft's configuration.
+// Member is what the state records about a member, in addition to what raft's
+// configuration says about it.
 type Member struct {
 	ID      string
-	Storage string // random id of its data directory, which reveals a wiped member (D18)
-	Addr    string // what it last announced
-	Removed bool   // it left the configuration
-	Client  string // where it serves clients, as it last said
+	Storage string // the random ID of its data directory; a new ID reveals a wiped member (D18)
+	Addr    string // the address that it last announced
+	Removed bool   // whether it was removed from the configuration
+	Client  string // the address that it last announced for serving clients
 }
 
 // AppendMember encodes a member.
@@ -195,16 +214,18 @@ func AppendMember(b []byte, m Member) []byte {
 	return codec.AppendString(b, m.Client)
 }
 
-// ReadMember decodes one.
+// ReadMember decodes a member that AppendMember has encoded.
 func ReadMember(r *codec.Reader) Member {
 	return Member{r.String(), r.String(), r.String(), r.Bool(), r.String()}
 }
 
-// Epoch opens a leadership. The first one ever fixes the ensemble's id and its members' storage ids.
+// Epoch is the first command that each new leader writes to the log. The very
+// first epoch of an ensemble also fixes the ensemble's ID and the IDs of its
+// members' data directories.
 type Epoch struct {
 	Cluster  string
 	Members  []Member
-	Recovery *Recovery // nil unless survivors begin a new generation with it
+	Recovery *Recovery // set only if this epoch recovers the ensemble from a lost quorum
 }
 
 // AppendEpoch encodes an epoch.
@@ -218,7 +239,7 @@ func AppendEpoch(b []byte, e *Epoch) []byte {
 	return e.Recovery.append(b)
 }
 
-// ReadEpoch decodes one.
+// ReadEpoch decodes an epoch that AppendEpoch has encoded.
 func ReadEpoch(b []byte) (e Epoch, err error) {
 	r := codec.NewReader(b)
 	if kind, v := r.Byte(), r.Byte(); r.Err() == nil && (kind != CommandEpoch || v != commandVersion) {
@@ -236,51 +257,57 @@ func ReadEpoch(b []byte) (e Epoch, err error) {
 // RequestKind says what a request asks for.
 type RequestKind uint8
 
-// The requests.
+// These are the kinds of request.
 const (
 	ReqTxn      RequestKind = iota + 1
-	ReqOpen                 // a session
-	ReqClose                // by its owner
-	ReqExpire               // by the leader
-	ReqKill                 // by an operator: it will be expired
-	ReqAttach               // take a session over, here or elsewhere
-	ReqAuth                 // add identities to a session
-	ReqReap                 // a container or a TTL znode, by the leader
-	ReqMember               // record a member's storage id and address
-	ReqClients              // record where the member that asks serves clients
-	ReqPart                 // one part of a backup, in order
-	ReqRestore              // restore the backup from the parts before
-	ReqAbandon              // forget those parts
-	ReqLocal                // a transaction of a local session
-	ReqNumbered             // a client's transaction, which takes effect at most once
-	ReqRelease              // an owner's lease has ended
-	ReqSweep                // many containers or TTL znodes, by the leader
+	ReqOpen                 // opens a session
+	ReqClose                // closes a session; sent by its owner
+	ReqExpire               // expires a session; sent by the leader
+	ReqKill                 // marks a session so that it will expire; sent for an operator
+	ReqAttach               // takes over a session, on the same member or on another
+	ReqAuth                 // adds identities to a session
+	ReqReap                 // deletes one expired container or TTL znode; sent by the leader
+	ReqMember               // records a member's address and the ID of its data directory
+	ReqClients              // records the address at which the sender serves clients
+	ReqPart                 // uploads the next part of a backup
+	ReqRestore              // restores the backup whose parts have been uploaded
+	ReqAbandon              // discards the uploaded parts of a backup
+	ReqLocal                // is a transaction of a local session, which the state has no record of
+	ReqNumbered             // is a client's numbered transaction, which takes effect at most once
+	ReqRelease              // confirms that an owner no longer relies on a session's lease
+	ReqSweep                // deletes many expired containers or TTL znodes; sent by the leader
 )
 
-// tenDigitsBit stands for Request.TenDigits in a request's first byte.
+// tenDigitsBit is the bit of a request's first byte that encodes
+// Request.TenDigits.
 const tenDigitsBit = 1 << 6
 
-// Request is one write: a transaction, or a change to a session or to the list of members.
+// Request is one write to the state, such as a transaction, a change to a
+// session, or a change to a member's record. Kind determines which of the other
+// fields are used. Where the comment of a field lists kinds, only those kinds
+// use the field.
 type Request struct {
 	Kind       RequestKind
 	Bounds     Bounds
-	Session    SessionID // ReqOpen: the id of a local session, or 0 for a new one
-	AttachZxid Zxid      // the session's, as the sender knows it
+	Session    SessionID // for ReqOpen, the ID of the local session to upgrade, or 0 for a new session
+	AttachZxid Zxid      // the session's AttachZxid, as far as the sender knows
 
 	Ops   []Op   // ReqTxn, ReqLocal, ReqNumbered
-	Acked uint64 // ReqNumbered: the client has the outcomes up to this number
+	Acked uint64 // ReqNumbered: the client has received all outcomes up to this number
 
-	// TenDigits refuses a longer sequence number, which the client would misread.
+	// TenDigits makes a sequential create fail if its sequence number would
+	// have more than ten digits. It is set for ZooKeeper clients, which would
+	// misread such a number.
 	TenDigits bool
 
 	Timeout  int64 // ReqOpen, ReqAttach: milliseconds
 	Password string
 	Name     string
 	IDs      []Identity // ReqOpen, ReqAttach, ReqAuth, ReqLocal
-	Limit    int64      // ReqOpen: ephemerals the session may own
+	Limit    int64      // ReqOpen: how many ephemerals the session may own
 	Holder   Holder     // ReqOpen, ReqAttach
 
-	Term  uint64 // ReqExpire, ReqReap, ReqSweep: the leadership that asks
+	Term  uint64 // ReqExpire, ReqReap, ReqSweep: the term of the leader that sent the request
 	Path  string // ReqReap
 	Token Token  // ReqReap
 	Sweep Sweep  // ReqSweep
@@ -288,9 +315,14 @@ type Request struct {
 	Member Member // ReqMember
 	Addr   string // ReqClients
 
-	Restore uint64 // ReqPart, ReqRestore, ReqAbandon: which one
-	Number  uint64 // ReqPart: of parts before it; ReqRestore: of all; ReqNumbered: its own
-	Data    string // ReqPart
+	Restore uint64 // ReqPart, ReqRestore, ReqAbandon: the ID of the restore
+
+	// Number is the index of the part for ReqPart, the total number of parts
+	// for ReqRestore, and the client's number for the transaction for
+	// ReqNumbered.
+	Number uint64
+
+	Data string // ReqPart
 }
 
 // AppendRequest encodes a request.
@@ -300,7 +332,9 @@ func AppendRequest(b []byte, q *Request) []byte {
 		b[len(b)-1] |= tenDigitsBit
 	}
 	b = codec.AppendUvarint(b, uint64(q.Session))
-	if q.Kind == ReqOpen || q.Kind == ReqAttach { // earlier formats ignore this field in these two requests
+	// These two requests have no use for AttachZxid, so its place carries
+	// Holder. Earlier formats ignore the value.
+	if q.Kind == ReqOpen || q.Kind == ReqAttach {
 		b = codec.AppendUvarint(b, uint64(q.Holder))
 	} else {
 		b = codec.AppendUvarint(b, uint64(q.AttachZxid))
@@ -360,10 +394,12 @@ func ReadOps(r *codec.Reader) ([]Op, bool) {
 	return readOps(r, []Op{}, func(b []byte) string { return string(b) })
 }
 
-// borrow returns b as a string without a copy, so b must never change.
+// borrow converts b to a string without copying it. The caller must never
+// modify b afterwards.
 func borrow(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
-// readOps decodes into room, if that is large enough.
+// readOps decodes the operations of a transaction. It reuses the slice room for
+// the result if room is large enough.
 func readOps(r *codec.Reader, room []Op, toString func([]byte) string) ([]Op, bool) {
 	n := r.Count(2)
 	ops := slices.Grow(room[:0], n)[:n]
@@ -375,9 +411,12 @@ func readOps(r *codec.Reader, room []Op, toString func([]byte) string) ([]Op, bo
 	return ops, true
 }
 
-// ReadRequest decodes a request. It reports false if b is malformed. The data
-// of its operations and the paths of sets alias b, as requests alias their log
-// entry, which never changes. A znode stores a copy.
+// ReadRequest decodes a request. It reports false if b is malformed.
+//
+// To avoid copying, the data of the operations shares its memory with b, and so
+// do the paths of operations on existing znodes, such as Set. This is safe
+// because b is part of a log entry, which never changes. The data is copied
+// when it is stored in a znode.
 func ReadRequest(b []byte) (Request, bool) { return readRequest(b, []Op{}) }
 
 func readRequest(b []byte, room []Op) (q Request, ok bool) {

@@ -7,25 +7,31 @@ import (
 	"math"
 )
 
-// deadlines holds znodes that expire, and finds those that are due without
-// visiting the others. It is derived from the tree, and is in no snapshot.
+// deadlines is an index of the znodes that can expire. It finds the znodes that
+// are due for deletion without visiting all the others. The index is derived
+// from the tree, and is not part of snapshots.
 //
-// A list in the order of the deadlines would not do. A jump of the clocks ages no
-// znode, so the present time depends on when a znode was written (DM-82). This is
-// a treap in the order of writing, in which each subtree knows its earliest
-// deadline. The seed changes only its shape, and never the order of a visit.
+// A list sorted by deadline would not work. Jumps of the clocks do not count
+// towards a znode's age, so the time against which a deadline is compared
+// depends on when the znode was last written (DM-82). The index is therefore a
+// treap (a randomized binary search tree) that is sorted by mtime, and in which
+// each subtree records its earliest deadline.
+//
+// The random seed affects only the shape of the treap and never the order in
+// which znodes are visited, so the state stays deterministic.
 type deadlines struct {
 	root  *deadline
 	seed  maphash.Seed
 	added int64 // see DeadlinesSet
 }
 
-// deadline is one znode, whose mtime must not change while it is here.
+// deadline is the treap node for one znode. The treap is sorted by mtime, so
+// the znode must be removed from it before its mtime changes.
 type deadline struct {
 	node         *Znode
 	left, right  *deadline
-	at, earliest int64  // of this znode, and of the subtree
-	rank         uint64 // no child has a higher one
+	at, earliest int64  // the deadline of this znode, and the earliest deadline in its subtree
+	rank         uint64 // the treap priority; no child has a higher rank
 }
 
 func writtenBefore(a, b *Znode) bool {
@@ -36,16 +42,21 @@ func (x *deadlines) add(n *Znode) {
 	x.root = x.root.with(&deadline{node: n, at: n.deadline(), rank: maphash.String(x.seed, n.Path())})
 }
 
-// remove does nothing if n is not there.
+// remove deletes n from the index. It does nothing if n is not in the index.
 func (x *deadlines) remove(n *Znode) { x.root = x.root.without(n) }
 
-// eachDue calls fn for the znodes whose deadline is before now(mtime), the first
-// written first, until fn returns false. now must not fall as mtime rises.
+// eachDue calls fn for each znode that is due, in order of mtime, until fn
+// returns false. A znode is due if its deadline is before now(mtime), which is
+// the current time as it applies to a znode that was last written at mtime. The
+// result of now must not decrease as mtime increases.
 func (x *deadlines) eachDue(now func(mtime int64) int64, fn func(n *Znode, now int64) bool) {
 	x.root.eachDue(now(math.MaxInt64), now, fn)
 }
 
-// eachDue visits a subtree for whose znodes now returns at most latest.
+// eachDue implements deadlines.eachDue for the subtree d, and reports false if
+// fn has stopped the iteration. latest is an upper bound on what now returns
+// for the znodes in the subtree, so a subtree with no deadline before latest is
+// skipped.
 func (d *deadline) eachDue(latest int64, now func(int64) int64, fn func(*Znode, int64) bool) bool {
 	if d == nil || d.earliest >= latest {
 		return true
@@ -54,7 +65,8 @@ func (d *deadline) eachDue(latest int64, now func(int64) int64, fn func(*Znode, 
 	return d.left.eachDue(own, now, fn) && (d.at >= own || fn(d.node, own)) && d.right.eachDue(latest, now, fn)
 }
 
-// refresh sets earliest after the children have changed, and returns d.
+// refresh recomputes d.earliest after the children of d have changed, and
+// returns d.
 func (d *deadline) refresh() *deadline {
 	d.earliest = d.at
 	if d.left != nil {
@@ -94,7 +106,8 @@ func (d *deadline) without(n *Znode) *deadline {
 	return d.refresh()
 }
 
-// split divides a subtree at the place of n.
+// split divides the subtree d into two treaps: the znodes that sort before n,
+// and those that sort after n.
 func (d *deadline) split(n *Znode) (before, after *deadline) {
 	if d == nil {
 		return nil, nil
@@ -107,7 +120,8 @@ func (d *deadline) split(n *Znode) (before, after *deadline) {
 	return d.refresh(), after
 }
 
-// join is the reverse of split.
+// join merges the treaps d and after into one. Every znode in d must sort
+// before every znode in after.
 func (d *deadline) join(after *deadline) *deadline {
 	switch {
 	case d == nil:

@@ -7,27 +7,35 @@ import (
 	"slices"
 )
 
-// origin is what the state remembers of the requests of one member, so that a
-// batch that is sent again takes effect only once (D11).
+// origin is the state's record of the batches that one member has submitted.
+// The state uses it to recognize a batch that was resent, so that each batch
+// takes effect only once (D11).
 type origin struct {
 	member string
-	// Joined is the zxid at which the member was added. It tells this record
-	// from one that the state has dropped, whose batches may have been applied.
-	// It is 0 for a member that was added before the state could forget.
+	// Joined is the zxid at which the member was added to the ensemble. It
+	// distinguishes this record from an earlier record of the same member that
+	// the state has since dropped. Batches that were made for the earlier
+	// record may already have been applied, so they must not be accepted again.
+	//
+	// Joined is 0 for a member that was added before formatForgetting, when
+	// records were never dropped.
 	Joined      Zxid
 	Incarnation uint64
-	Last        uint64 // number of the last batch applied
+	Last        uint64 // the number of the last batch that was applied
 	Kept        []KeptBatch
 }
 
-// KeptBatch has the results of a batch whose origin may not have seen them: it
-// could install a snapshot that jumps over the batch.
+// KeptBatch holds the results of a batch that the submitting member may not
+// have seen yet. A member normally gets the results by applying the batch
+// itself, but if it installs a snapshot that skips the batch, it needs to find
+// them in the state.
 type KeptBatch struct {
 	Number   uint64
 	Outcomes []Outcome
 }
 
-// Origin finds what is remembered of a member's requests, nil if there is nothing.
+// Origin returns the record of the batches that a member has submitted, or nil
+// if there is no such record.
 func (s *State) Origin(member string) *origin {
 	i, ok := s.findOrigin(member)
 	if !ok {
@@ -48,7 +56,8 @@ func (s *State) dropOrigin(member string) {
 	}
 }
 
-// lastWrite returns the zxid of the member's last request, or 0.
+// lastWrite returns the zxid of the member's last request, or 0 if no result of
+// the member's requests is kept.
 func (o *origin) lastWrite() (z Zxid) {
 	for _, k := range o.Kept {
 		if n := len(k.Outcomes); n > 0 {
@@ -58,8 +67,9 @@ func (o *origin) lastWrite() (z Zxid) {
 	return z
 }
 
-// Joined returns what the batches of a member must have as Batch.Joined. ok is
-// false if the configuration does not list the member.
+// Joined returns the value that a member must put into Batch.Joined for its
+// batches to be accepted. ok is false if the member is not in the
+// configuration.
 func (s *State) Joined(id string) (at Zxid, ok bool) {
 	if o := s.Origin(id); o != nil {
 		at = o.Joined
@@ -67,9 +77,13 @@ func (s *State) Joined(id string) (at Zxid, ok bool) {
 	return at, s.IsServer(id)
 }
 
-// Begin decides whether a batch is to be applied: each once, in order, and
-// never one of an earlier incarnation, of an earlier stay in the ensemble, or of
-// a member that was removed.
+// Begin reports whether the requests of a batch should be applied, and if so,
+// records the batch as applied. It accepts each of a member's batches only
+// once, and only in order.
+//
+// Begin rejects a batch from a member that is not in the configuration. It also
+// rejects a batch that the member made before its latest restart, or during an
+// earlier period of membership (see origin.Joined).
 func (s *State) Begin(f *Batch) bool {
 	if !s.IsServer(f.Origin) {
 		return false
@@ -93,7 +107,8 @@ func (s *State) Begin(f *Batch) bool {
 	return true
 }
 
-// Keep remembers a batch's results until its origin has acknowledged them.
+// Keep stores the results of a batch until the member that submitted the batch
+// acknowledges them.
 func (s *State) Keep(f *Batch, outcomes []Outcome) {
 	o := s.Origin(f.Origin)
 	o.Kept = append(o.Kept, KeptBatch{f.Number, outcomes})

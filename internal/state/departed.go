@@ -9,23 +9,28 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// The state remembers an id that is outside the configuration, so that a
-// removed data directory stays out and a member that comes back gets its results. Pods
-// come and go under ever new names, so it remembers only the newest of them.
-// Forgetting is safe for writes, because a batch names the stay in the ensemble
-// that it was made for (see origin.Joined).
+// The state keeps records of members that are no longer in the configuration.
+// The records prevent a removed data directory from rejoining, and let a member
+// that returns find the results of its writes.
+//
+// Only the most recent of these records are kept, because pods come and go
+// under ever new names. Dropping a record cannot cause a write to be applied
+// twice, because each batch says for which period of membership it was made
+// (see origin.Joined).
 
 const (
-	// MaxDeparted is how many ids outside the configuration are remembered.
+	// MaxDeparted is the maximum number of members outside the configuration
+	// whose records the state keeps.
 	MaxDeparted = 1024
 
-	// maxDepartedAddr is the longest address that is remembered of them. No
-	// member can announce a longer one.
+	// maxDepartedAddr is the length of the longest address that is kept for a
+	// member that has left. No member can announce a longer address.
 	maxDepartedAddr = 255
 )
 
-// depart makes an id outside the configuration the newest that is remembered,
-// and forgets the oldest beyond the limit.
+// depart records id as the most recent of the members that are outside the
+// configuration. If there are then more than MaxDeparted of them, it drops the
+// records of the oldest.
 func (s *State) depart(id string) {
 	s.departed = append(without(s.departed, id), id)
 	if len(s.departed) <= MaxDeparted {
@@ -43,8 +48,10 @@ func without(ids []string, id string) []string {
 	return slices.DeleteFunc(ids, func(other string) bool { return other == id })
 }
 
-// shed drops what is large and of no more use in the records of a member that
-// has left. One that was removed never asks for its results.
+// shed frees the large parts of the records of a member that has left the
+// configuration. It drops an overlong address. If the member is marked as
+// removed, shed also drops the results of its batches, because a removed member
+// never asks for them.
 func (s *State) shed(id string) {
 	m := s.Member(id)
 	if m == nil {
@@ -58,8 +65,10 @@ func (s *State) shed(id string) {
 	}
 }
 
-// forgetBacklog brings a state of an earlier format within the limit. That does
-// not say when a member left, so the zxid of its last write stands in.
+// forgetBacklog upgrades the state to formatForgetting, by dropping the records
+// of all but the MaxDeparted members that left most recently. Earlier formats
+// do not record when a member left, so the members are ordered by the zxid of
+// their last write instead.
 func (s *State) forgetBacklog() {
 	type departure struct {
 		id string
@@ -90,7 +99,7 @@ func (s *State) forgetBacklog() {
 		stays[d.id] = true
 		s.departed = append(s.departed, d.id)
 	}
-	// The copies free the large arrays.
+	// Clone the results, so that the large backing arrays can be freed.
 	s.members = slices.Clone(slices.DeleteFunc(s.members, func(m Member) bool { return !stays[m.ID] }))
 	s.origins = slices.Clone(slices.DeleteFunc(s.origins, func(o origin) bool { return !stays[o.member] }))
 	for _, id := range s.departed {
@@ -98,8 +107,9 @@ func (s *State) forgetBacklog() {
 	}
 }
 
-// ForgetMembers drops what a backup's state has of its ensemble's writers and
-// former members. A restore has no use for it.
+// ForgetMembers drops the records of submitted batches and of former members.
+// It is called on the state of a backup, because a restore does not use those
+// records.
 func (s *State) ForgetMembers() {
 	s.members = slices.DeleteFunc(s.members, func(m Member) bool { return !s.IsServer(m.ID) })
 	s.origins, s.departed = nil, nil

@@ -2,12 +2,18 @@
 
 package state
 
-// Differences calls emit with the changes at path between old and s, and with
-// those below it if below is set. The order is a possible one: children are
-// created after their parent and deleted before it. Intermediate states
-// collapse, but no change is lost (WT-34). If children came and went and left
-// the same names, an extra Children change has silent set, because no other
-// change reports them.
+// Differences compares the states old and s, and calls emit with the changes
+// that turn the znode at path in old into the znode at path in s. If below is
+// true, it also compares all descendants. It lets a member notify watchers
+// after a snapshot or a backup has replaced its state.
+//
+// The changes come in an order in which they could have happened: children are
+// created after their parent, and deleted before it. Several changes of a znode
+// are collapsed into one, but no change is lost (WT-34).
+//
+// If children of a znode were created and deleted, but the znode ends up with
+// the same child names as before, no change of a child may reveal that. In this
+// case, emit gets an additional Children change with silent set to true.
 func (s *State) Differences(old *State, path string, below bool, emit func(c Change, silent bool)) {
 	(&comparison{below, emit}).znode(path, old.nodes.get(path), s.nodes.get(path))
 }
@@ -39,8 +45,10 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	case a == nil:
 		fire(Created, b)
 	case a.Mzxid != b.Mzxid || a.Version != b.Version || a.Data() != b.Data() && !isUsage(path):
-		// Data is compared because several configurations may have been committed at
-		// one zxid, and because the zxids of a backup may be another ensemble's.
+		// Equal zxids do not prove that the data is equal, so the data is
+		// compared too. The config znode may have been rewritten several times
+		// at one zxid, and the zxids in a backup may come from another
+		// ensemble.
 		fire(Changed, b)
 	}
 	if d.below {
@@ -70,7 +78,8 @@ func sameNames(a, b *Znode) bool {
 	return same
 }
 
-// children walks the children of two znodes side by side.
+// children compares the children of a, the old version of a znode, with those
+// of b, the new version. Either version may be nil.
 func (d *comparison) children(a, b *Znode) {
 	if a != nil && a.children() != nil {
 		btreeOf(a.children()).Ascend(func(c *Znode) bool {

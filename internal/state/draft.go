@@ -8,25 +8,29 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// draft is the tree as the earlier operations of a transaction would leave it
-// (DM-56). All operations are checked against it before the tree changes, so
-// nothing is ever rolled back (DM-57).
+// draft shows the tree as it would be after the operations of a transaction
+// that have been checked so far (DM-56). All operations are checked against the
+// draft before the real tree is changed, so a failed transaction never needs to
+// be rolled back (DM-57).
 type draft struct {
 	tree         *tree
 	bounds       Bounds
-	tenDigits    bool                 // as in Request
-	overlay      map[string]draftNode // changes of earlier operations; nil for a single one
-	parentWeight int                  // total Weight of the implicit parents
-	searches     map[string]*search   // of the claims so far, by queue
+	tenDigits    bool                 // see Request.TenDigits
+	overlay      map[string]draftNode // the changes so far, by path; nil if no later check needs them
+	parentWeight int                  // the total Weight of the missing parents to create
+	searches     map[string]*search   // the progress of claim operations, by queue
 }
 
-// MaxMade bounds the implicit parents of one transaction, from formatLimits on,
-// because an operation of a few bytes may create hundreds. A single create
-// always fits.
+// MaxMade limits the total Weight of the missing parents that one transaction
+// may create with the Parents mode. Without a limit, each operation of a few
+// bytes could create hundreds of znodes. A transaction with a single create
+// never exceeds the limit. It is enforced from formatLimits on.
 const MaxMade = 20_000
 
+// draftNode holds the fields of a znode that the checks need, as the operations
+// checked so far would leave them.
 type draftNode struct {
-	node     *Znode // nil if the transaction creates it
+	node     *Znode // the znode in the tree, or nil if the transaction creates it
 	czxid    Zxid
 	creates  int64
 	children int64
@@ -35,7 +39,7 @@ type draftNode struct {
 	kind     nodeKind
 	exists   bool
 	acl      *AccessList
-	data     int64 // bytes
+	data     int64 // the length of the data in bytes
 	owner    SessionID
 }
 
@@ -60,21 +64,25 @@ func (d *draft) put(path string, n draftNode) {
 	}
 }
 
-// step is a checked operation, ready to be performed.
+// step is an operation that has passed its checks, together with what the
+// checks have found out. State.perform applies it to the tree.
 type step struct {
 	op          *Op
-	path        string   // with the sequence suffix
-	node, dir   *Znode   // at path and above it, if the check has found them in the tree
-	parents     []string // to be created first, outermost first
-	acl         []ACL    // fixed up; nil is the open one
+	path        string   // the final path, including any sequence number
+	node, dir   *Znode   // the znode at path and its nearest existing ancestor, if the check found them
+	parents     []string // the missing parents to create first, outermost first
+	acl         []ACL    // the ACL as returned by FixACL; nil means the open ACL
 	kind        nodeKind
-	mark        string // of a Claim, the child of its entry that comes and goes
-	deleteCount int    // how many znodes DeleteTree takes
+	mark        string // for a Claim, the path of the child that counts the delivery (see checkMark)
+	deleteCount int    // for a DeleteTree, how many znodes it deletes
 }
 
-// check runs ZooKeeper's checks in ZooKeeper's order; the first that fails
-// decides. owned is by how much the transaction changes the number of the
-// session's ephemerals.
+// check validates one operation against the draft, and records the operation's
+// effects in the draft. It makes the same checks as ZooKeeper in the same
+// order, and returns the code of the first check that fails.
+//
+// *owned is the net number of ephemerals that the transaction has added to the
+// session so far, and check updates it.
 func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	switch o.Kind {
 	case Create:
@@ -87,7 +95,7 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 		return s.checkSet(d, o, sess, st)
 	case SetACL:
 		return s.checkSetACL(d, o, sess)
-	case Check: // existence, permission, then version (DM-44)
+	case Check: // check existence, then permission, then version (DM-44)
 		if d.bounds.BadPath(o.Path) != "" {
 			return step{}, ErrBadArguments
 		}
@@ -113,8 +121,9 @@ func (s *State) check(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned
 	return step{}, ErrMarshalling
 }
 
-// checkCreate checks a create, in ZooKeeper's order of errors (DM-40). The
-// caller sets the step's op, so that o can stay on its stack.
+// checkCreate checks a Create operation, and detects errors in the same order
+// as ZooKeeper (DM-40). It leaves the op field of the returned step for the
+// caller to set, so that o does not escape to the heap.
 func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	if o.Mode&^(Ephemeral|Sequential|Container|Parents) != 0 {
 		return step{}, ErrBadArguments
@@ -155,12 +164,13 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 
 	dir := zkpath.Parent(o.Path)
 	parent, ok := d.get(dir)
-	for anchor := dir; !ok; { // find the nearest ancestor there is
+	for anchor := dir; !ok; { // walk up to the nearest ancestor that exists
 		if o.Mode&Parents == 0 {
 			return step{}, ErrNoNode
 		}
-		// Its ancestors are prefixes, so one check is enough. The usual bounds keep
-		// this loop short.
+		// Only the first parent's path needs validating, because the other
+		// ancestors are prefixes of it. The default limits apply here even to a
+		// Wide request, which keeps this loop short.
 		if out.parents == nil && BadPath(anchor) != "" {
 			return step{}, ErrBadArguments
 		}
@@ -175,7 +185,7 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	if !parent.acl.Allows(PermCreate, sess.IDs) {
 		return step{}, ErrNoAuth
 	}
-	if parent.creates == math.MaxInt64 { // DM-29
+	if parent.creates == math.MaxInt64 { // the sequence counter would overflow (DM-29)
 		return step{}, ErrBadArguments
 	}
 	creates := parent.creates
@@ -237,13 +247,14 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 	return out, 0
 }
 
-// isReserved reports whether every tree has path, so that it cannot be deleted
-// (DM-7).
+// isReserved reports whether path is one of the four built-in znodes, which
+// exist in every tree and cannot be deleted (DM-7).
 func isReserved(path string) bool {
 	return path == "/" || path == zookeeperPath || path == QuotaPath || path == ConfigPath
 }
 
-// checkDelete checks a delete, in ZooKeeper's order of errors (DM-41).
+// checkDelete checks a Delete operation, and detects errors in the same order
+// as ZooKeeper (DM-41).
 func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step, Code) {
 	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
@@ -277,8 +288,8 @@ func (s *State) checkDelete(d *draft, o *Op, sess *Session, owned *int64) (step,
 	return step{op: o, path: o.Path, node: n.node, dir: parent.node}, 0
 }
 
-// checkSet checks a set. As in ZooKeeper, the quota comes before the version
-// (DM-42).
+// checkSet checks a Set operation. Like ZooKeeper, it checks the quota before
+// the version (DM-42).
 func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -301,7 +312,8 @@ func (s *State) checkSet(d *draft, o *Op, sess *Session, st Stamp) (step, Code) 
 	return step{op: o, path: o.Path, node: n.node}, 0
 }
 
-// checkSetACL checks a setACL, in ZooKeeper's order of errors (DM-43).
+// checkSetACL checks a SetACL operation, and detects errors in the same order
+// as ZooKeeper (DM-43).
 func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -326,8 +338,10 @@ func (s *State) checkSetACL(d *draft, o *Op, sess *Session) (step, Code) {
 	return step{op: o, path: o.Path, acl: fixed}, 0
 }
 
-// checkGuard evaluates the guards that extend ZooKeeper's check. They need read
-// permission, because they reveal something about the znode.
+// checkGuard evaluates the conditions that zk offers in addition to ZooKeeper's
+// version check: CheckCreated, CheckAbsent and CheckChildren. If the znode
+// exists, they require read permission, because their result reveals something
+// about it.
 func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 	if d.bounds.BadPath(o.Path) != "" {
 		return step{}, ErrBadArguments
@@ -351,11 +365,15 @@ func (s *State) checkGuard(d *draft, o *Op, sess *Session) (step, Code) {
 	return step{op: o, path: o.Path, node: n.node}, 0
 }
 
-// MaxDeleteTree bounds how many znodes one atomic deletion may take: it holds the tree's lock.
+// MaxDeleteTree is the maximum number of znodes that one DeleteTree operation
+// may delete. It is limited because the tree stays locked throughout the
+// operation.
 const MaxDeleteTree = 100_000
 
-// checkDeleteTree requires DELETE on the parent of every deleted znode. The
-// operation is always alone in its transaction, so it reads the tree itself.
+// checkDeleteTree checks a DeleteTree operation, which requires PermDelete on
+// the parent of every znode that it deletes. A DeleteTree is always the only
+// operation of its transaction, so the check reads the tree directly instead of
+// the draft.
 func (s *State) checkDeleteTree(d *draft, o *Op, sess *Session) (step, Code) {
 	if !d.bounds.plausiblePath(o.Path) || isReserved(o.Path) {
 		return step{}, ErrBadArguments
@@ -371,7 +389,7 @@ func (s *State) checkDeleteTree(d *draft, o *Op, sess *Session) (step, Code) {
 	if top == nil {
 		return step{}, ErrNoNode
 	}
-	var last *AccessList // the last list that passed; most znodes share one
+	var last *AccessList // the last ACL that passed the check, cached because most znodes share one
 	may := func(n *Znode) bool {
 		if n.children() != nil && n.ACL() != last {
 			if !n.ACL().Allows(PermDelete, sess.IDs) {

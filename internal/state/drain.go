@@ -9,22 +9,27 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Only consumers can make room in a queue that has used up a hard quota, and
-// they must write to do so. So where a quota refuses an operation of theirs, the
-// transaction is judged again by what it adds as a whole (DM-137).
+// This file lets consumers drain a job queue that has reached a hard quota.
+// Only consumers can free space in such a queue, but to do so they must write,
+// for example to claim a job. Therefore, if a quota rejects one operation of a
+// consumer's transaction, the transaction is checked again, this time by its
+// net effect on the usage (DM-137).
 
 const (
-	// maxTicketBytes bounds the data of a claim or a waiter that needs no room. It
-	// is enough for a host's name and a session's id.
+	// maxTicketBytes is the most data that a claim or a waiter may have and
+	// still be exempt from quotas. It is enough for a host name and a session
+	// ID.
 	maxTicketBytes = 512
 
-	// dueBytes is by how much a job's record grows when the job is first delayed,
-	// because the record has the name of the entry.
+	// dueBytes is the number of bytes by which a job's record grows when the
+	// job is first delayed. The record contains the name of the job's entry,
+	// and that name gains a due time.
 	dueBytes = int64(len("@0000000000000-"))
 )
 
-// queueDir returns the name of dir if it is a child of a queue that has entries
-// or claims, and otherwise "".
+// queueDir returns the last element of the path dir, such as "entries", if the
+// parent of dir is a queue that currently has entries or claims. Otherwise, it
+// returns "".
 func (t *tree) queueDir(dir string) string {
 	queue, name := zkpath.Split(dir)
 	if t.queues[queue] == nil {
@@ -33,7 +38,9 @@ func (t *tree) queueDir(dir string) string {
 	return name
 }
 
-// consumes reports whether an operation claims a job or removes one.
+// consumes reports whether an operation claims a job or removes a job from its
+// queue. A transaction with such an operation counts as a consumer's
+// transaction.
 func (t *tree) consumes(o Op) bool {
 	dir, name := zkpath.Split(o.Path)
 	_, job := layout.ParseEntry(name)
@@ -46,7 +53,10 @@ func (t *tree) consumes(o Op) bool {
 	return o.Kind == Claim
 }
 
-// isTicket reports whether n is a claim or a waiter, or the directory of either.
+// isTicket reports whether the znode n at path is exempt from quotas in a
+// consumer's transaction. Exempt are claims and waiters (together called
+// tickets) with at most maxTicketBytes of data, and the two directories that
+// hold them, if those have no data.
 func (t *tree) isTicket(path string, n draftNode) bool {
 	most := int64(0)
 	if n.kind == nodeEphemeral {
@@ -56,8 +66,9 @@ func (t *tree) isTicket(path string, n draftNode) bool {
 	return n.data <= most && (dir == layout.QueueClaims || dir == layout.QueueWaiters)
 }
 
-// charged returns what a znode of the draft counts in a consumer's transaction.
-// A ticket counts as nothing: it needs no room, so deleting it must make none.
+// charged returns how much the znode at path counts towards a quota in a
+// consumer's transaction. Claims and waiters count as nothing (see isTicket).
+// Since creating them needs no space, deleting them must not free any.
 func (d *draft) charged(path string) usage {
 	n, ok := d.get(path)
 	if !ok || d.tree.isTicket(path, n) {
@@ -66,8 +77,9 @@ func (d *draft) charged(path string) usage {
 	return usage{1, n.data}
 }
 
-// fitsAsAWhole reports whether each hard quota has room for what the checked
-// steps of a consumer add to it, less what they remove from it.
+// fitsAsAWhole reports whether the net effect of a consumer's transaction fits
+// within every hard quota. The net effect is what the checked steps add to a
+// quota's usage, minus what they remove from it.
 func (d *draft) fitsAsAWhole(steps []step) bool {
 	var roots []string
 	before, added, seen := draft{tree: d.tree}, map[string]usage{}, map[string]bool{}

@@ -4,32 +4,34 @@ package state
 
 import "github.com/zk/zk/internal/zkpath"
 
-// Edit is what one step did to one znode, with the content that it left. The
-// change feed keeps edits, and reads them without the state's lock: all that
-// an edit refers to is immutable.
+// Edit records what one operation did to one znode, including the znode's
+// content afterwards. The change feed stores edits. It can read them without
+// holding the state's lock, because everything that an Edit refers to is
+// immutable.
 type Edit struct {
 	Zxid Zxid
 	Kind ChangeKind // Created, Deleted, Changed or ACLChanged
 	Path string
-	Data string // of a deleted znode, its last
+	Data string // for a deleted znode, the data that it last had
 	Stat Stat
 	ACL  *AccessList
 
-	// Other is the parent's list for Created and Deleted, and the znode's
-	// former list for ACLChanged.
+	// Other is the parent's ACL if Kind is Created or Deleted, and the znode's
+	// previous ACL if Kind is ACLChanged.
 	Other *AccessList
 
-	tree *Znode // what was deleted with all below it
+	tree *Znode // the deleted znode, if its descendants were deleted with it
 }
 
-// Journal collects the edits of a request.
+// Journal collects the edits that a request makes, for the change feed.
 type Journal struct {
-	On    bool   // false collects nothing
-	Edits []Edit // in order
-	Bytes int64  // of the memory that they keep alive, besides their own
+	On    bool   // whether edits are collected
+	Edits []Edit // in the order in which they were made
+	Bytes int64  // the memory that the edits keep alive, excluding the Edit structs
 }
 
-// Clear empties the journal. It keeps room for at most keep edits.
+// Clear empties the journal. It keeps the slice of edits for reuse, unless its
+// capacity is greater than keep.
 func (j *Journal) Clear(keep int) {
 	clear(j.Edits)
 	if cap(j.Edits) > keep {
@@ -38,13 +40,14 @@ func (j *Journal) Clear(keep int) {
 	j.Edits, j.Bytes = j.Edits[:0], 0
 }
 
-// znodeMemory is about the most that a znode takes besides its path and data,
-// with its extras and its share of the parent's b-trees.
+// znodeMemory is a rough upper bound on the bytes of memory that a znode uses
+// besides its path and data. It includes the znode's extras and its share of
+// the parent's b-trees.
 const znodeMemory = 256
 
-// Reserved reports whether path is /zookeeper or below it. The journal leaves
-// these out, because the configuration and the usage of quotas change without
-// a zxid of their own.
+// Reserved reports whether path is /zookeeper or a path below it. The journal
+// omits changes to these znodes, because the config znode and the usage
+// counters of quotas change without a zxid of their own.
 func Reserved(path string) bool { return zkpath.Within(path, zookeeperPath) }
 
 // record adds an edit of n to the journal.
@@ -62,12 +65,13 @@ func (s *State) record(kind ChangeKind, n *Znode, other *AccessList) {
 	s.droppedACLs = 0
 }
 
-// IsTree reports whether the edit deleted znodes below its path too.
+// IsTree reports whether the edit deleted a whole subtree, rather than only the
+// znode at its path.
 func (e *Edit) IsTree() bool { return e.tree != nil }
 
-// Each calls fn for the edit of every single znode at or below root. In a
-// deleted tree, children come before their parents. fn must not keep its
-// argument.
+// Each calls fn with one Edit for each znode that e affected and that is at or
+// below root. If e deleted a subtree, children come before their parents. fn
+// must not retain its argument, which may be reused for the next call.
 func (e *Edit) Each(root string, fn func(*Edit)) {
 	if e.tree != nil {
 		eachDeleted(e.tree, root, &Edit{Zxid: e.Zxid, Kind: Deleted}, fn)

@@ -5,40 +5,50 @@ package state
 import "math"
 
 const (
-	// neverUsedMillis is how long a container may wait for its first child.
+	// neverUsedMillis is how long a container that has never had a child is
+	// kept before it expires.
 	neverUsedMillis = 300_000
 
-	// sweepSize is how many znodes one ReqSweep deletes at most.
+	// sweepSize is the maximum number of znodes that one ReqSweep deletes.
 	sweepSize = 256
 
-	// sweptWeight is the weight of the heaviest znode that is left to a sweep.
-	// A feed carries the data of deleted znodes, and drops a request that takes
-	// half of its 16 MiB. This keeps a sweep at 4 MiB.
+	// sweptWeight is the highest weight (see Content.weight) of a znode that
+	// the leader deletes with a ReqSweep. A larger znode gets a ReqReap of its
+	// own.
+	//
+	// The limit exists because the change feed stores the data of deleted
+	// znodes, and drops a request that would take half of the feed's 16 MiB.
+	// With this limit, a sweep takes at most 4 MiB.
 	sweptWeight = 16
 )
 
-// Expiring is a class of znodes that the leader deletes.
+// Expiring identifies a class of znodes that the leader deletes when they
+// expire: TTL znodes or containers.
 type Expiring uint8
 
-// The classes.
+// These are the classes of expiring znodes.
 const (
 	ExpiringTTL Expiring = iota
 	ExpiringContainers
-	ExpiringClasses // how many there are
+	ExpiringClasses // the number of classes
 )
 
-// Sweep selects the due znodes of a class that were written at Since or later, and
-// whose deadline is before Before. It does not name them, so deleting znodes takes
-// far less of the log than creating them.
+// Sweep selects the expired znodes that a ReqSweep deletes: those of the given
+// class that were last written at the time Since or later, and whose deadline
+// is earlier than Before. Because a sweep does not list paths, deleting znodes
+// this way takes far less space in the log than creating them did.
 type Sweep struct {
 	Class         Expiring
 	Since, Before int64
 }
 
-// Sweeps reports whether a request is a ReqSweep.
+// Sweeps reports whether an encoded request is a ReqSweep.
 func Sweeps(raw []byte) bool { return kindOf(raw) == ReqSweep }
 
-// deadline returns the time after which a childless znode is due (DM-81, DM-82).
+// deadline returns the time after which the znode is due for deletion, provided
+// that it has no children (DM-81, DM-82). The result is math.MaxInt64 for a
+// znode that never expires, and math.MinInt64 for a container that has had
+// children, which is due immediately.
 func (c *Content) deadline() int64 {
 	switch {
 	case c.kind == nodeTTL:
@@ -51,10 +61,12 @@ func (c *Content) deadline() int64 {
 	return c.mtime + neverUsedMillis
 }
 
-// weight is what the deletion of a znode counts for: 1, and 1 for each KiB.
+// weight estimates the cost of deleting the znode. It is 1, plus 1 for each KiB
+// of path and data.
 func (c *Content) weight() int { return 1 + int(c.bytes()>>10) }
 
-// deadlinesOf returns the deadlines of n's class, or nil if it cannot expire.
+// deadlinesOf returns the index of deadlines for the class to which n belongs,
+// or nil if n cannot expire.
 func (t *tree) deadlinesOf(n *Znode) *deadlines {
 	switch n.kind {
 	case nodePersistent, nodeEphemeral:
@@ -81,23 +93,30 @@ func (t *tree) removeDeadline(n *Znode) {
 	}
 }
 
-// suspendDeadline takes n out of the index, which has only childless znodes.
+// suspendDeadline removes n from the index of deadlines without changing
+// DeadlinesSet. It is called before n gets its first child, because the index
+// holds only childless znodes.
 func (t *tree) suspendDeadline(n *Znode) {
 	if x := t.deadlinesOf(n); x != nil && n.children() == nil {
 		x.remove(n)
 	}
 }
 
-// HasTTLs reports whether any znode has a time to live, with or without children.
+// HasTTLs reports whether the tree contains any TTL znode, whether or not that
+// znode has children.
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
-// DeadlinesSet is the weight of a class's znodes, with those that have expired. So it grows
-// by what the reaper will have to delete, and not when a znode is renewed or loses a child.
-// It is not replicated, and begins again when the state is replaced.
+// DeadlinesSet returns a counter from which the leader learns how fast writers
+// create znodes that it will have to delete. The counter is the total weight of
+// the znodes of the given class, including those that have already expired. It
+// does not grow just because a znode is renewed or loses a child.
+//
+// The counter is not replicated, and starts over when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
-// OldestDue returns the age in milliseconds of the due znode of a class that was
-// written first, or 0 if none is due. now is as in Reaps.
+// OldestDue returns the age in milliseconds of the oldest znode of the given
+// class that is due for deletion, or 0 if none is due. The age is measured from
+// the znode's last write. See Reaps for the meaning of now.
 func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64) {
 	t.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
 		age = max(now-n.mtime, 0)
@@ -106,15 +125,20 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 	return age
 }
 
-// Reaps returns the requests that delete due znodes of a class with a weight of
-// about limit, and whether more are due. The requests fit into one batch, and lack
-// their Term. now returns the present time for a znode that was last written at
-// mtime.
+// Reaps returns the requests with which the leader deletes expired znodes of
+// the given class. It stops when the total weight of those znodes reaches about
+// limit, and then reports whether more znodes are due. The requests fit into
+// one batch, and the caller must fill in their Term.
 //
-// A sweep cannot skip a znode. So heavy ones are named, before all sweeps.
+// The function now returns the current time as it applies to a znode that was
+// last written at mtime, that is, without the clock jumps since then.
+//
+// Most znodes are deleted in bulk by ReqSweep requests. A sweep cannot skip a
+// znode, so each znode that is too large for a sweep gets its own ReqReap, and
+// these requests come before all sweeps.
 func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (list []Request, more bool) {
 	var sweeps []Request
-	room := 0 // the room that is left in the last sweep
+	room := 0 // how many more znodes the last sweep can delete
 	s.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
 		named := s.Format < formatSweeps || n.weight() > sweptWeight
 		switch {
@@ -135,13 +159,15 @@ func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (l
 	})
 	list = append(list, sweeps...)
 	if more && room > 0 && len(list) > 1 {
-		// The last sweep would fill its room with znodes that were not weighed.
+		// Drop the last sweep, which is not full. When applied, it would go on
+		// to delete further due znodes, whose weight has not been checked.
 		list = list[:len(list)-1]
 	}
 	return list, more
 }
 
-// sweep deletes the first znodes that a ReqSweep selects (DM-83).
+// sweep applies a ReqSweep. Of the znodes that the request selects, it deletes
+// up to sweepSize, beginning with the least recently written (DM-83).
 func (s *State) sweep(q *Request) Code {
 	if q.Term != s.Term {
 		return ErrUnavailable
@@ -163,8 +189,9 @@ func (s *State) sweep(q *Request) Code {
 	return 0
 }
 
-// reap deletes a container or TTL znode if it is still the one the leader saw
-// and still due (DM-81 to DM-84).
+// reap applies a ReqReap. It deletes a container or TTL znode only if the znode
+// is still due, and has not been deleted and recreated since the leader
+// examined it (DM-81 to DM-84).
 func (s *State) reap(q *Request) Code {
 	n := s.nodes.get(q.Path)
 	switch {
@@ -181,7 +208,8 @@ func (s *State) reap(q *Request) Code {
 	return 0
 }
 
-// deleteExpired deletes a due znode, and leaves DeadlinesSet as it is.
+// deleteExpired deletes an expired znode. Unlike an ordinary deletion, it does
+// not lower the counter that DeadlinesSet returns.
 func (s *State) deleteExpired(n *Znode) {
 	s.deadlinesOf(n).added += int64(n.weight())
 	s.delete(n)

@@ -2,70 +2,91 @@
 
 package state
 
-// NewestFormat is the newest format that this build knows. A member that meets
-// a newer one stops, because skipping what the others apply would make it
-// diverge. Members write the state's current format, which all of them know
-// (D35).
+// NewestFormat is the newest data format that this build supports. The format
+// determines how the state is encoded and how requests are applied. Members
+// always write in the state's current format, which all of them support (D35).
+//
+// A member that encounters a newer format stops, because skipping entries that
+// the other members apply would make its state diverge from theirs.
 const NewestFormat = 10
 
-// Each constant is the first format with a behaviour. The comparisons with them
-// stay for good, because an old log must replay as it did.
+// Each of these constants is the number of the first data format that has a
+// certain behaviour. The code that compares a format with them must never be
+// removed, because an old log must replay exactly as it did originally.
 const (
-	// formatParents tells implicit parents from containers that were asked for.
+	// formatParents distinguishes the parents that the Parents mode creates
+	// implicitly from containers that a client has created explicitly.
 	formatParents = 2
 
-	// formatLimits bounds the implicit parents of a transaction by MaxMade.
+	// formatLimits limits the missing parents that one transaction may create
+	// (see MaxMade).
 	formatLimits = 2
 
-	// formatQuotas needs ADMIN on the limited znode to change a quota (DM-79).
+	// formatQuotas allows a quota to be changed only with PermAdmin on the
+	// znode that the quota limits (DM-79).
 	formatQuotas = 2
 
-	// FormatSuccessors lets a new data directory replace a member's. It also keeps the
-	// duplicates that expanding auth makes in an ACL.
+	// FormatSuccessors lets a member with a new data directory replace the
+	// earlier member with the same ID. In addition, an ACL now keeps the
+	// duplicate entries that result from expanding the scheme auth.
 	FormatSuccessors = 3
 
-	// formatClockZxids begins zxids at the clock's reading, so that a new
-	// ensemble gives out higher ones than its predecessor.
+	// formatClockZxids derives the initial zxid from the current time, so that
+	// a new ensemble issues higher zxids than the ensemble that it replaces.
 	formatClockZxids = 4
 
-	// FormatClients has numbered writes, which clients that are not members need.
+	// FormatClients adds numbered writes (ReqNumbered), which are needed by
+	// clients that are not members.
 	FormatClients = 5
 
-	// FormatRanges gives each leadership a range of zxids of its own.
+	// FormatRanges starts a new range of zxids for each new leader (see
+	// history).
 	FormatRanges = 6
 
-	// formatForgetting forgets departed members.
+	// formatForgetting drops the oldest records of members that have left the
+	// ensemble (see MaxDeparted).
 	formatForgetting = 6
 
-	// formatLeases tracks the leases that outlast a restore or an attach.
+	// formatLeases tracks the session leases that an owner may still rely on
+	// after a restore has ended the session, or after the session was attached
+	// elsewhere.
 	formatLeases = 6
 
-	// FormatClaims lets the state choose the jobs of a queue.
+	// FormatClaims adds the Claim operation, with which the state machine
+	// chooses a consumer's next job from a queue.
 	FormatClaims = 7
 
-	// FormatRecovery lets survivors form a new quorum.
+	// FormatRecovery lets the surviving members form a new quorum after the old
+	// quorum has been lost.
 	FormatRecovery = 7
 
-	// FormatAdvance has an operation that raises a znode's sequence counter.
+	// FormatAdvance adds the Advance operation, which raises a znode's sequence
+	// counter.
 	FormatAdvance = 8
 
-	// FormatLarge allows log entries above MaxEntryBytes, and requests with Wide
-	// bounds.
+	// FormatLarge allows log entries that are larger than MaxEntryBytes, and
+	// requests with Wide bounds.
 	FormatLarge = 8
 
-	// formatDraining lets consumers drain a queue that is at a hard quota.
+	// formatDraining lets consumers drain a job queue that has reached a hard
+	// quota.
 	formatDraining = 9
 
-	// formatSweeps deletes many expired znodes with one request.
+	// formatSweeps adds ReqSweep, which deletes many expired znodes with one
+	// request.
 	formatSweeps = 10
 
-	// FormatCounters handles the ends of counters. It has Request.TenDigits, lets
-	// Advance go beyond ten digits, and keeps session ids out of the local ones.
+	// FormatCounters deals with counters that approach their limits. It adds
+	// Request.TenDigits, lets Advance raise a sequence counter beyond ten
+	// digits, and keeps ordinary session IDs from growing into the range of
+	// local session IDs.
 	FormatCounters = 10
 
-	// FormatClockSteps records how the timestamps have jumped, and how far ahead they are.
+	// FormatClockSteps records how the log's timestamps have jumped, and how
+	// far they are ahead of the voters' clocks (see ClockSteps).
 	FormatClockSteps = 10
 
-	// FormatRuns has an operation that claims a run of jobs.
+	// FormatRuns adds the ClaimRun operation, which claims several jobs of a
+	// queue in one step.
 	FormatRuns = 10
 )

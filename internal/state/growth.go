@@ -4,34 +4,37 @@ package state
 
 import "github.com/zk/zk/internal/zkpath"
 
-// What this file computes is an estimate for the member that is about to
-// propose a request. Applying a request never depends on it.
+// This file estimates how much a request would enlarge the state. A member uses
+// the estimate to enforce its size limit before it proposes a request. Applying
+// a request never depends on the estimate.
 
-// What a snapshot takes for a znode besides its path, data and ACL, and for a
-// session. Both are a little more than is usual.
+// znodeOverhead is the number of bytes that a znode takes in a snapshot besides
+// its path, data and ACL, and sessionOverhead is the number of bytes that a
+// session takes. Both values are slightly higher than typical.
 const (
 	znodeOverhead   = 64
 	sessionOverhead = 256
 )
 
-// Footprint returns about how many bytes a snapshot takes.
+// Footprint returns the approximate size in bytes of a snapshot of the state.
 func (s *State) Footprint() int64 {
 	return s.bytes + s.aclBytes + znodeOverhead*int64(s.nodes.count) + sessionOverhead*int64(btreeOf(s.sessions).Len())
 }
 
 // Growth is what a request would add to the state.
 type Growth struct {
-	Bytes   int64 // added to Footprint; never below 0
-	Stores  bool  // it writes data or an ACL, even if in place of as much
-	Lasting bool  // it grows by more than ephemeral znodes and their parents
+	Bytes   int64 // the increase of Footprint; never negative
+	Stores  bool  // whether the request writes data or an ACL, even if the size stays the same
+	Lasting bool  // whether the state grows by more than ephemeral znodes and their parents
 }
 
-// GrowthOf estimates what a request would add if it were applied now. Requests
-// about sessions and members count as nothing, since refusing them would cost
-// leases or the ensemble.
+// GrowthOf estimates what a request would add to the state if it were applied
+// now. Requests that manage sessions or members count as no growth, because
+// rejecting them for lack of space would cause the loss of leases or of the
+// ensemble itself.
 func (s *State) GrowthOf(q *Request) Growth {
 	switch q.Kind {
-	case ReqPart: // the backup is to replace the tree
+	case ReqPart: // the backup will replace the tree, so only the excess counts
 		backup := int64(len(q.Data))
 		if s.staged != nil && s.staged.id == q.Restore {
 			backup += s.staged.size
@@ -41,7 +44,7 @@ func (s *State) GrowthOf(q *Request) Growth {
 		if sess := s.Session(q.Session); sess != nil {
 			return s.growthOfOps(q.Ops, sess.IDs)
 		}
-		return s.growthOfOps(q.Ops, nil) // the session's opening may be under way
+		return s.growthOfOps(q.Ops, nil) // the request that opens the session may still be in flight
 	case ReqLocal:
 		return s.growthOfOps(q.Ops, q.IDs)
 	}
@@ -62,7 +65,7 @@ func (x extent) footprint(path string) int64 {
 }
 
 func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
-	changed := map[string]extent{} // by earlier operations
+	changed := map[string]extent{} // the znodes that earlier operations have changed
 	find := func(path string) extent {
 		x, ok := changed[path]
 		if n := s.Find(path); !ok && n != nil {
@@ -74,7 +77,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	for i := range ops {
 		o := &ops[i]
 		copies := int64(1)
-		if o.Kind.Claims() { // a claim takes about as much as a waiter
+		if o.Kind.Claims() { // a claim znode takes about as much space as a waiter znode
 			copies = int64(min(max(o.Jobs, 1), MaxRunJobs))
 			o = &Op{Kind: Create, Path: newWaiterPath(o.Path), Data: o.Data, ACL: o.ACL,
 				Mode: Ephemeral | Sequential | Parents}
@@ -89,7 +92,7 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 		case Create:
 			g.Stores = true
 			if before.exists {
-				continue // the caller is to get ErrNodeExists
+				continue // count no growth, so that the caller gets ErrNodeExists
 			}
 			if o.Mode&Ephemeral != 0 {
 				sum = &ephemeral
@@ -98,14 +101,16 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 			if o.Mode&Parents == 0 || BadPath(path) != "" {
 				break
 			}
-			// Past MaxMade the transaction fails, so counting can end there.
+			// Count the missing parents. A transaction that creates more than
+			// MaxMade of them fails, so there is no need to count further.
 			for dir := zkpath.Parent(path); !find(dir).exists && dir != "/" && len(changed) < len(ops)+MaxMade; {
 				changed[dir] = extent{exists: true, acl: after.acl}
 				*sum += changed[dir].footprint(dir)
 				dir = zkpath.Parent(dir)
 			}
 		case Set:
-			// A request that is under way may still create the znode.
+			// Assume that the znode exists, because a request that is still in
+			// flight may create it.
 			g.Stores, after.exists, after.data = true, true, int64(len(o.Data))
 		case SetACL:
 			g.Stores, after.exists, after.acl = true, true, aclSize(o.ACL, ids)
@@ -121,17 +126,19 @@ func (s *State) growthOfOps(ops []Op, ids []Identity) (g Growth) {
 	return g
 }
 
-// aclSize returns what AccessList.size would be once list is stored.
+// aclSize estimates what AccessList.size would return for list after a session
+// with the identities ids has stored it.
 func aclSize(list []ACL, ids []Identity) int64 {
 	if list == nil || isOpenACL(list) {
 		return 0
 	}
-	const each = 3 // the permissions and two lengths
+	const each = 3 // bytes per entry for the permissions and the two string lengths
 	count, size := MeasureACL(list, ids)
 	return int64(1 + each*count + size)
 }
 
-// size returns what the list adds to each of its znodes in a snapshot.
+// size returns how many bytes the ACL adds to a snapshot for each znode that
+// has it.
 func (l *AccessList) size() int64 {
 	if l == nil {
 		return 0

@@ -7,15 +7,22 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// These are more than the recipes store in a control, and in a schedule's status without its error.
+// These are the largest values that writesControl exempts from the size limit.
+// maxControlBytes is more than the recipes store in the znode that pauses or
+// limits a queue or a cron job. maxStatusBytes is more than they store in a
+// cron job's status, excluding its error text.
 const (
 	maxControlBytes = 128
 	maxStatusBytes  = 1 << 10
 )
 
-// writesControl reports whether o stores the pause or the limit of an existing queue, or
-// the pause or the status of an existing schedule. An operator needs those most in a full
-// tree, so they count as no growth. Each queue or schedule has only one of each.
+// writesControl reports whether o writes the znode that pauses or limits an
+// existing queue, or the znode that holds the pause or the status of an
+// existing cron job.
+//
+// Such writes count as no growth, because an operator needs them most when the
+// tree is full. They cannot add much, since each queue or cron job has only one
+// znode of each kind.
 func (s *State) writesControl(o *Op) bool {
 	if o.Kind != Create && o.Kind != Set || o.Mode&Sequential != 0 {
 		return false

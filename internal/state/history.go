@@ -10,24 +10,30 @@ import (
 )
 
 const (
-	// maxRanges bounds the ranges that the state remembers. The two oldest merge.
+	// maxRanges is the maximum number of past zxid ranges that the state
+	// remembers. When there are more, the two oldest ranges are merged.
 	maxRanges = 1024
 )
 
-// history says which zxids an ensemble has used (D10). A leadership begins its
-// range at the clock, so an ensemble that was put back to an older copy does not
-// use the lost zxids again. The zero value has all zxids up to the state's.
+// history records the ranges of zxids that an ensemble has used, so that a zxid
+// from another ensemble or from lost data can be recognized (D10).
+//
+// Each new leader starts a range at the current time in microseconds. As a
+// result, an ensemble that was rolled back to an older copy of its data does
+// not reuse the zxids of the lost writes. The zero value treats every zxid up
+// to the state's current zxid as used.
 type history struct {
-	past  []zxidRange // in order; snapshots share it, so it never changes in place
-	first Zxid        // of the present range, which ends at the state's zxid
-	term  uint64      // of the leadership that has the present range
+	past  []zxidRange // the earlier ranges, in order; never modified in place, because snapshots share it
+	first Zxid        // the start of the current range, which ends at the state's zxid
+	term  uint64      // the term of the leader to which the current range belongs
 }
 
-// zxidRange includes both ends. No request has its first zxid: that is the
-// cursor before its first request.
+// zxidRange is a range of zxids that includes both ends. No request has the
+// zxid first, which only marks the position before the range's first request.
 type zxidRange struct{ first, last Zxid }
 
-// OtherHistory is an ErrOtherHistory that explains itself.
+// OtherHistory is an error that matches ErrOtherHistory, and whose text
+// explains what happened.
 type OtherHistory string
 
 // Error returns the explanation.
@@ -36,13 +42,15 @@ func (e OtherHistory) Error() string { return string(e) }
 // Unwrap returns ErrOtherHistory.
 func (OtherHistory) Unwrap() error { return ErrOtherHistory }
 
-// NotOurs is the error for a zxid that the ensemble has not used.
+// NotOurs returns the error to report for a zxid that this ensemble has not
+// used.
 func NotOurs(z Zxid) error {
 	return OtherHistory("zxid " + z.String() +
 		" is from another ensemble, or was lost when this one was put back to an older copy or recovered")
 }
 
-// Skipped reports whether the ensemble has gone past z without using it.
+// Skipped reports whether the ensemble's zxids have passed z without z being
+// used. Such a zxid comes from another ensemble, or from writes that were lost.
 func (s *State) Skipped(z Zxid) bool {
 	if z <= 0 || z >= s.history.first {
 		return false
@@ -52,14 +60,17 @@ func (s *State) Skipped(z Zxid) bool {
 	return i == len(past) || z < past[i].first
 }
 
-// Forgotten reports whether z is so old that Skipped may be false by mistake.
+// Forgotten reports whether z lies in the oldest part of the history, where
+// ranges may have been merged. For such a zxid, Skipped may wrongly return
+// false.
 func (s *State) Forgotten(z Zxid) bool {
 	past := s.history.past
 	return len(past) == maxRanges && z > 0 && z <= past[0].last
 }
 
-// Requests counts the applied requests whose zxids are above after, and at most last.
-// A difference of zxids is no such count, because they jump with each leader.
+// Requests returns the number of applied requests whose zxids are greater than
+// after and at most last. Subtracting the two zxids would not give that number,
+// because zxids jump forward with each new leader.
 func (s *State) Requests(after, last Zxid) int64 {
 	within := func(r zxidRange) int64 { return int64(max(min(r.last, last)-max(r.first, after), 0)) }
 	n := within(zxidRange{s.history.first, s.Zxid})
@@ -69,15 +80,18 @@ func (s *State) Requests(after, last Zxid) int64 {
 	return n
 }
 
-// beginHistory leaves all earlier zxids to the predecessors of a new ensemble.
+// beginHistory starts the history of a new ensemble at the current zxid. All
+// lower zxids count as belonging to other ensembles.
 func (s *State) beginHistory() {
 	if s.Format >= FormatRanges {
 		s.history = history{first: s.Zxid, term: s.Term}
 	}
 }
 
-// takeZxid moves on to the zxid of the next request. A range begins only with a
-// request, so elections alone use up no ranges.
+// takeZxid advances s.Zxid to the zxid of the next request. The first request
+// under a new leader starts a new range of zxids, unless the zxid is already
+// ahead of the clock. Because only a request starts a range, elections without
+// writes do not fill up the history.
 func (s *State) takeZxid() {
 	if h := &s.history; h.term != s.Term && s.Format >= FormatRanges {
 		h.term = s.Term
@@ -88,13 +102,16 @@ func (s *State) takeZxid() {
 	s.Zxid++
 }
 
-// ranges returns a new list of all ranges, the present one last.
+// ranges returns a new slice with all ranges of the history, ending with the
+// current range.
 func (s *State) ranges() []zxidRange {
 	return append(slices.Clip(s.history.past), zxidRange{s.history.first, s.Zxid})
 }
 
-// historyWith returns the history once the backup b is restored at zxid first.
-// Clients have seen the zxids of s, and the znodes have those of b.
+// historyWith returns the history that the ensemble has after the backup b is
+// restored, with a new range that starts at first. It includes the ranges of
+// both states, because clients have seen the zxids of s, and the restored
+// znodes carry the zxids of b.
 func (s *State) historyWith(b *State, first Zxid) history {
 	if s.Format < FormatRanges {
 		return history{}
@@ -102,7 +119,8 @@ func (s *State) historyWith(b *State, first Zxid) history {
 	return history{joinRanges(append(s.ranges(), b.ranges()...)), first, s.Term}
 }
 
-// joinRanges sorts list, joins the ranges that overlap, and bounds their number.
+// joinRanges sorts list and merges the ranges that overlap. If more than
+// maxRanges remain, it also merges the oldest ranges into one.
 func joinRanges(list []zxidRange) []zxidRange {
 	slices.SortFunc(list, func(a, b zxidRange) int { return cmp.Compare(a.first, b.first) })
 	joined := list[:1]
@@ -120,7 +138,8 @@ func joinRanges(list []zxidRange) []zxidRange {
 	return joined
 }
 
-// append encodes the history, in the formats that have one.
+// append encodes the history. It appends nothing in formats before
+// FormatRanges.
 func (h *history) append(b []byte, format uint64) []byte {
 	if format < FormatRanges {
 		return b

@@ -4,26 +4,29 @@ package state
 
 import "hash/maphash"
 
-// index finds znodes by path. It is a hash table that takes its keys from the
-// znodes: a Go map would store every path again, in three times the memory, and
-// would never shrink.
+// index is a hash table that finds znodes by path. It reads the keys from the
+// znodes themselves. A Go map would store a key for every path, use three times
+// as much memory, and never shrink.
 //
-// The seed is random, so that no client can choose paths that collide. It
-// cannot affect the state, because an index is never iterated over.
+// The hash seed is random, so that clients cannot choose paths that collide.
+// The randomness cannot affect the replicated state, because nothing ever
+// iterates over an index.
 type index struct {
 	seed   maphash.Seed
-	shards [256]shard // resizing one is quick, even in a large tree
+	shards [256]shard // sharded so that each resize is quick, even in a large tree
 	count  int
 }
 
-// shard is a table with linear probing. At most 4/5 of its slots are used.
+// shard is one part of an index: an open-addressing hash table with linear
+// probing. At most 4/5 of its slots are in use.
 type shard struct {
 	hashes []uint32 // 0 for an empty slot
 	nodes  []*Znode
 	used   int
 }
 
-// locate returns the shard of a path, and its hash there.
+// locate returns the shard to which a path belongs, and the path's hash within
+// that shard. The hash is never 0.
 func (x *index) locate(path string) (*shard, uint32) {
 	h := maphash.String(x.seed, path)
 	return &x.shards[uint8(h)], uint32(h>>32) | 1
@@ -53,7 +56,8 @@ func (x *index) put(n *Znode) {
 	x.count++
 }
 
-// remove takes out a znode that is in the index.
+// remove deletes a znode from the index. It panics if the znode is not in the
+// index.
 func (x *index) remove(n *Znode) {
 	s, h := x.locate(n.Path())
 	gap := s.home(h)
@@ -63,7 +67,8 @@ func (x *index) remove(n *Znode) {
 		}
 		gap = s.next(gap)
 	}
-	// A search ends at an empty slot, so entries that had to pass the gap move up.
+	// A lookup stops at the first empty slot. To keep later entries reachable,
+	// move each entry whose probe sequence passes through the gap into the gap.
 	for i := s.next(gap); s.hashes[i] != 0; i = s.next(i) {
 		if s.distance(s.home(s.hashes[i]), i) >= s.distance(gap, i) {
 			s.hashes[gap], s.nodes[gap], gap = s.hashes[i], s.nodes[i], i
@@ -77,7 +82,7 @@ func (x *index) remove(n *Znode) {
 	}
 }
 
-// home returns the slot at which the search for a hash begins.
+// home returns the first slot to probe for the hash h.
 func (s *shard) home(h uint32) int { return int(uint64(h) * uint64(len(s.hashes)) >> 32) }
 
 func (s *shard) next(i int) int {
@@ -88,7 +93,8 @@ func (s *shard) next(i int) int {
 	return i
 }
 
-// distance counts the steps from one slot to another.
+// distance returns the number of probing steps from one slot to another,
+// wrapping around at the end of the table.
 func (s *shard) distance(from, to int) int {
 	if to < from {
 		to += len(s.hashes)
@@ -106,7 +112,8 @@ func (s *shard) insert(h uint32, n *Znode) {
 
 const minSlots = 4
 
-// resize leaves 3/5 of the slots used.
+// resize rebuilds the shard with a size at which about 3/5 of the slots are in
+// use.
 func (s *shard) resize() {
 	old, size := *s, minSlots+s.used*5/3
 	s.hashes, s.nodes = make([]uint32, size), make([]*Znode, size)

@@ -2,43 +2,53 @@
 
 package state
 
-// The owner of a session relies on its lease, and may be cut off. So what it
-// holds passes to others only when it has confirmed the end of its lease, or the
-// leader has waited for that (D28). The state knows which leases may outlive
-// their owner's claim in it:
+// The owner of a session assumes that it holds the session's locks until its
+// lease runs out, even if it is cut off from the ensemble. Therefore, what a
+// session holds may pass to others only after the owner has confirmed that it
+// has given up the lease, or after the leader has waited for the lease to run
+// out (D28).
 //
-//   - A restore ends all sessions at once. Their leases are then lapsing, and no
-//     session opens until the last one is over.
-//   - An attach takes a session from a program that may not know of it. Until it
-//     does, a close only kills the session.
+// This file tracks the leases that an owner may still rely on although the
+// session is no longer its own. That happens in two cases:
+//
+//   - A restore ends all sessions at the same moment. Their leases are then
+//     called lapsing, and no new session can be opened until the last of them
+//     has ended.
+//   - An attach takes a session away from an owner that may not have noticed
+//     yet. Until that former owner has noticed, closing the session only marks
+//     it as killed, and does not delete its ephemerals.
 
-// Holder says who relies on the lease of a session.
+// Holder says what kind of program relies on the lease of a session.
 type Holder uint8
 
 const (
-	holderUnknown Holder = iota // an earlier format did not say, or the owner has released it
-	HolderMember                // the program of the session's member
-	HolderClient                // a listener's client, which moves the session by itself
-	holderClosed                // its owner is done, and only a former owner is waited for
+	holderUnknown Holder = iota // not recorded by an earlier format, or the owner has released the lease
+	HolderMember                // the program that embeds the session's member
+	HolderClient                // a listener's client, which itself moves the session between members
+	holderClosed                // the owner is done; only a former owner's lease may still run
 )
 
-// severalFormer is Session.Former if more than one former owner has not
-// confirmed. No request has that zxid, so the leader waits for their leases.
+// severalFormer is the value of Session.Former if more than one former owner
+// has yet to give up its lease. No request carries this zxid, so those owners
+// cannot release their leases, and the leader waits for the leases to run out.
 const severalFormer Zxid = -1
 
 func newSessionSet() *sorted[*Session] {
 	return newSorted(func(a, b *Session) bool { return a.ID < b.ID }, newFreeList[*Session](smallFreeList))
 }
 
-// WaitsOutLeases reports whether a restore waits for leases by itself.
+// WaitsOutLeases reports whether the state's format tracks leases, so that the
+// state itself holds back new sessions after a restore until the old leases
+// have ended.
 func (s *State) WaitsOutLeases() bool { return s.Format >= formatLeases }
 
-// Lapsing counts the sessions that a restore has ended, and whose leases may
-// still run.
+// Lapsing returns the number of sessions that a restore or a recovery has
+// ended, but whose owners may still rely on their leases.
 func (s *State) Lapsing() int { return btreeOf(s.lapsing).Len() }
 
-// EachLease calls fn for the sessions that the leader is to expire, until fn
-// returns false: those that live, and those that are lapsing.
+// EachLease calls fn for each session whose timeout the leader must monitor,
+// until fn returns false. These are the live sessions, followed by the ended
+// sessions whose leases may still be running (see Lapsing).
 func (s *State) EachLease(fn func(*Session) bool) {
 	more := true
 	btreeOf(s.sessions).Ascend(func(sess *Session) bool {
@@ -50,8 +60,10 @@ func (s *State) EachLease(fn func(*Session) bool) {
 	}
 }
 
-// LongestLease returns the longest timeout, in milliseconds, of the leases that
-// may run although the program of one member has stopped.
+// LongestLease returns the longest session timeout, in milliseconds, among the
+// leases that an owner may still rely on. stopped is the ID of a member whose
+// program is known to have exited, or "". Leases that only that program relied
+// on are ignored.
 func (s *State) LongestLease(stopped string) (millis int64) {
 	s.EachLease(func(sess *Session) bool {
 		if stopped == "" || sess.Member != stopped || sess.Holder != HolderMember || sess.Former != 0 {
@@ -62,7 +74,8 @@ func (s *State) LongestLease(stopped string) (millis int64) {
 	return millis
 }
 
-// HasLease reports whether a session lives or is lapsing.
+// HasLease reports whether the session is live, or has ended but has a lease
+// that may still be running (see Lapsing).
 func (s *State) HasLease(id SessionID) bool {
 	sess, _ := s.leaseOf(id)
 	return sess != nil
@@ -75,8 +88,10 @@ func (s *State) leaseOf(id SessionID) (sess *Session, lapsing bool) {
 	return btreeOf(s.lapsing).Get(&Session{ID: id})
 }
 
-// AwaitsRelease reports whether a ReqRelease of the owner that attached at
-// attachZxid could spare anyone a wait.
+// AwaitsRelease reports whether it is worth sending a ReqRelease for a session,
+// because that could spare someone the wait for the lease to run out.
+// attachZxid identifies the owner that would send the request, by the zxid at
+// which it opened or attached the session.
 func (s *State) AwaitsRelease(id SessionID, attachZxid Zxid) bool {
 	sess, lapsing := s.leaseOf(id)
 	return sess != nil &&
@@ -87,8 +102,12 @@ func (sess *Session) wasOwnedBy(attachZxid Zxid) bool {
 	return sess.Former > 0 && attachZxid == sess.Former
 }
 
-// inheritLease makes a session that is being attached wait for its former owner.
-// An owner on the same member ends in the same step, and needs no wait.
+// inheritLease updates the record of a session that is being attached, so that
+// the session does not end while its former owner may still rely on the lease.
+// former is the record before the attach.
+//
+// No such wait is needed for a former owner on the same member, because that
+// member ends the old ownership as it applies the attach.
 func (sess *Session) inheritLease(former *Session, holder Holder) {
 	sess.Holder, sess.Timeout = holder, max(sess.Timeout, former.Timeout)
 	switch {
@@ -100,8 +119,9 @@ func (sess *Session) inheritLease(former *Session, holder Holder) {
 	}
 }
 
-// release takes an owner's word that its lease is over: a ReqRelease, or a
-// ReqClose that cannot end the session by itself.
+// release records that an owner of a session no longer relies on its lease, and
+// ends the session if it was closed and no other owner remains. It handles a
+// ReqRelease, and also a ReqClose that cannot end the session immediately.
 func (s *State) release(q *Request, from string) Code {
 	sess, lapsing := s.leaseOf(q.Session)
 	if sess == nil {
@@ -131,8 +151,10 @@ func (s *State) release(q *Request, from string) Code {
 	return 0
 }
 
-// applyToEnded answers a request of a session that is over. If its lease is
-// lapsing, an expiry or a close ends that.
+// applyToEnded handles a request for a session that no longer exists, and
+// always returns ErrSessionExpired. If the session's lease may still be running
+// after a restore or a recovery, a ReqExpire or a ReqClose also ends that
+// lease.
 func (s *State) applyToEnded(q *Request, from string) Code {
 	switch sess, lapsing := s.leaseOf(q.Session); {
 	case !lapsing:
@@ -144,7 +166,9 @@ func (s *State) applyToEnded(q *Request, from string) Code {
 	return ErrSessionExpired
 }
 
-// lapseAll returns the leases that may run once a restore has ended all sessions.
+// lapseAll returns the new value of State.lapsing for a restore or a recovery
+// that ends all sessions: a minimal record for each lease that an owner may
+// still rely on.
 func (s *State) lapseAll() *sorted[*Session] {
 	lapsing := newSessionSet()
 	if s.WaitsOutLeases() {

@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// Server is one line of the ensemble's configuration.
+// Server is one member's entry in the ensemble's configuration.
 type Server struct {
 	ID    string
 	Voter bool
 }
 
-// Member finds what was recorded of a member, nil if there is nothing.
+// Member returns the state's record of a member, or nil if there is no record.
 func (s *State) Member(id string) *Member {
 	i, ok := s.findMember(id)
 	if !ok {
@@ -28,7 +28,8 @@ func (s *State) findMember(id string) (int, bool) {
 	return slices.BinarySearchFunc(s.members, id, func(m Member, id string) int { return cmp.Compare(m.ID, id) })
 }
 
-// Server finds a member in the ensemble's configuration.
+// Server looks up a member in the ensemble's configuration. It reports whether
+// the member is a voter, and whether it was found.
 func (s *State) Server(id string) (voter, ok bool) {
 	for _, v := range s.Servers {
 		if v.ID == id {
@@ -44,13 +45,14 @@ func (s *State) IsServer(id string) bool {
 	return is
 }
 
-// recordMember records a member's address, and its storage id the first time. A
-// new data directory may replace one that has left the configuration. A data
-// directory that was removed cannot come back, for as long as it is remembered.
+// recordMember records a member's address and, the first time, the ID of its
+// data directory. A different data directory may take over a member ID that is
+// no longer in the configuration. A data directory that was removed from the
+// ensemble is rejected for as long as the state has a record of it.
 func (s *State) recordMember(m Member) Code {
 	outside := s.Format >= formatForgetting && !s.IsServer(m.ID)
 	if i, ok := s.findMember(m.ID); !ok {
-		if outside { // a data directory that is forgotten may have had the id
+		if outside { // the ID may have belonged to a data directory whose record was dropped
 			s.disown(m.ID)
 		}
 		s.members = slices.Insert(s.members, i, m)
@@ -68,15 +70,20 @@ func (s *State) recordMember(m Member) Code {
 		m.Client = have.Client
 		*have = m
 	}
-	if outside { // the member is about to be added to the configuration, but that may fail
+	// The member is about to be added to the configuration, but that may fail.
+	// Until then, list it as departed, so that its record is eventually
+	// dropped.
+	if outside {
 		s.depart(m.ID)
 	}
 	return 0
 }
 
-// disown detaches a member's sessions from its id, because its old data directory may
-// live on for a while and holds them until they end. It also resets the count
-// of that member's batches.
+// disown prepares a member ID for use by a new data directory. It restarts the
+// numbering of the member's batches, and clears the Member field of the
+// member's sessions. The sessions themselves are kept, because the process with
+// the old data directory may keep running for a while, and holds them until
+// they end.
 func (s *State) disown(id string) {
 	if s.Format >= formatForgetting {
 		s.dropOrigin(id)
@@ -97,7 +104,8 @@ func (s *State) disown(id string) {
 	}
 }
 
-// recordClients notes where a member serves clients.
+// recordClients records the address at which a member serves clients, and shows
+// it in the config znode.
 func (s *State) recordClients(member, addr string) Code {
 	m := s.Member(member)
 	switch {
@@ -113,7 +121,9 @@ func (s *State) recordClients(member, addr string) Code {
 	return 0
 }
 
-// ValidClients reports whether addr is "host:port" and can stand in the config znode, or is empty.
+// ValidClients reports whether addr is acceptable as the address at which a
+// member serves clients. It must either be empty, or have the form "host:port"
+// and be safe to write into the config znode.
 func ValidClients(addr string) bool {
 	i := strings.LastIndexByte(addr, ':')
 	port, err := strconv.ParseUint(addr[i+1:], 10, 16)
@@ -123,10 +133,13 @@ func ValidClients(addr string) bool {
 		})
 }
 
-// Configure applies a committed configuration. It is shown in the config znode
-// (DM-15), and requests from members outside it are rejected from now on. A
-// member whose address was cleared beforehand is not marked as removed, so it
-// may rejoin with the same storage id.
+// Configure applies a membership change that raft has committed. The config
+// znode then shows the new configuration (DM-15), and batches from members
+// outside the configuration are rejected from now on.
+//
+// A member that leaves the configuration is normally marked as removed. If its
+// address was cleared beforehand, it is not marked, so it may rejoin with the
+// same data directory.
 func (s *State) Configure(servers []Server) {
 	slices.SortFunc(servers, func(a, b Server) int { return cmp.Compare(a.ID, b.ID) })
 	if slices.Equal(servers, s.Servers) {
@@ -152,7 +165,9 @@ func hasServer(sorted []Server, id string) bool {
 	return ok
 }
 
-// entered begins a member's stay, unless the state remembers its last one.
+// entered is called when a member is added to the configuration. It records the
+// current zxid as the start of the membership (see origin.Joined), unless the
+// state still has the record from the member's previous membership.
 func (s *State) entered(id string) {
 	if s.Format < formatForgetting {
 		return
@@ -173,11 +188,12 @@ func (s *State) left(id string) {
 	}
 }
 
-// ShownAt is when the config znode was last written.
+// ShownAt returns the zxid at which the config znode was last written.
 func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
 
-// writeConfigNode writes the config znode, in ZooKeeper's format (OP-40); it
-// stays empty as long as there has only been one member.
+// writeConfigNode writes the current configuration to the config znode, in
+// ZooKeeper's format (OP-40). The znode stays empty for as long as the ensemble
+// has never had more than one member.
 func (s *State) writeConfigNode() {
 	n := s.nodes.get(ConfigPath)
 	if len(s.Servers) < 2 && n.Data() == "" {
@@ -193,7 +209,7 @@ func (s *State) writeConfigNode() {
 			addr, client = m.Addr, m.Client
 		}
 		if i := strings.LastIndexByte(addr, ':'); i >= 0 {
-			addr += addr[i:] // ZooKeeper has two ports for what members do on one
+			addr += addr[i:] // repeat the port: ZooKeeper lists two ports, and a member uses only one
 		}
 		if client != "" {
 			client = ";" + client

@@ -7,11 +7,14 @@ import (
 	"unsafe"
 )
 
-// What this file computes is an estimate for the member's limit of memory. It may
-// differ between members, so applying a request never depends on it.
+// This file estimates how much memory the state uses, so that a member can
+// enforce its memory limit. The estimate may differ between members, so
+// applying a request never depends on it.
 
-// What an item takes in each of the tree's indexes. A b-tree that grows at one end
-// stays half empty, and the items of a queue arrive in order.
+// These are the approximate bytes of memory that one item uses in each of the
+// tree's indexes. They assume half-empty b-tree nodes, because the items of a
+// queue arrive in sorted order, and a b-tree that grows at one end stays half
+// empty.
 const (
 	pathIndexMemory     = 32 // in the hash table, and among the parent's children
 	sequenceIndexMemory = 72
@@ -20,27 +23,30 @@ const (
 	directoryMemory     = 176 // the extras and the empty b-tree of a znode with children
 )
 
-// Memory returns about how many bytes of the heap the state takes, without what
-// is kept for views. Small znodes take up to three times their Footprint.
+// Memory returns the approximate number of bytes of heap that the state uses,
+// excluding old contents that are kept for open views. For a tree of small
+// znodes, the result is up to three times the Footprint.
 func (s *State) Memory() int64 {
 	return s.memory + sessionOverhead*int64(btreeOf(s.sessions).Len())
 }
 
-// Cost is what the znodes of a backup take, in bytes.
+// Cost is the space that the znodes of a backup need, in bytes.
 type Cost struct {
-	Size   int64 // as in Footprint
+	Size   int64 // their size in a snapshot, as in State.Footprint
 	Memory int64
 }
 
-// Cost leaves out the sessions, which a restore does not bring back.
+// Cost returns the space that the state's znodes need. It excludes the
+// sessions, because a restore does not bring them back.
 func (s *State) Cost() Cost {
 	return Cost{s.Footprint() - sessionOverhead*int64(btreeOf(s.sessions).Len()), s.memory}
 }
 
-// AnyCost accepts every backup.
+// AnyCost can be passed to ReadBackup to accept a backup of any size.
 func AnyCost(Cost) error { return nil }
 
-// memory returns what the content takes, without its children and its shared ACL.
+// memory returns the bytes of heap that the content uses, excluding its
+// children and its ACL, which is shared with other znodes.
 func (c *Content) memory() int64 {
 	bytes := int64(unsafe.Sizeof(*c)) + allocated(len(c.text)) + allocated(len(c.extra().data))
 	switch c.kind {
@@ -55,7 +61,9 @@ func (c *Content) memory() int64 {
 	return bytes
 }
 
-// linkedMemory returns what n adds to a tree, without its place in a queue's index.
+// linkedMemory returns the bytes of heap that n uses as part of a tree,
+// including its entries in the tree's indexes. The index of a job queue is
+// accounted for separately.
 func (n *Znode) linkedMemory() int64 {
 	bytes := n.memory() + pathIndexMemory
 	if _, numbered := sequentialOf(n); numbered {
@@ -75,14 +83,17 @@ func (x *queueIndex) memory() int64 {
 	return queueIndexMemory * int64(items)
 }
 
-// Go rounds an allocation up to a size class, and a larger one to whole pages.
-// That adds up to a quarter: a value of 4,100 bytes takes 4,864.
+// Go's allocator rounds an allocation of up to maxSizeClass bytes up to a size
+// class, and a larger allocation up to whole pages. The rounding adds as much
+// as a quarter. For example, a value of 4,100 bytes takes 4,864.
 const (
 	maxSizeClass = 32 << 10
 	pageSize     = 8 << 10
 )
 
-// sizeClasses has the class for each number of 8-byte words. The capacity of a slice that has grown reveals it.
+// sizeClasses maps the size of an allocation, in 8-byte words, to the bytes
+// that Go's allocator really uses for it. The table is built by growing slices,
+// because append rounds their capacity up to the size class.
 var sizeClasses = func() (classes [maxSizeClass/8 + 1]uint16) {
 	class := 0
 	for words := range classes {
@@ -94,7 +105,8 @@ var sizeClasses = func() (classes [maxSizeClass/8 + 1]uint16) {
 	return classes
 }()
 
-// allocated returns what a string of so many bytes takes.
+// allocated returns how much heap a string of the given length uses after the
+// allocator's rounding.
 func allocated(bytes int) int64 {
 	if bytes > maxSizeClass {
 		return (int64(bytes) + pageSize - 1) / pageSize * pageSize

@@ -9,27 +9,31 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A client that is not a member can lose its connection while a write is under
-// way. So it numbers its writes, and its session's record keeps each outcome
-// until the client acknowledges it. After a reconnect any member can then tell
-// which writes were applied, and with what result.
+// A client that is not a member can lose its connection while a write is in
+// flight. To find out later what happened to the write, the client numbers its
+// writes, and the session's record keeps the outcome of each write until the
+// client acknowledges it. After a reconnect, any member can then tell the
+// client which writes were applied, and with what result.
 
-// Bounds on the outcomes that one session keeps. A write beyond them fails with
-// ErrThrottled and leaves no record, so no outcome is ever forgotten.
+// These constants limit the unacknowledged outcomes that one session keeps.
+// Once a limit is reached, a further write fails with ErrThrottled and is not
+// recorded, so no outcome ever has to be discarded to make room.
 const (
 	MaxKeptWrites = 1024
 	MaxKeptBytes  = 2 << 20
 
-	// resultBytes is about what a Result takes besides its path.
+	// resultBytes is the approximate size in bytes of a Result, excluding its
+	// path.
 	resultBytes = 96
 )
 
-// WriteHistory is what a session remembers of its numbered writes. Like the
-// session's record it is immutable.
+// WriteHistory holds the outcomes of a session's numbered writes until the
+// client acknowledges them. It is part of the Session record, so it too must be
+// copied rather than modified.
 type WriteHistory struct {
 	Last  uint64 // the highest number that was applied
 	kept  []keptWrite
-	bytes int // of kept
+	bytes int // the total size of the outcomes in kept
 }
 
 type keptWrite struct {
@@ -45,8 +49,9 @@ func (k *keptWrite) size() int {
 	return n
 }
 
-// Outcome returns the outcome of a write that its client has not acknowledged.
-// It reports false if no write with that number was applied.
+// Outcome returns the outcome of the write with the given number, which the
+// client must not have acknowledged yet. It reports false if no write with that
+// number was applied.
 func (h *WriteHistory) Outcome(number uint64) (Outcome, bool) {
 	i, ok := slices.BinarySearchFunc(h.kept, number, func(k keptWrite, n uint64) int {
 		return cmp.Compare(k.number, n)
@@ -57,7 +62,8 @@ func (h *WriteHistory) Outcome(number uint64) (Outcome, bool) {
 	return h.kept[i].outcome, true
 }
 
-// acknowledge drops the outcomes up to a number.
+// acknowledge drops the outcomes of all writes with numbers up to and including
+// upTo.
 func (h *WriteHistory) acknowledge(upTo uint64) {
 	for len(h.kept) > 0 && h.kept[0].number <= upTo {
 		h.bytes -= h.kept[0].size()
@@ -68,15 +74,18 @@ func (h *WriteHistory) acknowledge(upTo uint64) {
 	}
 }
 
-// add may share the array with earlier records, which snapshots still read.
-// That is safe, because only the newest record appends.
+// add appends the outcome of a write. The slice may share its backing array
+// with earlier versions of the session's record, which snapshots may still be
+// reading. The append is safe because only the newest version is ever appended
+// to.
 func (h *WriteHistory) add(k keptWrite) {
 	h.kept = append(h.kept, k)
 	h.bytes += k.size()
 }
 
-// numberedTxn applies a client's transaction, unless it has applied that number
-// or a higher one.
+// numberedTxn applies a client's numbered transaction, and stores the outcome
+// in the session's record. It rejects the transaction if the session has
+// already applied a transaction with the same number or a higher one.
 func (sess *Session) numberedTxn(s *State, q *Request, st Stamp) ([]Result, Code) {
 	changed := *sess
 	h := &changed.Writes

@@ -9,41 +9,46 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// Zxid orders every write of the ensemble. It is the replicated state's own
-// counter, and each write request takes one, even if it fails. It never repeats
-// and never goes back, not even after a restore from a backup.
+// Zxid is a transaction ID, which gives the position of a write in the order of
+// all writes of the ensemble. It comes from a counter in the replicated state,
+// and every write request consumes one, even if the request fails. Zxids never
+// repeat and never decrease, not even after a restore from a backup.
 type Zxid int64
 
-// String prints the id as ZooKeeper does, 0x and lower-case hex.
+// String formats the zxid as ZooKeeper does: "0x" followed by lower-case hex
+// digits.
 func (z Zxid) String() string { return "0x" + strconv.FormatUint(uint64(z), 16) }
 
-// Token is the zxid that created a znode, used as a fencing token: it strictly
-// increases from one holder of a lock to the next.
+// Token is the zxid at which a znode was created. It serves as a fencing token,
+// because it strictly increases from one holder of a lock to the next.
 type Token int64
 
-// SessionID names a session. It is never 0, and the ensemble never reuses it.
+// SessionID identifies a session. The ID of a session is never 0, and the
+// ensemble never reuses it.
 type SessionID int64
 
-// String prints the id as ZooKeeper does, 0x and lower-case hex.
+// String formats the ID as ZooKeeper does: "0x" followed by lower-case hex
+// digits.
 func (id SessionID) String() string { return "0x" + strconv.FormatUint(uint64(id), 16) }
 
 // CreateMode is a set of properties of a znode to be created.
 type CreateMode uint16
 
-// Modes can be combined: Ephemeral|Sequential|Parents. Container combines only
-// with Parents.
+// Modes can be combined, as in Ephemeral|Sequential|Parents. Container can be
+// combined only with Parents.
 //
-// Parents creates the missing parents in the same transaction. They are deleted
-// like containers, unless they have been written to.
+// Parents creates any missing parents of the znode in the same transaction.
+// Like containers, these parents are deleted after they have lost their last
+// child, unless their data or ACL has been set in the meantime.
 const (
 	Persistent CreateMode = 0
-	Ephemeral  CreateMode = 1 << (iota - 1) // deleted with its session
+	Ephemeral  CreateMode = 1 << (iota - 1) // deleted when its session ends
 	Sequential                              // the parent's counter is appended to the name
 	Container                               // deleted once it has lost its last child
 	Parents                                 // missing parents are created
 )
 
-// String names the mode.
+// String returns the names of the mode's flags, as in "ephemeral|sequential".
 func (m CreateMode) String() string {
 	s := ""
 	for _, n := range [...]struct {
@@ -67,16 +72,18 @@ func (m CreateMode) String() string {
 	return s
 }
 
-// AnyVersion, given as a version, matches every version.
+// AnyVersion can be passed as the expected version of a znode to skip the
+// version check.
 const AnyVersion int32 = -1
 
 // maxTTL is the longest time to live, 2^40-1 ms (DM-19).
 const maxTTL = 1<<40 - 1
 
-// Cmp compares a count with a bound.
+// Cmp is a comparison operator, with which a transaction compares a znode's
+// number of children with a given number.
 type Cmp uint8
 
-// The comparisons of OpCheckChildren.
+// These are the comparisons that a CheckChildren operation can make.
 const (
 	Less Cmp = iota
 	LessEq
@@ -85,7 +92,7 @@ const (
 	Greater
 )
 
-// String returns the operator.
+// String returns the operator's symbol, such as "<=".
 func (c Cmp) String() string {
 	if int(c) < 5 {
 		return [...]string{"<", "<=", "==", ">=", ">"}[c]
@@ -107,12 +114,12 @@ func (c Cmp) holds(a, b int64) bool {
 	return a > b
 }
 
-// OpKind says what a step does.
+// OpKind identifies the kind of an operation in a transaction.
 type OpKind uint8
 
-// The kinds of operations (DM-40 to DM-44). CheckCreated, CheckAbsent,
-// CheckChildren, DeleteTree, Claim, Advance and ClaimRun are extensions of
-// ZooKeeper's.
+// These are the kinds of operation (DM-40 to DM-44). CheckCreated, CheckAbsent,
+// CheckChildren, DeleteTree, Claim, Advance and ClaimRun are zk's extensions,
+// which ZooKeeper does not have.
 const (
 	Create OpKind = iota + 1
 	Set
@@ -128,7 +135,8 @@ const (
 	ClaimRun
 )
 
-// String says what the step does; "op" for no kind.
+// String returns the name of the kind, such as "create". It returns "op" for an
+// invalid kind.
 func (k OpKind) String() string {
 	if k > ClaimRun {
 		k = 0
@@ -150,25 +158,36 @@ func (k OpKind) String() string {
 	}[k]
 }
 
-// Claims reports whether the step lets the state choose jobs of the queue at its path.
+// Claims reports whether operations of this kind claim jobs, which the state
+// machine chooses from the queue at the operation's path.
 func (k OpKind) Claims() bool { return k == Claim || k == ClaimRun }
 
-// namesZnode reports whether the step can only succeed if a znode has its path.
+// namesZnode reports whether k is Set, Delete, Check or CheckCreated. These
+// operations succeed only if a znode exists at their path, so their results can
+// use that znode's copy of the path.
 func (k OpKind) namesZnode() bool { return k == Set || k == Delete || k == Check || k == CheckCreated }
 
-// Op is one step of a transaction.
+// Op is one operation of a transaction. Kind determines which of the other
+// fields are used, and what N means:
+//
+//   - For Create with HasTTL, N is the time to live in milliseconds.
+//   - For CheckChildren, N is the number with which the number of children is
+//     compared.
+//   - For Advance, N is the value to which the sequence counter is raised.
+//   - For ClaimRun, N limits the total bytes of data of the claimed jobs. The
+//     first job is claimed even if it is larger.
 type Op struct {
 	Kind    OpKind
 	Cmp     Cmp
-	Null    bool // data is null, which is distinct from empty (DM-24)
+	Null    bool // whether the data is null, which is distinct from empty (DM-24)
 	HasTTL  bool
 	Mode    CreateMode
 	Version int32
-	Jobs    int32 // the most that a run claims
+	Jobs    int32 // for ClaimRun, the maximum number of jobs to claim
 	Path    string
 	Data    string
 	Token   Token
-	N       int64 // children, the time to live in milliseconds, a sequence number, or the bytes of a run
+	N       int64
 	ACL     []ACL
 }
 
@@ -208,8 +227,11 @@ func appendOp(b []byte, o *Op) []byte {
 	return b
 }
 
-// readOp decodes an operation, and has toString convert what the state does not
-// keep: its data, and the path of an operation whose znode has one already.
+// readOp decodes one operation into o, and reports whether it is well-formed.
+//
+// The fields that the state does not retain are converted with toString, which
+// therefore need not copy them. These are the data, and the path of an
+// operation on an existing znode (see namesZnode).
 func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 	*o = (Op{Kind: OpKind(r.Byte())})
 	if o.Kind.namesZnode() {
@@ -331,8 +353,8 @@ func ReadIdentities(r *codec.Reader) []Identity {
 	return ids
 }
 
-// Stat is zk.Stat with times in milliseconds, as the replicated state keeps
-// them.
+// Stat is the metadata of a znode. It corresponds to zk.Stat, except that its
+// times are Unix milliseconds, as in the rest of the replicated state.
 type Stat struct {
 	Czxid, Mzxid, Pzxid         Zxid
 	Ctime, Mtime                int64
@@ -341,27 +363,28 @@ type Stat struct {
 	DataLength, NumChildren     int
 }
 
-// Result is the outcome of one step.
+// Result is the result of one operation of a transaction.
 type Result struct {
 	Code Code
 	Path string
 	Stat Stat
 }
 
-// Outcome is the result of one request: a code for the whole, and for a
-// transaction a result for each operation.
+// Outcome is the result of one request. Code applies to the request as a whole.
+// For a transaction, Steps also has a Result for each operation.
 type Outcome struct {
 	Zxid  Zxid
 	Code  Code
 	Steps []Result
-	ID    SessionID // of a session opened
+	ID    SessionID // the session that was opened or attached
 
-	// Shortened is the former timeout, in milliseconds, of a session that an
-	// attach has given a shorter one. It is not part of a snapshot.
+	// Shortened is set if an attach asked for a shorter timeout than the
+	// session had. It is then the session's previous timeout in milliseconds.
+	// It is not stored in snapshots.
 	Shortened int64
 
-	// Reason says more about a failure than Code does. The member that got the
-	// request adds it. It is not encoded.
+	// Reason explains a failure in more detail than Code. It is filled in by
+	// the member that received the request, and is not encoded.
 	Reason string
 }
 
@@ -413,10 +436,12 @@ func ReadStat(r *codec.Reader) (s Stat) {
 	return s
 }
 
-// IsCheck reports whether the operation only checks, and writes nothing.
+// IsCheck reports whether the operation only checks a condition, and writes
+// nothing.
 func (o *Op) IsCheck() bool { return o.Kind >= Check && o.Kind <= CheckChildren }
 
-// OnlyChecks reports whether no operation of ops writes.
+// OnlyChecks reports whether all operations in ops only check conditions, so
+// that the transaction writes nothing.
 func OnlyChecks(ops []Op) bool {
 	for i := range ops {
 		if !ops[i].IsCheck() {

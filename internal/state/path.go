@@ -10,27 +10,32 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// The usual limits on a path. They bound what one request can cost on every member.
+// These are the default limits on the length and the depth of a path. They
+// bound the work that one request can cause on every member.
 const (
 	maxPathBytes = 16 << 10
 	maxPathDepth = 512
 )
 
-// Weight is what a path counts towards a limit on many paths: one, plus one for
-// each 512 bytes, so that the same limit bounds memory too.
+// Weight returns how much a path counts towards a limit on the number of paths.
+// A path counts as 1, plus 1 for every 512 bytes of its length, so that such a
+// limit also bounds the memory that the paths use.
 func Weight(path string) int { return 1 + len(path)/512 }
 
-// BadPath says what is wrong with path within the usual bounds, or nothing.
+// BadPath returns the reason why path is invalid under the default limits, or
+// "" if it is valid.
 func BadPath(path string) string { return Usual.BadPath(path) }
 
-// plausiblePath is the weak check that create and delete make first, so that
-// their errors come in ZooKeeper's order (DM-6).
+// plausiblePath is a partial validation of a path, which create and delete make
+// before their other checks (DM-6). Validating the path fully at that point
+// would make them report errors in a different order than ZooKeeper.
 func (b Bounds) plausiblePath(path string) bool {
 	most, _ := b.path()
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= most
 }
 
-// sequenceName appends the counter as ten digits, and more once it has outgrown them.
+// sequenceName returns the path of a sequential znode: prefix followed by the
+// number n, padded with zeros to at least ten digits.
 func sequenceName(prefix string, n int64) string {
 	d := strconv.FormatInt(n, 10)
 	if len(d) < 10 {
@@ -39,15 +44,21 @@ func sequenceName(prefix string, n int64) string {
 	return prefix + d
 }
 
-// Lengths counts the long paths of a set by their length. Looking up every
-// ancestor of a deep path would hash quadratically many bytes, and MayHave rules
-// out nearly all of them. The zero value is an empty set.
+// Lengths is a filter that avoids most lookups of long paths in a set of paths.
+// It counts how many long paths of each length the set contains, so MayHave can
+// rule out a path by its length alone. Without the filter, looking up every
+// ancestor of a deep path would hash a number of bytes that is quadratic in the
+// path's length.
+//
+// The zero value describes an empty set.
 type Lengths struct{ counts map[int]int }
 
-// shortPath is the length up to which a lookup costs too little to avoid.
+// shortPath is the length in bytes up to which Lengths does not track paths,
+// because looking up such a short path is cheap anyway.
 const shortPath = 256
 
-// Add notes that the set has gained a path, or lost it if by is -1.
+// Add records that path was added to the set if by is 1, or removed from the
+// set if by is -1.
 func (l *Lengths) Add(path string, by int) {
 	if len(path) <= shortPath {
 		return
@@ -61,19 +72,25 @@ func (l *Lengths) Add(path string, by int) {
 	}
 }
 
-// MayHave is false only for a path that is not in the set.
+// MayHave reports whether the set may contain path. If it returns false, the
+// set certainly does not contain path.
 func (l *Lengths) MayHave(path string) bool { return len(path) <= shortPath || l.counts[len(path)] > 0 }
 
-// Trail caches which ancestors of the last path, and the path itself, are in a
-// set. Large requests visit the tree in order, so each directory is looked up
-// once, and not for every descendant. The caller must reset the Trail when the
-// set changes.
+// Trail speeds up finding which ancestors of a path are in a set of paths. It
+// caches the answer for the previous path, and reuses it for the ancestors that
+// the next path has in common with that path. Large requests visit the tree in
+// order, so each directory is looked up once instead of once for every
+// descendant.
+//
+// The caller must reset the Trail to its zero value whenever the set changes.
 type Trail struct {
 	path string
-	in   []int // lengths of the prefixes in the set, ascending
+	in   []int // the lengths of the prefixes of path that are in the set, ascending
 }
 
-// Follow returns the trail to path: path[:n] is in the set for each n.
+// Follow finds out which of path and its ancestors are in the set, whose
+// membership test is the function in. It returns their lengths in ascending
+// order, so path[:n] is in the set for each returned n.
 func (t *Trail) Follow(path string, in func(path string) bool) []int {
 	known := sharedPath(t.path, path)
 	for len(t.in) > 0 && t.in[len(t.in)-1] > known {
@@ -93,10 +110,10 @@ func (t *Trail) Follow(path string, in func(path string) bool) []int {
 	return t.in
 }
 
-// sharedPath returns the length of the deepest common ancestor of a and b,
-// which may be one of them. It is 0 if a is empty.
+// sharedPath returns the length of the deepest path that is equal to or an
+// ancestor of both a and b. It returns 0 if a is empty.
 func sharedPath(a, b string) int {
-	if a == b { // fast if they share their bytes
+	if a == b { // this comparison is fast if both strings point to the same memory
 		return len(b)
 	}
 	i, limit := 0, min(len(a), len(b))
@@ -112,7 +129,8 @@ func sharedPath(a, b string) int {
 	return max(strings.LastIndexByte(a[:i], '/'), 1)
 }
 
-// AddPrefix maps a path below prefix, which is "" for the root, to the tree's.
+// AddPrefix converts a path that is relative to the subtree at prefix into an
+// absolute path. An empty prefix stands for the root.
 func AddPrefix(prefix, path string) string {
 	switch {
 	case prefix == "":
@@ -123,7 +141,8 @@ func AddPrefix(prefix, path string) string {
 	return prefix + path
 }
 
-// TrimPrefix is the reverse of AddPrefix.
+// TrimPrefix converts an absolute path into a path that is relative to the
+// subtree at prefix. It is the inverse of AddPrefix.
 func TrimPrefix(prefix, path string) string {
 	if prefix == "" {
 		return path

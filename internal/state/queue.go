@@ -11,7 +11,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// QueueOf returns the queue whose claims may depend on a change, or "".
+// QueueOf returns the path of the job queue in which the change c may affect
+// who can claim a job. It returns "" if c cannot affect any queue.
 func QueueOf(c *Change) string {
 	switch zkpath.Base(c.Path) {
 	case layout.QueueLimit:
@@ -24,23 +25,27 @@ func QueueOf(c *Change) string {
 	return ""
 }
 
-// queueIndex finds the next job of a queue without a scan. It is derived from
-// the tree, and is in no snapshot. Every create and delete updates it, in all
-// formats, so there is never a moment at which a member has to build it.
+// queueIndex finds the next job to deliver from a queue without scanning the
+// queue's entries. The index is derived from the tree, and is not part of
+// snapshots. Every create and delete updates it, in all formats, so a member
+// never has to pause to build it.
 //
-// An entry is free if it has no claim. One with a key must also be the first of
-// that key, and no claim may have that key.
+// The index lists the free entries, which are those that may be claimed once
+// they are due. An entry is free if it has no claim. If the job has an order
+// key, its entry must also be the first with that key, and no job with that key
+// may be claimed.
 type queueIndex struct {
-	size    int // entries and claims
+	size    int // the number of entries plus the number of claims
 	free    *sorted[freeEntry]
 	keyed   *sorted[keyedEntry]
-	claimed map[string]int // the claims that have a key, by key
+	claimed map[string]int // the number of claims for each order key
 }
 
-// freeEntry sorts in the order of delivery (Q-S4).
+// freeEntry is an unclaimed job in a queueIndex. Its fields are the sort key
+// for the order of delivery (Q-S4).
 type freeEntry struct {
 	priority   int16
-	since, seq int64 // since is when it was created or is due, whichever is later
+	since, seq int64 // since is the job's creation time or due time, whichever is later
 	node       *Znode
 }
 
@@ -73,7 +78,9 @@ func lessKeyed(a, b keyedEntry) bool {
 	return a.node != b.node && lessNode(a.node, b.node)
 }
 
-// indexJob updates the index after n was linked (delta 1) or unlinked (-1).
+// indexJob updates the index of a queue after the znode n was added to the tree
+// (delta is 1) or removed from it (delta is -1). It does nothing unless n is a
+// job's entry or claim.
 func (t *tree) indexJob(n *Znode, delta int) {
 	dir, name := zkpath.Split(n.Path())
 	e, ok := layout.ParseEntry(name)
@@ -109,9 +116,11 @@ func (t *tree) indexJob(n *Znode, delta int) {
 	}
 }
 
-// counterpart returns the claim of an entry, or the entry of a claim, which is in dir. It may be nil.
+// counterpart returns the znode queue/dir/name, or nil if it does not exist. A
+// job's entry and its claim have the same name in different directories, so
+// counterpart finds one from the other.
 func (t *tree) counterpart(queue, dir, name string) *Znode {
-	path := append(make([]byte, 0, maxText), strings.TrimSuffix(queue, "/")...) // on the stack
+	path := append(make([]byte, 0, maxText), strings.TrimSuffix(queue, "/")...) // allocated on the stack
 	path = append(append(path, '/'), dir...)
 	path = append(append(path, '/'), name...)
 	return t.nodes.get(borrow(path))
@@ -135,7 +144,9 @@ func (x *queueIndex) countClaim(key string, delta int) {
 	}
 }
 
-// changeKeyed adds or removes an entry or a claim that has a key.
+// changeKeyed adds (delta is 1) or removes (delta is -1) the entry or the claim
+// of a job that has an order key. It then updates which entry with that key is
+// free, if any.
 func (x *queueIndex) changeKeyed(e keyedEntry, claim bool, delta int) {
 	if x.keyed == nil {
 		x.keyed = newSorted(lessKeyed, newFreeList[keyedEntry](smallFreeList))
@@ -154,7 +165,8 @@ func (x *queueIndex) changeKeyed(e keyedEntry, claim bool, delta int) {
 	}
 }
 
-// setFirstFree is setFree for the first entry of a key, if there is one.
+// setFirstFree marks the first entry with the given order key as free or as not
+// free. It does nothing if no entry has that key.
 func (x *queueIndex) setFirstFree(key string, free bool) {
 	btreeOf(x.keyed).AscendGreaterOrEqual(keyedEntry{key: key, seq: -1}, func(first keyedEntry) bool {
 		if first.key == key {
@@ -165,15 +177,19 @@ func (x *queueIndex) setFirstFree(key string, free bool) {
 	})
 }
 
-// beforePriority sorts before the free entries of a priority.
+// beforePriority returns a search key that sorts just before all free entries
+// of the given priority.
 func beforePriority(priority int16) freeEntry {
 	return freeEntry{priority: priority, since: math.MinInt64, seq: -1}
 }
 
-// eachDue calls fn for the free entries that are due at now, in order and
-// beginning at from, until it returns false. It returns the earliest time at
-// which one that it has skipped is due, or 0. It seeks once for each priority. x
+// eachDue calls fn for each free entry that is due at the time now, until fn
+// returns false. It visits the entries in delivery order, starting at from. x
 // may be nil.
+//
+// When eachDue reaches an entry that is not due yet, it skips to the next
+// priority, so it makes only one b-tree search per priority. It returns the
+// earliest time at which a skipped entry becomes due, or 0 if it skipped none.
 func (x *queueIndex) eachDue(from freeEntry, now int64, fn func(freeEntry) bool) (next int64) {
 	for more := x != nil; more; {
 		more = false

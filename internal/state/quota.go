@@ -10,8 +10,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// quotaRoot returns ROOT if path is /zookeeper/quota/ROOT/name (DM-70). A quota
-// on the root is not supported (DM-77).
+// quotaRoot returns the path of the subtree to which a quota znode applies. If
+// path has the form /zookeeper/quota/ROOT/name, the result is /ROOT (DM-70). ok
+// is false for any other path. A quota on the root of the tree is not supported
+// (DM-77).
 func quotaRoot(path, name string) (root string, ok bool) {
 	if !strings.HasPrefix(path, QuotaPath+"/") || !strings.HasSuffix(path, "/"+name) ||
 		len(path) == len(QuotaPath)+1+len(name) {
@@ -20,15 +22,19 @@ func quotaRoot(path, name string) (root string, ok bool) {
 	return path[len(QuotaPath) : len(path)-len(name)-1], true
 }
 
-// isUsage reports whether path is a quota's usage, which changes without an event (DM-36).
+// isUsage reports whether path is the stats znode of a quota, which holds the
+// current usage. The data of such a znode changes without a watch event
+// (DM-36).
 func isUsage(path string) bool {
 	_, ok := quotaRoot(path, statsName)
 	return ok
 }
 
-// mayChangeQuota reports whether ids may perform an otherwise valid operation
-// on quotas. Creating, changing or deleting one needs ADMIN on the znode that
-// it limits, so that no client can limit another's data (DM-79).
+// mayChangeQuota reports whether a session with the identities ids may perform
+// the step p, which has passed all other checks. Creating, changing or deleting
+// a quota requires PermAdmin on the znode that the quota limits, so that no
+// client can put a limit on another client's data (DM-79). A step that touches
+// no quota is always allowed.
 func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	if !zkpath.Within(p.path, QuotaPath) {
 		return true
@@ -43,7 +49,7 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	case Set, SetACL, Delete:
 		return may(p.path)
 	case DeleteTree:
-		var found Trail // existing ancestors
+		var found Trail // caches which ancestors of the limited paths exist
 		return may(p.path) && Descendants(s.nodes.get(p.path), func(n *Znode) bool {
 			limited, ok := limitedBy(n.Path())
 			if !ok {
@@ -56,7 +62,8 @@ func (s *State) mayChangeQuota(d *draft, p *step, ids []Identity) bool {
 	return true
 }
 
-// limitedBy returns the path that a limits or stats znode belongs to.
+// limitedBy returns the path of the subtree that a quota limits, given the path
+// of the quota's limits znode or stats znode. ok is false for any other path.
 func limitedBy(path string) (limited string, ok bool) {
 	if limited, ok = quotaRoot(path, LimitsName); !ok {
 		limited, ok = quotaRoot(path, statsName)
@@ -64,8 +71,8 @@ func limitedBy(path string) (limited string, ok bool) {
 	return limited, ok
 }
 
-// administers reports whether ids have ADMIN on path, or on its nearest
-// ancestor if it does not exist.
+// administers reports whether the identities ids have PermAdmin on the znode at
+// path. If that znode does not exist, it checks the nearest ancestor that does.
 func (d *draft) administers(path string, ids []Identity) bool {
 	n, ok := d.get(path)
 	for ; !ok; n, ok = d.get(path) {
@@ -74,7 +81,8 @@ func (d *draft) administers(path string, ids []Identity) bool {
 	return n.acl.Allows(PermAdmin, ids)
 }
 
-// quotaOf returns the deepest path at or above path that has a quota (DM-73).
+// quotaOf returns the root of the quota towards which path counts, which is the
+// deepest znode at or above path that has a quota (DM-73).
 func (t *tree) quotaOf(path string) (root string, ok bool) {
 	if len(t.quotas) == 0 || zkpath.Within(path, QuotaPath) {
 		return "", false
@@ -87,7 +95,7 @@ func (t *tree) quotaOf(path string) (root string, ok bool) {
 
 func (t *tree) hasQuota(path string) bool { return t.lengths.MayHave(path) && t.quotas[path] }
 
-// setQuota notes whether there is a quota on a path.
+// setQuota records whether the subtree at path has a quota.
 func (t *tree) setQuota(path string, limited bool) {
 	t.covered = (Trail{})
 	if limited == t.quotas[path] {
@@ -102,21 +110,25 @@ func (t *tree) setQuota(path string, limited bool) {
 	}
 }
 
-// dropQuota ends the quota of a deleted limits znode. It ignores other znodes.
+// dropQuota is called when n is deleted. If n is the limits znode of a quota,
+// it unregisters that quota.
 func (t *tree) dropQuota(n *Znode) {
 	if root, ok := quotaRoot(n.Path(), LimitsName); ok {
 		t.setQuota(root, false)
 	}
 }
 
-// account adds to the usage of the quota that covers path.
+// account adds count znodes and the given number of bytes to the usage of the
+// quota that covers path, if there is such a quota.
 func (t *tree) account(path string, count, bytes int64) {
 	root, _ := t.quotaOf(path)
 	t.charge(root, count, bytes)
 }
 
-// charge adds to the usage of the quota on a path, "" for none. The stats znode
-// is rewritten in place: no version, no time, no event (DM-36).
+// charge adds count znodes and the given number of bytes to the usage of the
+// quota on the subtree root. It does nothing if root is "". The quota's stats
+// znode is rewritten in place, which changes neither its version nor its mtime,
+// and fires no event (DM-36).
 func (t *tree) charge(root string, count, bytes int64) {
 	if root == "" || count == 0 && bytes == 0 {
 		return
@@ -136,7 +148,8 @@ func (t *tree) charge(root string, count, bytes int64) {
 	}
 }
 
-// recount sets a stats znode from a walk over the subtree, its root included (DM-72).
+// recount computes the usage of a quota by walking the subtree at root,
+// including root itself, and writes the result to the stats znode n (DM-72).
 func (t *tree) recount(n *Znode, root string) {
 	var use usage
 	if top := t.nodes.get(root); top != nil {
@@ -159,6 +172,8 @@ func (t *tree) rewrite(n *Znode, use usage) {
 	t.update(n, func() { n.write(data, false) })
 }
 
+// usage is what counts towards a quota: a number of znodes, and the bytes of
+// their data.
 type usage struct{ count, bytes int64 }
 
 func parseUsage(s string) usage {
@@ -166,9 +181,12 @@ func parseUsage(s string) usage {
 	return usage{f.get("count"), f.get("bytes")}
 }
 
-// exceeds reports whether adding to path's usage breaks a hard limit (DM-75);
-// the soft ones never refuse. Usage is the committed one, whatever a
-// transaction has added (DM-65).
+// exceeds reports whether adding count znodes and the given number of bytes at
+// path would exceed a hard limit of the quota that covers path (DM-75). Soft
+// limits never reject a write.
+//
+// The check uses the usage from before the current transaction, and ignores
+// what the transaction's earlier operations have added (DM-65).
 func (t *tree) exceeds(path string, count, bytes int64) bool {
 	root, ok := t.quotaOf(path)
 	if !ok {
@@ -186,9 +204,10 @@ func (t *tree) exceeds(path string, count, bytes int64) bool {
 	return over("countHardLimit", use.count, count) || over("byteHardLimit", use.bytes, bytes)
 }
 
-// createExceeds reports whether a new znode and its missing parents, listed
-// nearest first, would break a hard limit. Each counts towards the deepest
-// quota at or above it (DM-73).
+// createExceeds reports whether creating the znode at path, together with its
+// missing parents, would exceed a hard quota. parents lists the nearest parent
+// first. Each new znode counts towards the deepest quota at or above it, so
+// several quotas may be involved (DM-73).
 func (t *tree) createExceeds(path string, parents []string, bytes int64) bool {
 	root, _ := t.quotaOf(path)
 	count := int64(1)
@@ -208,7 +227,9 @@ type quotaText string
 
 func quotaFields(s string) quotaText { return quotaText(s) }
 
-// get finds key's number in "count=1,bytes=2=;byteHardLimit=3"; -1 where there is none (DM-71).
+// get returns the number for key in the text of a quota, which looks like
+// "count=1,bytes=2=;byteHardLimit=3" (DM-71). It returns -1 if the key is
+// missing or its value is not a number.
 func (q quotaText) get(key string) int64 {
 	for part := range strings.FieldsFuncSeq(string(q), func(r rune) bool { return r == ',' || r == ';' }) {
 		k, v, _ := strings.Cut(part, "=")

@@ -4,12 +4,15 @@ package state
 
 import "github.com/zk/zk/internal/zkpath"
 
-// The callers of these reads must exclude concurrent writes.
+// The methods in this file take no lock. The caller must ensure that the state
+// does not change while they run.
 
-// Find returns the znode at path, nil if there is none. It asks for no permission.
+// Find returns the znode at path, or nil if there is none. It does not check
+// permissions.
 func (t *tree) Find(path string) *Znode { return t.nodes.get(path) }
 
-// Get returns a znode if ids may read it (DM-46).
+// Get returns the znode at path if it exists and a session with the identities
+// ids may read it (DM-46).
 func (t *tree) Get(path string, ids []Identity) (*Znode, Code) {
 	n := t.nodes.get(path)
 	switch {
@@ -21,8 +24,9 @@ func (t *tree) Get(path string, ids []Identity) (*Znode, Code) {
 	return n, 0
 }
 
-// GetACL returns a znode's access control list and its stat. Without ADMIN, the
-// hashes of digests are masked (DM-50).
+// GetACL returns a znode's ACL and Stat. It requires PermRead or PermAdmin.
+// Unless the identities ids have PermAdmin, the password hashes in digest
+// entries are masked (DM-50).
 func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Code) {
 	n := t.nodes.get(path)
 	switch {
@@ -36,9 +40,9 @@ func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Co
 	return maskDigests(n.ACL().Entries()), n.Stat(), 0
 }
 
-// Numbered calls fn for the children that have a sequence number, in that
-// order, until fn returns false. It starts behind after, or at the first if
-// after is nil.
+// Numbered calls fn for each child of n whose name ends in a sequence number,
+// in the order of those numbers, until fn returns false. It starts with the
+// child that follows after, or with the first child if after is nil.
 func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
 	case n.extra().sequence == nil:
@@ -52,9 +56,11 @@ func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	}
 }
 
-// Limits returns the deepest path at or above path that has a quota, and what that says.
+// Limits returns the quota that covers path. root is the deepest znode at or
+// above path that has a quota, and text is the data of that quota's limits
+// znode. If no quota covers path, root is "/" and text is empty.
 func (t *tree) Limits(path string) (root, text string) {
-	for !t.hasQuota(path) && path != "/" { // quotaOf updates a cache, so readers cannot use it
+	for !t.hasQuota(path) && path != "/" { // concurrent readers cannot use quotaOf, which updates a cache
 		path = zkpath.Parent(path)
 	}
 	if n := t.nodes.get(QuotaPath + path + "/" + LimitsName); n != nil {
@@ -63,17 +69,19 @@ func (t *tree) Limits(path string) (root, text string) {
 	return path, ""
 }
 
-// size is how much there is in a state.
+// size holds statistics about the contents of a state.
 type size struct {
 	Znodes, Ephemerals, Sessions int
-	Bytes                        int64 // of paths and data
-	Kept                         int64 // for open views
+	Bytes                        int64 // the total length of all paths and data
+	Kept                         int64 // the bytes of old contents that are kept for open views
 }
 
-// Size returns how much there is.
+// Size returns the number of znodes and sessions in the state, and how many
+// bytes it holds.
 func (s *State) Size() size {
 	return size{s.nodes.count, s.ephemerals, btreeOf(s.sessions).Len(), s.bytes, s.vers.bytes}
 }
 
-// EachSession calls fn for the sessions in the order of their ids, until it returns false.
+// EachSession calls fn for each live session, in order of ID, until fn returns
+// false.
 func (s *State) EachSession(fn func(*Session) bool) { btreeOf(s.sessions).Ascend(fn) }

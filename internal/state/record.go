@@ -8,33 +8,37 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Record is what a copy keeps of a znode.
+// Record describes one znode in a form that can be copied to another tree.
 type Record struct {
 	Path      string
-	Data      []byte // nil is null
-	ACL       []ACL  // nil is the open one
+	Data      []byte // nil means null data
+	ACL       []ACL  // nil means the open ACL
 	Container bool
 	TTL       int64 // milliseconds
 	Creates   int64 // the number that the next sequential child gets
 
-	// Version is for FromRecords, and only of a znode that every tree has. Without
-	// it that znode has the version 1.
+	// Version is read only by FromRecords, and only for the built-in znodes
+	// that every tree has, such as the root. If it is not set, such a znode
+	// gets version 1.
 	Version int32
 
-	// Past is for FromRecords too. If it is nil, the znode starts anew.
+	// Past is read only by FromRecords. It holds the metadata that the znode
+	// should keep. If Past is nil, the znode gets the metadata of a newly
+	// created znode.
 	Past *Past
 }
 
-// Past has the zxids, times and versions of a znode. Its cversion follows from
-// Creates.
+// Past holds the zxids, times and versions that a znode had in the tree from
+// which it was copied. It has no cversion, because that is computed from
+// Record.Creates.
 type Past struct {
 	Czxid, Mzxid, Pzxid Zxid
 	Ctime, Mtime        int64 // milliseconds
 	Version, Aversion   int32
 }
 
-// Records returns the znodes at root and below, parents first, without the
-// ephemeral ones.
+// Records returns the znode at root and all its descendants, except for
+// ephemeral znodes. Parents come before their children.
 func (s *State) Records(root string) (list []Record) {
 	var visit func(n *Znode) bool
 	visit = func(n *Znode) bool {
@@ -56,9 +60,12 @@ func (s *State) Records(root string) (list []Record) {
 	return list
 }
 
-// FromRecords builds a state of the earliest format that can hold the records.
-// Znodes without a Past were created at zxid and now. Parents come before their
-// children in the list, and a quota after the znodes that it counts.
+// FromRecords builds a state that contains the given znodes, in the earliest
+// format that can represent them. A znode whose record has no Past is created
+// with the given zxid and the time now.
+//
+// In list, parents must come before their children, and the znodes of a quota
+// must come after the znodes that the quota counts.
 func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 	s := New()
 	s.Zxid, s.Now, s.Format = zxid, now, 1
@@ -89,7 +96,8 @@ func FromRecords(list []Record, zxid Zxid, now int64) (*State, error) {
 		s.advance(n, r.Creates)
 		if r.Past != nil {
 			s.setPast(n, r.Past)
-			// An upgrade from the first format makes a container with a version persistent.
+			// Format 1 cannot be used here, because upgrading from it would
+			// turn a container with a nonzero version into a persistent znode.
 			s.Format = formatParents
 		}
 	}
@@ -101,7 +109,7 @@ func (t *tree) setPast(n *Znode, p *Past) {
 		n.Czxid, n.Mzxid = p.Czxid, p.Mzxid
 		n.ctime, n.mtime = p.Ctime, p.Mtime
 		n.Version = p.Version
-		if n.Pzxid() != p.Pzxid || n.extra().aversion != p.Aversion { // most leaves need no extras
+		if n.Pzxid() != p.Pzxid || n.extra().aversion != p.Aversion { // most leaves need no extras allocated
 			x := n.ownExtra()
 			x.pzxid, x.aversion = p.Pzxid-p.Czxid, p.Aversion
 		}

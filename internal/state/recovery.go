@@ -4,13 +4,16 @@ package state
 
 import "github.com/zk/zk/internal/codec"
 
-// Recovery is in the epoch with which survivors continue a log that has lost its
-// quorum (D55). The lost voters may have acknowledged more than the log has, so
-// the state trusts no session, and uses none of the zxids that come next.
+// Recovery describes the recovery of an ensemble that has lost its quorum. It
+// is part of the Epoch with which the surviving members continue the log (D55).
+//
+// The lost voters may have acknowledged writes that are missing from the
+// survivors' log. Applying a Recovery therefore ends all sessions, and skips
+// the zxids that those writes may have used.
 type Recovery struct {
-	Clock int64    // the survivors' time, in milliseconds
-	Lease int64    // how long a session that only the lost members knew may last, in milliseconds
-	Lost  []string // the members that the next configuration leaves out
+	Clock int64    // the survivors' current time, in milliseconds
+	Lease int64    // how long to wait for sessions that only the lost members knew, in milliseconds
+	Lost  []string // the IDs of the members that the next configuration leaves out
 }
 
 func (r *Recovery) append(b []byte) []byte {
@@ -27,7 +30,7 @@ func readRecovery(r *codec.Reader) *Recovery {
 	return &Recovery{r.Varint(), r.Varint(), ReadIDs(r)}
 }
 
-// AppendIDs encodes a list of members' ids.
+// AppendIDs encodes a list of member IDs.
 func AppendIDs(b []byte, ids []string) []byte {
 	b = codec.AppendUvarint(b, uint64(len(ids)))
 	for _, id := range ids {
@@ -36,7 +39,7 @@ func AppendIDs(b []byte, ids []string) []byte {
 	return b
 }
 
-// ReadIDs decodes one.
+// ReadIDs decodes a list of member IDs that AppendIDs has encoded.
 func ReadIDs(r *codec.Reader) (ids []string) {
 	for range r.Count(1) {
 		ids = append(ids, r.String())
@@ -44,10 +47,11 @@ func ReadIDs(r *codec.Reader) (ids []string) {
 	return ids
 }
 
-// resume applies a recovery, under the first zxid of a new range.
+// resume applies a recovery from a lost quorum. It starts a new range of zxids,
+// and ends all sessions at the first zxid of that range.
 func (s *State) resume(r *Recovery) {
 	first := zxidAt(r.Clock)
-	if used := max(s.Zxid, zxidAt(s.Now)); first <= used { // the clocks are behind the log
+	if used := max(s.Zxid, zxidAt(s.Now)); first <= used { // the survivors' clocks are behind the log
 		first = used + restoreSkip
 	}
 	s.history = history{joinRanges(s.ranges()), first, s.Term}
@@ -57,11 +61,15 @@ func (s *State) resume(r *Recovery) {
 	for sess, ok := btreeOf(s.sessions).Min(); ok; sess, ok = btreeOf(s.sessions).Min() {
 		s.close(sess)
 	}
-	// One lease that no owner can release stands for those of the lost sessions.
+	// Sessions may have been opened in the lost part of the log. Add one
+	// placeholder lease for all of them. It has no owner that could release it,
+	// so new sessions must wait until it has run out.
 	btreeOf(s.lapsing).ReplaceOrInsert(&Session{ID: s.nextSessionID(), Timeout: r.Lease, AttachZxid: s.Zxid})
 
-	// Without an address they do not count as removed. Two sides of a partition
-	// that had removed each other would both stop when they meet.
+	// Clear the addresses of the lost members, so that they are not marked as
+	// removed when they leave the configuration. Otherwise, if both sides of a
+	// partition were recovered, each would have removed the other, and both
+	// would stop when they met again.
 	for _, id := range r.Lost {
 		if m := s.Member(id); m != nil {
 			m.Addr = ""

@@ -2,10 +2,13 @@
 
 package state
 
-// Replay applies a command from a log that is read offline, and returns the
-// outcomes of its requests, or none for a duplicate batch. It discards the
-// effects, so no watcher is notified. A sweep names no znodes, so its outcome gets
-// a step for each that it has deleted.
+// Replay applies one command from a log that is being read offline, without a
+// running member. It returns the outcomes of the command's requests, or none if
+// the command is a duplicate batch. The effects of the requests are discarded,
+// so no watcher is notified.
+//
+// A ReqSweep does not list the znodes that it deletes, so Replay adds a Result
+// with the path of each deleted znode to the sweep's outcome.
 func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 	defer s.Settle()
 	if len(data) > 0 && data[0] == CommandEpoch {
@@ -44,7 +47,8 @@ func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 	return shown, nil
 }
 
-// Settle forgets the effects of what was applied.
+// Settle clears the fields in which the state reports the effects of applied
+// requests, such as Changes and Ended. Call it after acting on those effects.
 func (s *State) Settle() {
 	clear(s.Changes)
 	s.Changes, s.Ended, s.Replaced, s.Taken, s.OverSoft, s.TTLs = s.Changes[:0], s.Ended[:0], nil, 0, "", 0

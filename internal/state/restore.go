@@ -8,26 +8,34 @@ import (
 	"strings"
 )
 
-// A backup enters a running ensemble through the log: one request for each
-// part, and then one that restores it. So all members restore it at the same
-// index, or none does (D33). Snapshots do not hold the parts. None is taken
-// while parts are staged, so a member that starts from a snapshot finds them
-// all in the log.
+// A backup is restored into a running ensemble through the log. The backup is
+// uploaded in parts, with one ReqPart for each, and the state collects (stages)
+// those parts until a final ReqRestore replaces the tree. As a result, either
+// all members restore the backup at the same log index, or none does (D33).
+//
+// Snapshots do not include staged parts. Instead, no snapshot is taken while
+// parts are staged, so a member that starts from a snapshot finds all the parts
+// in the log.
 
 const (
-	// RestorePart is the size of a part.
+	// RestorePart is the size in bytes of the parts in which a backup is
+	// uploaded.
 	RestorePart = 1 << 20
 
-	// RestoreMax bounds a backup, because its parts stay in memory until the
-	// last one arrives.
+	// RestoreMax is the maximum size in bytes of a backup that can be restored.
+	// The size is limited because all parts stay in memory until the last one
+	// arrives.
 	RestoreMax = 8 << 30
 
-	// restoreTimeout is how long the next request of a restore may take, in
-	// milliseconds of the log's time, before its parts are forgotten.
+	// restoreTimeout is how long the state waits for the next request of a
+	// restore before it discards the parts that it has. It is in milliseconds,
+	// and is measured by the log's timestamps.
 	restoreTimeout = 60_000
 
-	// restoreSkip is how far a restore skips ahead where the clock is no guide. The
-	// backup's ensemble may have gone on, but not for so many writes (D10).
+	// restoreSkip is the number of zxids that a restore skips if it cannot
+	// derive a new zxid from the clock. The backup's ensemble may have
+	// continued to write after the backup was taken, but is assumed not to have
+	// made this many writes (D10).
 	restoreSkip = 1 << 32
 )
 
@@ -36,19 +44,21 @@ type staging struct {
 	id    uint64
 	parts []string
 	size  int64
-	at    int64 // when the last part came
+	at    int64 // when the most recent part arrived
 
-	drainer string // the member that has sent an empty part
+	drainer string // the member that has sent an empty part (see State.Draining)
 
-	read bool // st and err are set
+	read bool // whether the parts have been decoded into st and err
 	st   *State
 	err  error
 }
 
-// ErrStaged means that no snapshot can be taken now.
+// ErrStaged means that no snapshot can be taken now, because the parts of a
+// backup are being uploaded for a restore.
 var ErrStaged = errors.New("a restore is under way")
 
-// stage takes one part. One restore is under way at a time.
+// stage applies a ReqPart, by adding the part to the backup that is being
+// uploaded. Only one restore can be in progress at a time.
 func (s *State) stage(q *Request, from string) Code {
 	g := s.staged
 	switch {
@@ -57,7 +67,7 @@ func (s *State) stage(q *Request, from string) Code {
 	case q.Number == 0:
 		return ErrThrottled
 	case g == nil || g.id != q.Restore || g.read || uint64(len(g.parts)) != q.Number:
-		return ErrUnavailable // the restore has taken too long, and its earlier parts are gone
+		return ErrUnavailable // the restore took too long, so its earlier parts were discarded
 	}
 	if g.size+int64(len(q.Data)) > RestoreMax {
 		return ErrTooLarge
@@ -70,9 +80,14 @@ func (s *State) stage(q *Request, from string) Code {
 	return 0
 }
 
-// Draining returns the member whose restore waits for all sessions to end, or "".
-// It says so with an empty part, which every release accepts. This changes no
-// outcome: members themselves hold new sessions back. now is as in Abandoned.
+// Draining returns the ID of the member that is waiting for all sessions to end
+// before it completes a restore, or "" if no member is. See Abandoned for the
+// meaning of now.
+//
+// A member announces this wait by uploading an empty part, because every
+// release accepts such a part. The announcement does not change the outcome of
+// any request. Instead, the members consult Draining, and hold back new
+// sessions themselves.
 func (s *State) Draining(now int64) string {
 	if _, abandoned := s.Abandoned(now); abandoned || s.staged == nil {
 		return ""
@@ -80,15 +95,18 @@ func (s *State) Draining(now int64) string {
 	return s.staged.drainer
 }
 
-// Opens reports whether a request opens a session.
+// Opens reports whether an encoded request is a ReqOpen, which opens a session.
 func Opens(raw []byte) bool { return kindOf(raw) == ReqOpen }
 
-// Restores reports whether a request is a restore.
+// Restores reports whether an encoded request is a ReqRestore.
 func Restores(raw []byte) bool { return kindOf(raw) == ReqRestore }
 
-// Prepare reads the backup that is staged, so that the request that wants it
-// need not. A format that this build does not know is an error: other members
-// may know it.
+// Prepare decodes the uploaded backup ahead of time, so that applying the
+// ReqRestore does not have to.
+//
+// Prepare returns an error only if the backup is in a format that this build
+// does not support. That problem cannot be left to the ReqRestore to report,
+// because other members may support the format and get a different result.
 func (s *State) Prepare() error {
 	if s.staged == nil {
 		return nil
@@ -99,26 +117,28 @@ func (s *State) Prepare() error {
 	return nil
 }
 
-// state reads the backup, once.
+// state decodes the uploaded parts into a State. It does so on the first call,
+// and returns the same result on later calls.
 func (g *staging) state() (*State, error) {
 	if !g.read {
 		parts := make([]io.Reader, len(g.parts))
 		for i, p := range g.parts {
 			parts[i] = strings.NewReader(p)
 		}
-		clear(g.parts) // so that each is freed once it has been read
+		clear(g.parts) // lets each part be garbage collected as soon as it has been read
 		g.st, g.err = ReadSnapshot(io.MultiReader(parts...))
 		g.read = true
 	}
 	return g.st, g.err
 }
 
-// Restoring reports whether a backup is on its way.
+// Restoring reports whether parts of a backup have been uploaded for a restore
+// that has not finished yet.
 func (s *State) Restoring() bool { return s.staged != nil }
 
-// Abandoned returns the restore in progress if its next request is overdue. The
-// caller passes the time, because the state's own does not advance without
-// writes.
+// Abandoned returns the ID of the restore in progress if the next request of
+// that restore is overdue. The caller passes the ensemble's current time as
+// now, because State.Now advances only when something is written.
 func (s *State) Abandoned(now int64) (id uint64, ok bool) {
 	if s.staged == nil || now <= s.staged.at+restoreTimeout {
 		return 0, false
@@ -126,7 +146,8 @@ func (s *State) Abandoned(now int64) (id uint64, ok bool) {
 	return s.staged.id, true
 }
 
-// restore lets the staged backup take effect.
+// restore applies a ReqRestore, which replaces the tree with the uploaded
+// backup.
 func (s *State) restore(q *Request) Code {
 	g := s.staged
 	if g == nil || g.id != q.Restore || uint64(len(g.parts)) != q.Number {
@@ -135,19 +156,22 @@ func (s *State) restore(q *Request) Code {
 	s.staged = nil
 	b, err := g.state()
 	if err != nil || b.oversize && s.Format < formatForgetting ||
-		b.longPath != "" && s.Format < FormatLarge { // earlier releases refuse these too, and all members must agree
+		b.longPath != "" && s.Format < FormatLarge {
+		// The backup is damaged, or exceeds the limits of the current format. Earlier
+		// releases reject such a backup, so every member must reject it.
 		return ErrDataInconsistency
 	}
-	if b.Format > s.Format { // some member may not know that format yet
+	if b.Format > s.Format { // some member may not support the backup's format yet
 		return ErrUnimplemented
 	}
 	s.adopt(b)
 	return 0
 }
 
-// ToFormat converts a backup's state to an earlier format. Nothing is lost: a
-// container that was never written to becomes an implicit parent again when the
-// format is raised.
+// ToFormat converts the state of a backup to an earlier format. In formats
+// before formatParents, implicit parents become ordinary containers. No
+// information is lost, because a container that was never written to becomes an
+// implicit parent again when the format is raised.
 func (s *State) ToFormat(format uint64) {
 	s.Format = format
 	if format >= formatParents {
@@ -161,14 +185,17 @@ func (s *State) ToFormat(format uint64) {
 	})
 }
 
-// adopt replaces the znodes by a backup's. The ensemble keeps its members, its
-// id and its record of applied batches. All sessions end: the current ones knew
-// another tree, and those of the backup are long gone, with their ephemerals.
+// adopt replaces the znodes of s with those of the backup b. The ensemble keeps
+// its members, its ID and its record of applied batches.
+//
+// All sessions end. The current sessions end because what they know applies to
+// the old tree. The sessions in the backup ended long ago, so they are deleted
+// along with their ephemerals.
 func (s *State) adopt(b *State) {
 	old := *s
 	zxid := max(s.Zxid, b.Zxid) + restoreSkip
 	if now := zxidAt(s.Now); s.Format >= formatClockZxids && now > b.Zxid {
-		zxid = max(s.Zxid, now) + 1 // adding restoreSkip would overtake a later ensemble's clock-based zxids
+		zxid = max(s.Zxid, now) + 1 // with restoreSkip, we could overtake a later ensemble's clock-based zxids
 	}
 	b.Term, b.Cluster, b.history = s.Term, s.Cluster, s.historyWith(b, zxid)
 	b.raiseFormat(s.Format)

@@ -4,8 +4,10 @@ package state
 
 import "io"
 
-// IntoParts returns the state's snapshot in the parts of a restore, and destroys the
-// state. It frees each znode that it has encoded, so the memory never has to hold both.
+// IntoParts encodes the state as a snapshot, and returns the snapshot cut into
+// parts for a restore. The state must not be used afterwards: IntoParts frees
+// each znode as soon as it has encoded it, so that the whole tree and the whole
+// snapshot are never in memory together.
 func (s *State) IntoParts() ([][]byte, error) {
 	var parts partWriter
 	err := s.writeAndFree(&parts)
@@ -19,7 +21,7 @@ func (s *State) writeAndFree(w io.Writer) error {
 	for _, c := walk.Next(); c != nil; _, c = walk.Next() {
 		list = append(list, c)
 	}
-	*s.tree = tree{} // the indexes refer to the znodes
+	*s.tree = tree{} // drop the indexes, which would keep the znodes alive
 	_, err := f.write(w, func(read func()) { read() }, func() *Content {
 		if len(list) == 0 {
 			return nil
@@ -31,7 +33,8 @@ func (s *State) writeAndFree(w io.Writer) error {
 	return err
 }
 
-// partWriter cuts what is written to it into parts.
+// partWriter is an io.Writer that collects its input in parts of RestorePart
+// bytes.
 type partWriter [][]byte
 
 func (w *partWriter) Write(p []byte) (int, error) {

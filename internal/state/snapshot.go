@@ -16,30 +16,39 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A snapshot is a header, then blocks. Each block is its kind, its length, a
-// CRC-32C over kind, length and payload, and the payload. The last block
-// repeats the counts, so that a truncated stream is never taken for a whole
-// one.
+// A snapshot consists of a header and a sequence of blocks. Each block consists
+// of its kind, its length, a CRC-32C checksum and its payload. The checksum
+// covers the kind, the length and the payload.
 //
-//	"zk snapshot\n" format, that of the state
-//	block 's': counters, ranges of zxids, configuration, members, origins, live and lapsing sessions; several blocks
-//	block 't': znodes, parents before their children, children in order; several blocks
-//	block 'e': counts and the tree's digest
+// The header is the string "zk snapshot\n" and one byte with the state's
+// format. The blocks follow in this order:
+//
+//   - One or more blocks of kind 's' hold the counters, the ranges of zxids,
+//     the configuration, the members, the records of their batches (origins),
+//     and the live and lapsing sessions.
+//   - One or more blocks of kind 't' hold the znodes. Parents come before their
+//     children, and siblings are sorted by name.
+//   - A final block of kind 'e' repeats the number of znodes and holds the
+//     tree's digest, so that a truncated stream is never mistaken for a
+//     complete one.
 const (
 	snapshotMagic = "zk snapshot\n"
 	blockTarget   = 64 << 10
 
-	// oldMaxBlock is the largest block that releases before format 6 read. They
-	// write larger ones, because a block never ends within a record or within
-	// the list of members. So a block may have any size that its length can say.
+	// oldMaxBlock is the size of the largest block that releases before format
+	// 6 can read. It is not a limit for this release, which accepts any size
+	// that fits into the length field. Even those releases can write larger
+	// blocks, because a block never ends in the middle of a record or of the
+	// list of members.
 	oldMaxBlock = 16 << 20
 
-	// Chunk is how many znodes are read, or requests applied, without releasing
-	// the lock.
+	// Chunk is how many znodes are read, or how many requests are applied,
+	// before the state's lock is released to let other goroutines in.
 	Chunk = 64
 )
 
-// Frozen is a snapshot of the whole state at one zxid, ready to be written.
+// Frozen is a point-in-time copy of the whole state at one zxid. Its Write
+// method encodes it as a snapshot while the state continues to change.
 type Frozen struct {
 	View       *View
 	sessions   *sorted[*Session]
@@ -60,7 +69,12 @@ type Frozen struct {
 	sum        uint64
 }
 
-// Freeze takes constant time but for the members and their unacknowledged results, which are few.
+// Freeze returns a point-in-time copy of the state, from which a snapshot can
+// be written. The caller must close the copy's View when it is done.
+//
+// Freeze takes constant time regardless of the number of znodes and sessions.
+// It copies only the records of the members and their unacknowledged results,
+// of which there are few.
 func (s *State) Freeze() *Frozen {
 	f := &Frozen{
 		View:       s.OpenView(s.Zxid, s.Now, true),
@@ -87,16 +101,18 @@ func (s *State) Freeze() *Frozen {
 	return f
 }
 
-// Retained returns about how many bytes stay in memory only because f is open.
-// s is the present state.
+// Retained returns the approximate number of bytes that stay in memory only
+// because f is still open. s is the current state.
 func (f *Frozen) Retained(s *State) int64 {
-	if t := f.View.tree; t != s.tree { // a backup or a snapshot has replaced it
+	if t := f.View.tree; t != s.tree { // a backup or a snapshot has replaced the tree, so f retains all of it
 		return f.View.bytes + t.bytes + int64(t.nodes.count)*znodeMemory
 	}
 	return f.View.bytes
 }
 
-// ForgetSecrets leaves of each session what its ephemerals need.
+// ForgetSecrets removes the passwords, identities and write outcomes from the
+// sessions in f, so that they do not end up in a backup. The sessions
+// themselves remain, because each ephemeral znode needs its owner.
 func (f *Frozen) ForgetSecrets() {
 	var bare []*Session
 	btreeOf(f.sessions).Ascend(func(s *Session) bool {
@@ -137,7 +153,7 @@ func (b *blockWriter) flush() error {
 	return err
 }
 
-// flushIfFull writes the block out once it is large enough.
+// flushIfFull writes the current block if it has reached blockTarget bytes.
 func (b *blockWriter) flushIfFull() error {
 	if len(b.buf) < blockTarget {
 		return nil
@@ -145,16 +161,19 @@ func (b *blockWriter) flushIfFull() error {
 	return b.flush()
 }
 
-// Write streams the snapshot and returns how many bytes that took. locked runs
-// a function while the tree cannot change; it is called once for every chunk of
-// znodes.
+// Write encodes the snapshot to w, and returns the number of bytes written.
+//
+// The caller supplies locked, which must run the given function while holding
+// the lock that keeps the tree from changing. Write calls locked once for each
+// chunk of znodes, so the state can change between chunks.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	var walk *Walker
 	locked(func() { walk = NewWalker(f.View, "/") })
 	return f.write(w, locked, func() *Content { _, c := walk.Next(); return c })
 }
 
-// write is Write for the znodes that next returns, until that is nil.
+// write implements Write. It gets the znodes by calling next until next returns
+// nil.
 func (f *Frozen) write(w io.Writer, locked func(func()), next func() *Content) (int64, error) {
 	if _, err := w.Write(append([]byte(snapshotMagic), byte(max(1, f.format)))); err != nil {
 		return 0, err
@@ -339,7 +358,8 @@ func readNode(r *codec.Reader) looseNode {
 	return looseNode{n, DecodeACL(r)}
 }
 
-// Fault is why something cannot be read, with its code.
+// Fault is the error for a snapshot or a backup that cannot be read. It
+// combines a Code with the underlying cause.
 type Fault struct {
 	Code Code
 	Err  error
@@ -362,13 +382,13 @@ func newerSnapshot(format uint64) error {
 type blockReader struct {
 	r    io.Reader
 	kind byte
-	buf  bytes.Buffer // grows as bytes arrive, not as announced
+	buf  bytes.Buffer // grows as bytes arrive, instead of trusting the block's length field
 	codec.Reader
 
-	oversize bool // a block was larger than oldMaxBlock
+	oversize bool // whether any block was larger than oldMaxBlock
 }
 
-// next reads and verifies one block.
+// next reads the next block and verifies its checksum.
 func (b *blockReader) next() error {
 	var head [9]byte
 	if _, err := io.ReadFull(b.r, head[:]); err != nil {
@@ -388,7 +408,9 @@ func (b *blockReader) next() error {
 	return nil
 }
 
-// more makes sure that there is something to read in a block of that kind.
+// more ensures that the current block has unread bytes, by reading the next
+// block if necessary. It returns an error if that block is not of the given
+// kind.
 func (b *blockReader) more(kind byte) error {
 	if b.Err() != nil {
 		return damaged("%w", b.Err())
@@ -404,12 +426,13 @@ func (b *blockReader) more(kind byte) error {
 	return nil
 }
 
-// ReadSnapshot builds a new state. It fails, and nothing is changed, if
-// anything about the stream is wrong.
+// ReadSnapshot decodes a snapshot into a new State. If anything in the stream
+// is invalid, it returns an error and no state.
 func ReadSnapshot(r io.Reader) (*State, error) { return ReadSnapshotWith(r, inline) }
 
-// ReadSnapshotWith is ReadSnapshot, and has run decode the znodes. It waits for
-// all jobs that it starts.
+// ReadSnapshotWith is like ReadSnapshot, but uses run to decode the blocks of
+// znodes, which allows them to be decoded in parallel. Before it returns, it
+// waits for all jobs that it has started with run.
 func ReadSnapshotWith(r io.Reader, run Runner) (*State, error) {
 	return readSnapshot(r, run, AnyCost)
 }
@@ -497,16 +520,22 @@ func readSnapshot(r io.Reader, run Runner, fits func(Cost) error) (*State, error
 	return s, nil
 }
 
-// Oversize reports whether the state was read from a snapshot that releases
-// before format 6 refuse as too large.
+// Oversize reports whether the state was read from a snapshot with a block that
+// is too large for releases before format 6 to read.
 func (s *State) Oversize() bool { return s.oversize }
 
-// LongPath returns a path that was read into the state, and that releases before
-// FormatLarge refuse. It is "" if there was none.
+// LongPath returns one of the paths that exceeded the default limits when the
+// state was read from a snapshot or from records, or "" if no path did.
+// Releases before FormatLarge reject a snapshot with such a path.
 func (s *State) LongPath() string { return s.longPath }
 
-// ReadBackup is ReadSnapshot for a stream that has nothing else. It calls fits
-// whenever the tree has grown by a block, and stops with its error.
+// ReadBackup is like ReadSnapshot, but also fails if any data follows the
+// snapshot in r.
+//
+// ReadBackup lets the caller reject a backup that is too large before all of it
+// is in memory. After each block of znodes, it calls fits with the cost of the
+// tree so far. If fits returns an error, ReadBackup stops and returns that
+// error.
 func ReadBackup(r io.Reader, fits func(Cost) error) (*State, error) {
 	s, err := readSnapshot(r, inline, fits)
 	if err == nil {
@@ -518,8 +547,9 @@ func ReadBackup(r io.Reader, fits func(Cost) error) (*State, error) {
 	return s, err
 }
 
-// canLink returns why a znode from a snapshot cannot be put into the tree, or
-// "". It notes a path that needs FormatLarge.
+// canLink returns the reason why a znode from a snapshot cannot be inserted
+// into the tree, or "" if it can be. If the znode's path is valid only from
+// FormatLarge on, canLink records the path in s.longPath.
 func (s *State) canLink(n *Znode) string {
 	if BadPath(n.Path()) != "" {
 		if why := Wide.BadPath(n.Path()); why != "" {
@@ -542,7 +572,8 @@ func (s *State) canLink(n *Znode) string {
 	return ""
 }
 
-// verify checks what must hold between the parts of the state.
+// verify checks the invariants of a state that was read from a snapshot: the
+// built-in znodes must exist, and the records of the members must be sorted.
 func (s *State) verify() error {
 	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, ConfigPath} {
 		if n := s.nodes.get(p); n == nil || n.kind != nodePersistent {
@@ -556,7 +587,8 @@ func (s *State) verify() error {
 	return nil
 }
 
-// Digest covers everything replicated: equal on all members at equal zxid (P18).
+// Digest returns a hash of the entire replicated state. All members have the
+// same digest at the same zxid (P18).
 func (s *State) Digest() uint64 {
 	b := codec.AppendUint64(nil, s.sum)
 	b = codec.AppendVarint(b, int64(s.Zxid))
@@ -584,8 +616,9 @@ func (s *State) Digest() uint64 {
 	return mix(uint64(crc32.Checksum(b, castagnoli))<<32 ^ s.sum ^ uint64(len(b)))
 }
 
-// Walker goes through a view in depth-first order, directories in order. Each
-// step needs the tree to stand still, but the tree may change between steps.
+// Walker iterates over the znodes of a View in depth-first order, visiting
+// siblings in order of name. The tree must not change during a call to Next,
+// but it may change between calls.
 type Walker struct {
 	view  *View
 	first *Znode
@@ -594,18 +627,20 @@ type Walker struct {
 
 type level struct {
 	dir   *Znode
-	batch []*Znode // children not yet visited; the view's set of children never changes
-	after string   // path of the last child taken into a batch
+	batch []*Znode // the next children to visit, which stay valid because a view never changes
+	after string   // the path of the last child that was put into batch
 	done  bool
 }
 
-// NewWalker begins at path; it too needs the tree to stand still.
+// NewWalker returns a Walker for the subtree of v at path. The tree must not
+// change during the call.
 func NewWalker(v *View, path string) *Walker {
 	n, _ := v.Get(path)
 	return &Walker{view: v, first: n}
 }
 
-// Next returns the next znode with its content, nil at the end.
+// Next returns the next znode and its content in the view. Both are nil when
+// all znodes have been visited.
 func (w *Walker) Next() (*Znode, *Content) {
 	if n := w.first; n != nil {
 		w.first = nil

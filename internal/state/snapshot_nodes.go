@@ -9,28 +9,34 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A Runner starts a job, and returns a function that waits for its result. Jobs
-// share nothing, so the state does not depend on when or where they run.
+// A Runner starts a job, possibly on another goroutine, and returns a function
+// that waits for the job's result. It lets the caller decode a snapshot in
+// parallel although this package starts no goroutines. The jobs share no data,
+// so the resulting state does not depend on when or where they run.
 type Runner func(job func() error) (wait func() error)
 
-// inline is the Runner that needs no goroutine.
+// inline is a Runner that runs the job immediately, on the calling goroutine.
 func inline(job func() error) func() error {
 	err := job()
 	return func() error { return err }
 }
 
-// maxDecoding is about how many bytes of a snapshot are decoded ahead of the tree.
+// maxDecoding limits, approximately, how many bytes of a snapshot may have been
+// handed to decoding jobs without having been inserted into the tree yet.
 const maxDecoding = 32 * blockTarget
 
-// nodeBlock is a block of znodes on its way into the tree. No znode spans two
-// blocks, so each block can be decoded by itself.
+// nodeBlock is a snapshot block of znodes that has been read, but not yet
+// inserted into the tree. No znode spans two blocks, so each block can be
+// decoded independently.
 type nodeBlock struct {
 	payload bytes.Buffer
 	nodes   []looseNode
 	wait    func() error // waits until decode has finished
 }
 
-// looseNode is a decoded znode. Its ACL is apart, because a tree shares those.
+// looseNode is a znode that has been decoded, but not yet inserted into a tree.
+// Its ACL is held separately until then, because a tree shares one AccessList
+// among all znodes with equal ACLs.
 type looseNode struct {
 	*Znode
 	acl []ACL
@@ -47,8 +53,10 @@ func (k *nodeBlock) decode() error {
 	return nil
 }
 
-// readNodes builds the tree from the blocks of znodes, and leaves b at the block
-// after them. It has run decode the blocks, and links their znodes in order.
+// readNodes builds the tree from the snapshot's blocks of znodes. It uses run
+// to decode the blocks, possibly in parallel, and inserts their znodes into the
+// tree in the original order. When it returns, b is at the first block after
+// the znodes.
 func (s *State) readNodes(b *blockReader, run Runner, fits func(Cost) error) error {
 	if err := b.more('t'); err != nil {
 		return err
@@ -81,7 +89,8 @@ func (s *State) readNodes(b *blockReader, run Runner, fits func(Cost) error) err
 	return nil
 }
 
-// linkBlock puts the znodes of a block into the tree, once they are decoded.
+// linkBlock waits until a block has been decoded, and then inserts its znodes
+// into the tree.
 func (s *State) linkBlock(k *nodeBlock) error {
 	if err := k.wait(); err != nil {
 		return err

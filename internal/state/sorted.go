@@ -13,30 +13,35 @@ const (
 	smallFreeList = btree.DefaultFreeListSize
 )
 
-// sorted stands for a b-tree in fields and in the signatures of methods, and
-// [btreeOf] returns the b-tree itself. It is only used through a pointer.
+// sorted is an opaque stand-in for btree.BTreeG, for use in struct fields and
+// method signatures. It is only used through a pointer, which [btreeOf]
+// converts back to the real b-tree.
 //
-// The compiler compiles the methods of a generic type again in every package that
-// can reach the type. With b-trees in plain sight, each package that mentions a
-// Member would compile 350 of their functions. An interface would hide them too,
-// but makes znodes larger and moves every callback to the heap.
+// The stand-in reduces compile time. The compiler compiles the methods of a
+// generic type again in every package that can reach the type. If the fields
+// had the real b-tree types, every package that mentions a Member would compile
+// 350 b-tree functions. An interface would also hide the types, but it would
+// make znodes larger and make every callback escape to the heap.
 type sorted[T any] struct{ _ [0]T }
 
-// freeList stands for the unused nodes that b-trees share, as sorted does for a
-// b-tree.
+// freeList is an opaque stand-in for btree.FreeListG, a pool of unused b-tree
+// nodes that several b-trees can share. It exists for the same reason as
+// sorted.
 type freeList[T any] struct{ _ [0]T }
 
 func newFreeList[T any](size int) *freeList[T] {
 	return (*freeList[T])(unsafe.Pointer(btree.NewFreeListG[T](size)))
 }
 
-// newSorted returns an empty set that takes its nodes from free.
+// newSorted returns an empty set that is ordered by less, and that allocates
+// its b-tree nodes from free.
 func newSorted[T any](less func(a, b T) bool, free *freeList[T]) *sorted[T] {
 	b := btree.NewWithFreeListG(btreeDegree, less, (*btree.FreeListG[T])(unsafe.Pointer(free)))
 	return (*sorted[T])(unsafe.Pointer(b))
 }
 
-// cloneSorted returns a copy of s, which shares its nodes until one of them changes.
+// cloneSorted returns a copy-on-write clone of s. The two sets share their
+// b-tree nodes until one of the sets is modified.
 func cloneSorted[T any](s *sorted[T]) *sorted[T] {
 	return (*sorted[T])(unsafe.Pointer(btreeOf(s).Clone()))
 }

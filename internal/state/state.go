@@ -8,90 +8,98 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Session is the replicated part of a session. A record never changes, it is
-// replaced: snapshots share them.
+// Session is the replicated record of a session. Snapshots share these records
+// with the state, so a record is never modified. To change a session, store a
+// modified copy.
 type Session struct {
 	ID       SessionID
 	Timeout  int64 // milliseconds
 	password string
 	Name     string
 	IDs      []Identity
-	// AttachZxid is the zxid of the open or the last attach, or 0 for a session
-	// that began as a local one. Requests with an older one come from a former
-	// owner, and are rejected (SS-18).
+	// AttachZxid identifies the session's current owner. It is the zxid at
+	// which the session was opened or last attached, or 0 for a session that
+	// began as a local session. A request that carries an older AttachZxid
+	// comes from a former owner, and is rejected (SS-18).
 	AttachZxid Zxid
-	Member     string // that hosts it
+	Member     string // the ID of the member that hosts the session
 	Created    int64
-	limit      int64 // of ephemerals
-	Killed     bool  // the leader renews it no more
+	limit      int64 // how many ephemerals the session may own; 0 means no limit
+	Killed     bool  // whether the leader has stopped renewing the session, so that it expires
 	Writes     WriteHistory
 	Holder     Holder
-	Former     Zxid // the AttachZxid of a former owner that may still rely on its lease; 0 if there is none
+	Former     Zxid // the AttachZxid of a former owner that may still rely on its lease, or 0
 }
 
-// State is everything that is replicated. Its transitions depend on the state
-// and the command alone.
+// State is everything that the members of an ensemble replicate: the znodes,
+// the sessions and the membership. The next state depends only on the current
+// state and on the command that is applied.
 type State struct {
 	*tree
 	sessions   *sorted[*Session]
-	lapsing    *sorted[*Session] // those that a restore or a recovery has ended, until their leases are over
-	origins    []origin          // by member
-	members    []Member          // by id
-	departed   []string          // the ids in origins and members that are not in Servers, the oldest first
-	Servers    []Server          // the ensemble's configuration, by id
+	lapsing    *sorted[*Session] // sessions that a restore or recovery has ended, until their leases run out
+	origins    []origin          // the records of each member's batches, sorted by member ID
+	members    []Member          // sorted by ID
+	departed   []string          // the IDs in origins and members that are not in Servers, oldest first
+	Servers    []Server          // the ensemble's configuration, sorted by ID
 	Cluster    string
 	Zxid       Zxid
 	history    history
-	Now        int64 // of the last command, never decreasing
+	Now        int64 // the time of the last command, in Unix milliseconds; it never decreases
 	ClockSteps ClockSteps
-	Term       uint64 // of the last epoch
+	Term       uint64 // the raft term of the last Epoch
 	lastID     SessionID
-	Format     uint64   // the format it is at: it never goes back
-	staged     *staging // a backup on its way; nil otherwise, and whenever a snapshot is taken
-	oversize   bool     // it was read from a snapshot that earlier releases refuse
-	longPath   string   // one beyond the usual bounds, in the snapshot or records that it was read from
-	sought     Session  // Apply's key in sessions; Session allocates one for each call
-	ops        []Op     // room for Apply to decode a request in
-	steps      []step   // room for the checked operations
+	Format     uint64   // the current data format; it never decreases
+	staged     *staging // the backup being uploaded, or nil; always nil when a snapshot is taken
+	oversize   bool     // see Oversize
+	longPath   string   // see LongPath
+	sought     Session  // Apply's search key for sessions, which avoids the allocation in State.Session
+	ops        []Op     // a reusable buffer into which Apply decodes a request's operations
+	steps      []step   // a reusable buffer for the checked operations
 
-	overlay map[string]draftNode // room for the draft of a large transaction
+	overlay map[string]draftNode // a reusable map for the draft of a large transaction
 
-	// Effects of the request being applied, for the caller of apply to carry out and clear.
-	Changes  []Change    // in order
-	Ended    []SessionID // sessions closed or expired, and those attached elsewhere
-	Replaced *State      // what a backup took the place of
+	// The remaining fields report the effects of the request that is being
+	// applied. The caller of Apply must act on them and then clear them.
+	Changes  []Change    // the events for watchers, in order
+	Ended    []SessionID // the sessions that were closed, expired or attached by a new owner
+	Replaced *State      // the previous state, if a backup has replaced it
 	Taken    int64       // when that backup was made
-	TTLs     int64       // TTL znodes created
-	RunsOut  string      // a parent with few numbers left for a request with TenDigits
-	Journal  Journal     // for the change feed
+	TTLs     int64       // how many TTL znodes were created
+	RunsOut  string      // a parent that is running out of ten-digit sequence numbers (see Request.TenDigits)
+	Journal  Journal     // the edits for the change feed
 }
 
-// ChangeKind says what happened to a znode, with the numbers of ZooKeeper's events (WT-17).
+// ChangeKind says what happened to a znode. Its values are the numbers of the
+// corresponding event types in ZooKeeper (WT-17).
 type ChangeKind uint8
 
 const (
 	Created ChangeKind = iota + 1
 	Deleted
-	Changed  // data
+	Changed  // the data was set
 	Children // a child was created or deleted
 
-	ACLChanged // for the change feed, and for the watches of WT-54
+	ACLChanged // the ACL was set; used by the change feed and by watches with WatchAccess (WT-54)
 )
 
-// Change is what watchers are told. One that deletes a tree stands for all that
-// was in it: see Each.
+// Change is one change of a znode, as it is reported to watchers. The deletion
+// of a whole subtree is recorded as a single Change, which Each expands into
+// the changes of the individual znodes.
 type Change struct {
 	Kind   ChangeKind
 	Path   string
-	ACL    *AccessList // the znode's list at the time of the event (WT-24)
-	Former *AccessList // the list before an ACLChanged
-	// Dir is the parent's path if a tree was deleted. Siblings share the
-	// string, so it compares quickly.
+	ACL    *AccessList // the znode's ACL at the time of the change (WT-24)
+	Former *AccessList // for ACLChanged, the previous ACL
+	// Dir is the parent's path. It is set only for the descendants in a deleted
+	// subtree. Siblings share the same string, so comparing their Dir fields is
+	// fast.
 	Dir  string
-	tree *Znode // what was deleted with all below it
+	tree *Znode // the deleted znode, if its descendants were deleted with it
 }
 
-// DeletedPaths returns the paths of the deletions among Changes.
+// DeletedPaths returns the paths of all changes in s.Changes whose Kind is
+// Deleted.
 func (s *State) DeletedPaths() (paths []string) {
 	for i := range s.Changes {
 		if c := &s.Changes[i]; c.Kind == Deleted {
@@ -101,10 +109,13 @@ func (s *State) DeletedPaths() (paths []string) {
 	return paths
 }
 
-// DeletesTree reports whether the change stands for those of descendants too.
+// DeletesTree reports whether the change deleted a znode together with its
+// descendants.
 func (c *Change) DeletesTree() bool { return c.tree != nil }
 
-// Each calls fn for every single change, in the order in which they could have happened.
+// Each calls fn for each individual change that c represents. For a deleted
+// subtree, the changes come in an order in which they could have happened one
+// by one, so children are deleted before their parents.
 func (c *Change) Each(fn func(Change)) {
 	if c.tree != nil {
 		eachBelow(c.tree, fn)
@@ -124,25 +135,28 @@ func eachBelow(p *Znode, fn func(Change)) {
 	})
 }
 
-// New returns what every ensemble begins with.
+// New returns the initial state of an ensemble, which has only the built-in
+// znodes and no sessions.
 func New() *State {
 	s := &State{tree: newTree()}
 	s.sessions, s.lapsing = newSessionSet(), newSessionSet()
 	return s
 }
 
-// Checkpoint is a digest of the state as it is.
+// Checkpoint returns the current zxid with a digest of the znodes and of the
+// last session ID. Unlike Digest, it takes constant time.
 func (s *State) Checkpoint() Checkpoint {
 	return Checkpoint{s.Zxid, s.sum ^ mix(uint64(s.lastID))}
 }
 
-// Session finds a session, nil if there is none. The caller must not change it.
+// Session returns the record of a live session, or nil if there is no such
+// session. The caller must not modify the record.
 func (s *State) Session(id SessionID) *Session {
 	sess, _ := btreeOf(s.sessions).Get(&Session{ID: id})
 	return sess
 }
 
-// OwnedBy counts the ephemerals of a session.
+// OwnedBy returns the number of ephemeral znodes that a session owns.
 func (s *State) OwnedBy(id SessionID) int64 {
 	if set := s.owned[id]; set != nil {
 		return int64(btreeOf(set).Len())
@@ -150,7 +164,8 @@ func (s *State) OwnedBy(id SessionID) int64 {
 	return 0
 }
 
-// EphemeralsOf calls fn for the ephemerals of a session, in the order of their paths.
+// EphemeralsOf calls fn with the path of each ephemeral znode that a session
+// owns, in sorted order.
 func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 	if set := s.owned[id]; set != nil {
 		btreeOf(set).Ascend(func(n *Znode) bool {
@@ -160,7 +175,9 @@ func (s *State) EphemeralsOf(id SessionID, fn func(path string)) {
 	}
 }
 
-// Advance takes over the leader's stamp. Time never goes back.
+// Advance updates the state's time and format from the leader's stamp on a
+// command. It must be called before the command's requests are applied. The
+// state's time never goes back, even if the stamp has an earlier time.
 func (s *State) Advance(st Stamp) {
 	last := s.Now
 	s.Now = max(s.Now, st.Now)
@@ -169,11 +186,12 @@ func (s *State) Advance(st Stamp) {
 		s.ClockSteps.note(last, st)
 	}
 	if s.staged != nil && s.Now-s.staged.at > restoreTimeout {
-		s.staged = nil // its sender has given up
+		s.staged = nil // the member that was uploading the backup has given up
 	}
 }
 
-// raiseFormat takes the state to a newer format, now that all members know it.
+// raiseFormat upgrades the state to the given format, which all members support
+// by now. It does nothing if the state already has that format or a newer one.
 func (s *State) raiseFormat(format uint64) {
 	if s.Format < formatParents && format >= formatParents {
 		s.markImplicitParents()
@@ -190,12 +208,13 @@ func (s *State) raiseFormat(format uint64) {
 	s.Format = max(s.Format, format)
 }
 
-// zxidAt turns a stamp into a zxid: microseconds since 1970. No ensemble writes
-// that fast, so its zxids stay behind the clock. They also stay below 2^53, and
-// so survive a float64 in JavaScript or Lua.
+// zxidAt converts a time in Unix milliseconds to the zxid for that time, which
+// is the number of microseconds since 1970. No ensemble makes one write per
+// microsecond, so its zxids stay behind the clock. They also stay below 2^53,
+// so a float64 in JavaScript or Lua can hold them exactly.
 func zxidAt(millis int64) Zxid { return Zxid(min(max(millis, 0), 1<<52) * 1000) }
 
-// OpenEpoch begins a leadership.
+// OpenEpoch applies an Epoch, which is the first command of a new leader.
 func (s *State) OpenEpoch(e Epoch, st Stamp) {
 	s.Advance(st)
 	s.Term = max(s.Term, st.Term)
@@ -213,8 +232,9 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 	}
 }
 
-// Apply changes the state by one request and appends to s.Changes the events
-// for watchers. Every request takes a zxid, a refused one too (DM-37).
+// Apply applies one encoded request that the member from has submitted, and
+// returns the request's outcome. It appends the resulting events for watchers
+// to s.Changes. Every request consumes a zxid, even if it is rejected (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
 	q, ok := readRequest(raw, s.ops)
@@ -227,7 +247,9 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		s.Format < FormatCounters && q.TenDigits ||
 		s.Format < FormatRuns && HasRun(q.Ops) ||
 		s.Format < FormatLarge && q.Bounds == Wide ||
-		s.Format < FormatAdvance && HasAdvance(q.Ops) { // earlier releases refuse these too, and all members must agree
+		s.Format < FormatAdvance && HasAdvance(q.Ops) {
+		// The request is malformed, or needs a newer format than the state has.
+		// Earlier releases reject such a request, so every member must reject it.
 		return Outcome{Zxid: s.Zxid, Code: ErrMarshalling}
 	}
 	out := Outcome{Zxid: s.Zxid}
@@ -281,7 +303,7 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 		case ReqNumbered:
 			out.Steps, out.Code = sess.numberedTxn(s, &q, st)
 		case ReqClose:
-			if sess.Former != 0 { // it ends with its former owner's lease
+			if sess.Former != 0 { // a former owner may still rely on its lease, so the session cannot end yet
 				s.release(&q, from)
 				out.Code = ErrUnavailable
 				break
@@ -334,9 +356,11 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	return out
 }
 
-// acceptsRequest reports whether a request comes from the session's current
-// owner (SS-18). A session that began as a local one has no AttachZxid, so
-// only its member may use it.
+// acceptsRequest reports whether the session accepts the request q, which the
+// member from has submitted. Apart from attaching and killing, a request must
+// carry the AttachZxid of the session's current owner (SS-18). A session that
+// began as a local session has an AttachZxid of 0, so it also requires that its
+// owner's requests come from its own member.
 func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
 	case ReqAttach, ReqKill:
@@ -347,13 +371,15 @@ func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	return q.AttachZxid == sess.AttachZxid && (q.AttachZxid != 0 || from == sess.Member)
 }
 
-// The usual limits on a session's identities, so that its record stays small.
+// These are the default limits on a session's identities, which keep the
+// session's record small.
 const (
 	MaxIdentities    = 256
-	MaxIdentityBytes = 64 << 10 // of all of them
+	MaxIdentityBytes = 64 << 10 // for all identities together
 )
 
-// IdentityBytes is what identities count towards their limit.
+// IdentityBytes returns the total length of the schemes and IDs in ids, which
+// is the size that counts towards the limit on a session's identities.
 func IdentityBytes(ids []Identity) (size int) {
 	for _, id := range ids {
 		size += len(id.Scheme) + len(id.ID)
@@ -361,8 +387,10 @@ func IdentityBytes(ids []Identity) (size int) {
 	return size
 }
 
-// Joined returns have with the new identities of more added. It stops once
-// there are too many to fit, and changes neither list.
+// Joined returns the identities in have, followed by those in more that are not
+// already present. It modifies neither slice. Joined stops adding identities
+// once their number exceeds the limit, so the caller must check the result with
+// Fit.
 func (b Bounds) Joined(have, more []Identity) []Identity {
 	most, _ := b.Identities()
 	have = slices.Clip(have)
@@ -377,13 +405,17 @@ func (b Bounds) Joined(have, more []Identity) []Identity {
 	return have
 }
 
-// LocalID is the first byte of the ids of sessions that began on a member
-// alone; other ids have 1 there.
+// LocalID is the prefix of the IDs of local sessions, which a member opens on
+// its own without writing to the log. The top byte of these IDs is 2, whereas
+// the top byte of all other session IDs is 1.
 const LocalID SessionID = 2 << 56
 
-// open starts a session. A new id is derived from the state: unique,
-// increasing, and shaped like ZooKeeper's (SS-1). A local session keeps its id
-// and its AttachZxid of 0, so the requests that its member has already sent stay
+// open applies a ReqOpen, and returns the session's ID. The ID of a new session
+// is derived from the state. Such IDs are unique and increasing, and have the
+// same layout as ZooKeeper's (SS-1).
+//
+// If the request upgrades a local session, the session keeps its ID and its
+// AttachZxid of 0, so that the requests that its member has already sent remain
 // valid (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !q.Bounds.Fit(q.IDs) {
@@ -409,8 +441,9 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	return 0, id
 }
 
-// lastIDClock bounds the clock's part of a session id, whose 40 bits wrap in 2039.
-// It leaves 2^48 ids before the first local one.
+// lastIDClock caps the 40-bit timestamp within a session ID, which wraps around
+// in 2039. The cap leaves room for 2^48 more IDs before they would reach the
+// range of local session IDs.
 const lastIDClock = 1<<40 - 1<<32
 
 func (s *State) nextSessionID() SessionID {
@@ -422,8 +455,8 @@ func (s *State) nextSessionID() SessionID {
 	return s.lastID
 }
 
-// close ends a session and deletes its ephemerals, in the order of their paths,
-// under one zxid (DM-33, P12).
+// close ends a session and deletes its ephemerals, in the order of their paths.
+// All the deletions have the same zxid (DM-33, P12).
 func (s *State) close(sess *Session) {
 	btreeOf(s.sessions).Delete(sess)
 	s.Ended = append(s.Ended, sess.ID)
@@ -441,7 +474,8 @@ func (s *State) close(sess *Session) {
 
 func (s *State) delete(n *Znode) { s.deleteFrom(nil, n) }
 
-// deleteFrom is delete for a caller that may know n's parent.
+// deleteFrom deletes the childless znode n. dir is the parent of n if the
+// caller has already looked it up, and nil otherwise.
 func (s *State) deleteFrom(dir, n *Znode) {
 	if n.NumChildren() > 0 {
 		panic("zk: " + n.Path() + " deleted with children")
@@ -449,7 +483,7 @@ func (s *State) deleteFrom(dir, n *Znode) {
 	s.cut(n, s.known(dir, zkpath.Parent(n.Path())))
 }
 
-// known returns n, or looks up its path if n is nil.
+// known returns n if it is not nil, and otherwise looks up the znode at path.
 func (t *tree) known(n *Znode, path string) *Znode {
 	if n == nil {
 		return t.nodes.get(path)
@@ -457,17 +491,20 @@ func (t *tree) known(n *Znode, path string) *Znode {
 	return n
 }
 
-// deleteTree deletes n and its descendants. The descendants stay linked to n,
-// so that watchers can be notified of them and views can read them.
+// deleteTree deletes n and its descendants, which are size znodes in total. The
+// descendants remain reachable from n, so that watchers can be notified of
+// their deletion and open views can still read them.
 func (s *State) deleteTree(n *Znode, size int) {
 	before := s.bytes
 	s.unlinkBelow(n)
-	if s.Journal.On && !Reserved(n.Path()) { // its edit keeps the whole tree alive
+	if s.Journal.On && !Reserved(n.Path()) { // the journal's edit keeps the whole subtree in memory
 		s.Journal.Bytes += before - s.bytes + int64(size)*znodeMemory
 	}
 	s.cut(n, s.nodes.get(zkpath.Parent(n.Path())))
 }
 
+// cut removes n from its parent dir, and records the deletion for watchers and
+// for the change feed.
 func (s *State) cut(n, dir *Znode) {
 	s.remove(n, dir, s.Zxid)
 	deleted := Change{Kind: Deleted, Path: n.Path(), ACL: n.ACL()}
@@ -478,8 +515,10 @@ func (s *State) cut(n, dir *Znode) {
 	s.record(Deleted, n, dir.ACL())
 }
 
-// unlinkBelow unlinks p's descendants. It updates a quota's usage once for each
-// run of znodes that it covers.
+// unlinkBelow removes all descendants of p from the tree's indexes and from the
+// usage of quotas. Instead of updating a quota's usage for every znode, it
+// makes one update for each series of consecutive znodes that count towards the
+// same quota.
 func (s *State) unlinkBelow(p *Znode) {
 	if p.children() == nil {
 		return
@@ -507,14 +546,17 @@ func (s *State) unlinkBelow(p *Znode) {
 	s.charge(quota, gone.count, gone.bytes)
 }
 
-// txn performs all steps or none.
+// txn applies a transaction atomically. It first checks all operations, and
+// changes the tree only if all of them pass.
 func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	ops := q.Ops
 	steps := slices.Grow(s.steps[:0], len(ops))[:len(ops)]
 	defer func() { s.steps = recycled(steps) }()
 	d := draft{tree: s.tree, bounds: q.Bounds, tenDigits: q.TenDigits}
 	switch {
-	case len(ops) > Chunk && len(ops) <= maxRecycled: // For a small one, a new map is cheaper than clearing this.
+	// Reuse the overlay only for a large transaction. For a small one, making a
+	// new map is cheaper than clearing the reused map.
+	case len(ops) > Chunk && len(ops) <= maxRecycled:
 		if s.overlay == nil {
 			s.overlay = make(map[string]draftNode, len(ops))
 		}
@@ -546,11 +588,13 @@ func (s *State) txn(q *Request, sess *Session, st Stamp) ([]Result, Code) {
 	return results, 0
 }
 
-// maxRecycled bounds the operations for which the state keeps room.
+// maxRecycled is the largest number of operations for which the state keeps its
+// buffers for reuse by the next request.
 const maxRecycled = 1024
 
-// recycled empties a buffer for the next request, so that it keeps no log entry
-// alive.
+// recycled returns a buffer emptied for reuse by the next request, or nil if
+// the buffer is too large to keep. It zeroes the elements, so that they do not
+// keep a log entry in memory.
 func recycled[T any](used []T) []T {
 	if cap(used) > maxRecycled {
 		return nil
@@ -559,7 +603,8 @@ func recycled[T any](used []T) []T {
 	return used[:0]
 }
 
-// recycleOverlay is recycled for the overlay.
+// recycleOverlay empties s.overlay for reuse by the next request, or drops it
+// if it is too large to keep.
 func (s *State) recycleOverlay() {
 	if len(s.overlay) > maxRecycled {
 		s.overlay = nil
@@ -567,8 +612,9 @@ func (s *State) recycleOverlay() {
 	clear(s.overlay)
 }
 
-// checkAll turns ops into steps, or returns the index and code of the first that
-// fails.
+// checkAll checks the operations of a transaction in order, and stores the
+// result for each in steps. If an operation fails its checks, checkAll returns
+// the operation's index and the error code.
 func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Stamp) (failed int, code Code) {
 	var owned int64
 	for i := range ops {
@@ -586,14 +632,15 @@ func (s *State) checkAll(d *draft, ops []Op, steps []step, sess *Session, st Sta
 	return 0, 0
 }
 
-// perform carries out a step, and fills in its result.
+// perform applies a checked operation to the tree, and stores the operation's
+// result in r.
 func (s *State) perform(p *step, sess *Session, r *Result) {
 	if p.mark != "" {
 		s.countDelivery(p.mark)
 	}
 	if p.op.Kind.namesZnode() {
 		p.node = s.known(p.node, p.path)
-		p.path = p.node.Path() // the operation's would keep the whole log entry alive
+		p.path = p.node.Path() // the operation's copy of the path would keep the whole log entry alive
 	}
 	r.Path = p.path
 	switch p.op.Kind {
@@ -627,7 +674,7 @@ func (s *State) perform(p *step, sess *Session, r *Result) {
 	case Set:
 		n := p.node
 		s.set(n, p.op.Data, p.op.Null, s.Zxid, s.Now)
-		r.Path, r.Stat = n.Path(), n.Stat() // the former path would keep the former data alive
+		r.Path, r.Stat = n.Path(), n.Stat() // the old path string would keep the old data alive
 		s.Changes = append(s.Changes, Change{Kind: Changed, Path: r.Path, ACL: n.ACL()})
 		s.record(Changed, n, nil)
 	case SetACL:

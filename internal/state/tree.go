@@ -10,62 +10,67 @@ import (
 
 func lessNode(a, b *Znode) bool { return a.Path() < b.Path() }
 
-// sequential is a znode with the number at the end of its name, which would take
-// too long to parse in every comparison.
+// sequential pairs a znode with the sequence number at the end of its name. The
+// number is cached here because parsing it in every comparison would be too
+// slow.
 type sequential struct {
 	seq  int64
 	node *Znode
 }
 
-// sequentialOf reports false if n's name has no number.
+// sequentialOf pairs n with its sequence number. It reports false if the name
+// of n does not end in a sequence number.
 func sequentialOf(n *Znode) (sequential, bool) {
 	seq, ok := zkpath.Sequence(n.Path())
 	return sequential{seq, n}, ok
 }
 
-// lessSequence orders contenders whose names start with something random.
+// lessSequence orders znodes by sequence number, and then by path. Lock
+// contenders need this order, because their names begin with a random string.
 func lessSequence(a, b sequential) bool {
 	return a.seq < b.seq || a.seq == b.seq && a.node != b.node && lessNode(a.node, b.node)
 }
 
-// tree holds the znodes. It is changed in place, by one writer.
+// tree holds the znodes and their indexes. It is modified in place, by a single
+// writer.
 type tree struct {
 	root  *Znode
 	nodes index
 
-	// These are shared by all directories.
+	// These pools of b-tree nodes are shared by the child lists of all znodes.
 	free           *freeList[*Znode]
 	freeSequential *freeList[sequential]
 
-	OverSoft string // the last quota whose soft limit was exceeded; the caller resets it
+	OverSoft string // the path of the last quota whose soft limit was exceeded; the caller resets it
 
 	owned    map[SessionID]*sorted[*Znode] // the ephemerals of each session, by path
 	expiring [ExpiringClasses]deadlines    // childless containers and TTL znodes
-	quotas   map[string]bool               // paths with a limits znode (DM-72)
-	lengths  Lengths                       // of quotas
-	covered  Trail                         // of quotas
-	acls     map[string]*AccessList        // equal lists are shared
+	quotas   map[string]bool               // the paths that have a quota (DM-72)
+	lengths  Lengths                       // filters lookups in quotas
+	covered  Trail                         // caches lookups in quotas
+	acls     map[string]*AccessList        // the shared ACLs, by their encoding
 
-	queues      map[string]*queueIndex // by path
-	freeEntries *freeList[freeEntry]   // shared by all queues
+	queues      map[string]*queueIndex // the index of each job queue, by the queue's path
+	freeEntries *freeList[freeEntry]   // b-tree nodes, shared by all queues
 
-	bytes      int64 // of paths and data (DM-123)
-	aclBytes   int64 // of the ACLs of all znodes, each counted by itself
+	bytes      int64 // the total length of all paths and data (DM-123)
+	aclBytes   int64 // the total size of the ACLs, counting a shared ACL once for each znode
 	memory     int64 // see State.Memory
 	ephemerals int
-	timed      int    // znodes with a TTL
-	sum        uint64 // of all znodes' hashes: the digest, whatever the order of changes
+	timed      int    // the number of TTL znodes
+	sum        uint64 // the tree's digest: the sum of all znodes' hashes, which no order of changes affects
 
-	// droppedACLs is the memory of the lists that lost their last znode since
-	// the last edit. Edits may still refer to them.
+	// droppedACLs is the memory of the ACLs that have lost their last znode
+	// since the journal recorded its last edit. Edits may still refer to those
+	// ACLs, so their memory is charged to the journal with the next edit.
 	droppedACLs int64
 
 	vers versions
 }
 
 const (
-	// ViewBytesMax bounds the memory kept for open views. Beyond it, the oldest
-	// view expires.
+	// ViewBytesMax limits the memory used by the old contents that are kept for
+	// open views. When the limit is exceeded, the oldest view expires.
 	ViewBytesMax = 256 << 20
 )
 
@@ -93,7 +98,8 @@ func emptyTree() *tree {
 	}
 }
 
-// newTree returns the tree every ensemble starts with (DM-12 to DM-14).
+// newTree returns the tree with which every ensemble starts, which has only the
+// built-in znodes (DM-12 to DM-14).
 func newTree() *tree {
 	t := emptyTree()
 	for _, p := range [...]string{"/", zookeeperPath, QuotaPath, ConfigPath} {
@@ -107,8 +113,8 @@ func newTree() *tree {
 	return t
 }
 
-// link inserts n below its parent p, and into the indexes. It leaves the digest
-// to the caller.
+// link inserts n among the children of its parent p, and into the tree's
+// indexes. The caller must update the tree's digest.
 func (t *tree) link(n, p *Znode) {
 	t.vers.lastCzxid = max(t.vers.lastCzxid, n.Czxid)
 	t.nodes.put(n)
@@ -153,8 +159,10 @@ func (t *tree) link(n, p *Znode) {
 	}
 }
 
-// update runs change, which changes n's content. It keeps the old content for
-// open views, and the digest, the deadlines and the memory up to date.
+// update modifies the content of n by calling change, and does the bookkeeping
+// that a modification requires. It preserves the old content for open views,
+// and updates the tree's digest, the index of deadlines and the memory
+// estimate.
 func (t *tree) update(n *Znode, change func()) {
 	t.vers.keep(n)
 	t.sum -= n.hash()
@@ -180,7 +188,9 @@ func isOpenACL(list []ACL) bool {
 	return len(list) == 1 && list[0] == ACL{PermAll, SchemeWorld, "anyone"}
 }
 
-// shareACL stores a list. The open ACL is nil, in both forms.
+// shareACL returns the tree's shared AccessList for list, creating it if
+// necessary, and increments its reference count. It returns nil for the open
+// ACL, which may be passed either as nil or as its single entry.
 func (t *tree) shareACL(list []ACL) *AccessList {
 	if list == nil || isOpenACL(list) {
 		return nil
@@ -209,7 +219,8 @@ func (t *tree) dropACL(l *AccessList) {
 	}
 }
 
-// nextVersion skips -1, which means any version (DM-31).
+// nextVersion returns the version that follows v. After an overflow it skips
+// -1, because -1 means any version (DM-31).
 func nextVersion(v int32) int32 {
 	v++
 	if v == -1 {
@@ -218,8 +229,8 @@ func nextVersion(v int32) int32 {
 	return v
 }
 
-// create adds n below its parent p, which has no child of that name. It sets
-// n's zxids and times.
+// create adds n as a child of p, and sets the zxids and times of n. p must not
+// already have a child of that name.
 func (t *tree) create(n, p *Znode, zxid Zxid, now int64) {
 	n.Czxid, n.Mzxid = zxid, zxid
 	n.ctime, n.mtime = now, now
@@ -235,7 +246,8 @@ func (t *tree) create(n, p *Znode, zxid Zxid, now int64) {
 	}
 }
 
-// set replaces data; unchanged bytes are a change too (DM-34).
+// set replaces the data of n. The write counts as a change, and raises the
+// version, even if the new data equals the old (DM-34).
 func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	diff := int64(len(data) - len(n.Data()))
 	t.bytes += diff
@@ -248,8 +260,9 @@ func (t *tree) set(n *Znode, data string, null bool, zxid Zxid, now int64) {
 	t.account(n.Path(), 0, diff)
 }
 
-// makePersistent turns an implicit parent that is written to into a persistent
-// znode, because a client now relies on it (DM-88).
+// makePersistent is called when the data or the ACL of n is set. If n is a
+// parent that was created implicitly, it becomes a persistent znode, because a
+// client now relies on it (DM-88).
 func (n *Znode) makePersistent() {
 	if n.kind == nodeParent {
 		n.kind = nodePersistent
@@ -257,8 +270,10 @@ func (n *Znode) makePersistent() {
 }
 
 // markImplicitParents upgrades the tree to formatParents. Earlier formats do
-// not record how a container was created. One that may have been an implicit
-// parent becomes one, and becomes persistent if it was written to.
+// not record whether a container was created explicitly or as an implicit
+// parent, so every container that may have been an implicit parent is now
+// treated as one. If such a container has been written to, it becomes
+// persistent.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
 	Descendants(t.root, func(n *Znode) bool {
@@ -277,7 +292,8 @@ func (t *tree) markImplicitParents() {
 	}
 }
 
-// setACL changes the list and its version, nothing else (DM-32).
+// setACL replaces the ACL of n and increments its ACL version. It changes no
+// other field of the znode's Stat (DM-32).
 func (t *tree) setACL(n *Znode, acl []ACL) {
 	t.update(n, func() {
 		n.makePersistent()
@@ -290,7 +306,8 @@ func (t *tree) setACL(n *Znode, acl []ACL) {
 	})
 }
 
-// remove takes n away from its parent p. What was below it is unlinked already.
+// remove deletes n from the children of its parent p, and from the tree's
+// indexes. Any descendants of n must already have been unlinked.
 func (t *tree) remove(n, p *Znode, zxid Zxid) {
 	t.update(p, func() {
 		dir := p.ownExtra()
@@ -310,7 +327,8 @@ func (t *tree) remove(n, p *Znode, zxid Zxid) {
 	t.account(n.Path(), -1, -int64(len(n.Data())))
 }
 
-// unlink takes a znode out of everything but its parent's children and what quotas know of it.
+// unlink removes n from the tree's indexes, counters and digest. The caller
+// remains responsible for the parent's list of children and for quotas.
 func (t *tree) unlink(n *Znode) {
 	t.nodes.remove(n)
 	t.indexJob(n, -1)
@@ -336,8 +354,9 @@ func (t *tree) unlink(n *Znode) {
 	t.vers.deleted(n)
 }
 
-// ChildrenAfter calls fn for the children of c in order, those after name only,
-// until fn returns false.
+// ChildrenAfter calls fn for each child of c whose name sorts after name, in
+// order, until fn returns false. If name is empty, it visits all children. dir
+// is the path of c.
 func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 	if c.children() == nil {
 		return
@@ -346,11 +365,12 @@ func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 		btreeOf(c.children()).Ascend(fn)
 		return
 	}
-	// No path lies between a path and the same with a zero byte added.
+	// Appending a zero byte gives the smallest string that sorts after name.
 	btreeOf(c.children()).AscendGreaterOrEqual(Named(zkpath.Join(dir, name+"\x00")), fn)
 }
 
-// ChildBefore returns the child of c that precedes name.
+// ChildBefore returns the last child of c whose name sorts before name, or nil
+// if there is none. dir is the path of c.
 func ChildBefore(c *Content, dir, name string) (found *Znode) {
 	if c.children() == nil {
 		return nil
@@ -366,7 +386,9 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 	return found
 }
 
-// Precedes returns the nearest sibling before n in sequence order whose name matches.
+// Precedes returns the sibling of n that comes most closely before n in order
+// of sequence number, among the siblings whose names satisfy match. It returns
+// nil if there is none.
 func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	p := t.nodes.get(zkpath.Parent(n.Path()))
 	if p.extra().sequence == nil {
@@ -382,8 +404,9 @@ func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	return found
 }
 
-// Descendants calls fn for every znode below n, children before their parents,
-// each directory in order, until fn returns false.
+// Descendants calls fn for every znode below n, until fn returns false. It
+// visits children before their parents, and siblings in order of name. It
+// returns false if fn has stopped the iteration.
 func Descendants(n *Znode, fn func(*Znode) bool) (ok bool) {
 	ok = true
 	if n.children() != nil {

@@ -4,31 +4,39 @@ package state
 
 import "slices"
 
-// Old contents of znodes are kept while a view that needs them is open, and
-// only then. Opening a view raises the epoch, and a znode's first change in a
-// later epoch sets its old content aside. A deleted znode stays reachable
-// through its parent's kept children.
+// This file implements views, which show the tree as it was at an earlier
+// moment. The tree is modified in place, so it saves the old content of a znode
+// for as long as an open view needs that content, and no longer.
+//
+// A counter called the epoch, which is unrelated to the Epoch command, is
+// incremented each time a view is opened. The first time a znode changes after
+// that, its old content is saved. A deleted znode remains reachable through the
+// list of children in its parent's saved content.
 
-// keptOverhead is what one kept content costs beside its data.
+// keptOverhead is the approximate number of bytes that one saved content uses
+// in addition to its path and data.
 const keptOverhead = 256
 
-// View is a snapshot of a tree: it shows the contents at the end of its epoch.
+// View is a read-only snapshot of a tree. It shows the znodes as they were when
+// the view was opened.
 type View struct {
 	tree      *tree
 	epoch     uint64
-	lastCzxid Zxid // no znode in the view has a higher one
+	lastCzxid Zxid // no znode in the view has a higher Czxid
 	Zxid      Zxid
 	now       int64
-	pinned    bool // never expires: a snapshot must come to its end
+	pinned    bool // whether the view never expires, which lets a snapshot be written to its end
 	Expired   bool
 	closed    bool
-	kept      []kept // contents of which this is the newest open view that needs them
+	kept      []kept // the saved contents for which this is the newest open view that needs them
 	bytes     int64
 }
 
+// kept is something that stays in memory for a view: either an old content of a
+// znode, or a deleted znode.
 type kept struct {
 	node *Znode
-	old  *oldContent // nil stands for the znode itself, which was deleted
+	old  *oldContent // nil if what is kept is the deleted znode itself
 }
 
 func (k kept) bytes() int64 {
@@ -38,31 +46,37 @@ func (k kept) bytes() int64 {
 	return keptOverhead + k.old.bytes()
 }
 
+// oldContent is a content that a znode used to have. It is an element of the
+// znode's list in versions.history.
 type oldContent struct {
 	Content
-	until uint64 // the epoch in which it was replaced
+	until uint64 // the epoch in which this content was replaced
 	older *oldContent
 }
 
-// versions is the part of a tree that knows its views.
+// versions tracks the open views of a tree, and the old contents of znodes that
+// are saved for those views.
 type versions struct {
-	epoch     uint64                 // of changes made now
-	lastCzxid Zxid                   // the highest that a znode has had
-	history   map[*Znode]*oldContent // the newest first
-	open      []*View                // oldest first
-	dying     []*View                // expired, some contents still kept
-	bytes     int64                  // kept for all views that may expire
-	limit     int64                  // of bytes
+	epoch     uint64                 // the epoch to which current changes belong
+	lastCzxid Zxid                   // the highest Czxid that any znode has had
+	history   map[*Znode]*oldContent // the saved contents of each znode, as a list with the newest first
+	open      []*View                // the open views, oldest first
+	dying     []*View                // expired views whose saved contents have not all been freed yet
+	bytes     int64                  // the memory that is kept for all views that are not pinned
+	limit     int64                  // the limit on the field bytes
 }
 
-// OpenView freezes the tree as it is now.
+// OpenView returns a view of the tree as it is now. Unless pinned is true, the
+// view expires if the contents that are saved for open views exceed
+// ViewBytesMax and it is the oldest such view.
 func (t *tree) OpenView(zxid Zxid, now int64, pinned bool) *View {
 	v := &View{Zxid: zxid, now: now, pinned: pinned}
 	t.openView(v)
 	return v
 }
 
-// OpenViewIn is OpenView for a view that may expire, in the caller's memory.
+// OpenViewIn is like OpenView with pinned set to false, but initializes the
+// View that the caller provides instead of allocating one.
 func (s *State) OpenViewIn(v *View) {
 	*v = View{Zxid: s.Zxid, now: s.Now}
 	s.openView(v)
@@ -74,7 +88,8 @@ func (t *tree) openView(v *View) {
 	t.vers.open = append(t.vers.open, v)
 }
 
-// newestWith returns the newest open view, unless n was created after it.
+// newestWith returns the newest open view. It returns nil if no view is open,
+// or if n was created after that view was opened.
 func (vs *versions) newestWith(n *Znode) *View {
 	if last := len(vs.open) - 1; last >= 0 && n.Czxid <= vs.open[last].lastCzxid {
 		return vs.open[last]
@@ -82,7 +97,8 @@ func (vs *versions) newestWith(n *Znode) *View {
 	return nil
 }
 
-// keep sets n's content aside if a view shows it.
+// keep is called before n changes. It saves the current content of n if an open
+// view shows that content.
 func (vs *versions) keep(n *Znode) {
 	v := vs.newestWith(n)
 	if v == nil {
@@ -100,14 +116,16 @@ func (vs *versions) keep(n *Znode) {
 	vs.charge(v, kept{n, old})
 }
 
-// deleted notes that n has left the tree, but stays in memory if a view has it.
+// deleted is called when n is removed from the tree. If an open view contains
+// n, the znode stays in memory, so its size is charged to that view.
 func (vs *versions) deleted(n *Znode) {
 	if v := vs.newestWith(n); v != nil {
 		vs.charge(v, kept{node: n})
 	}
 }
 
-// hold makes v the view that k is kept for.
+// hold assigns the saved content k to the view v, and adds its size to the
+// memory that is kept for v.
 func (vs *versions) hold(v *View, k kept) {
 	bytes := k.bytes()
 	v.kept = append(v.kept, k)
@@ -117,7 +135,8 @@ func (vs *versions) hold(v *View, k kept) {
 	}
 }
 
-// charge is hold, and then ends the views that are beyond the limit.
+// charge assigns the saved content k to the view v. It then expires the oldest
+// unpinned views until the memory that is kept for views is within the limit.
 func (vs *versions) charge(v *View, k kept) {
 	vs.hold(v, k)
 	for vs.bytes > vs.limit {
@@ -129,7 +148,8 @@ func (vs *versions) charge(v *View, k kept) {
 		vs.forget(oldest)
 		vs.dying = append(vs.dying, oldest)
 	}
-	// Writers free the contents of expired views, a few at a time.
+	// Free a few of the contents that were saved for expired views. This
+	// spreads the work over many writes.
 	for n := 0; len(vs.dying) > 0 && n < 4; n++ {
 		if v := vs.dying[0]; len(v.kept) == 0 {
 			vs.dying = vs.dying[1:]
@@ -148,7 +168,8 @@ func (vs *versions) oldestUnpinned() *View {
 	return nil
 }
 
-// forget takes v off the open views; its kept contents are still to be dropped.
+// forget removes v from the list of open views. The contents that were saved
+// for v must still be released with drop.
 func (vs *versions) forget(v *View) {
 	for i, o := range vs.open {
 		if o == v {
@@ -161,8 +182,9 @@ func (vs *versions) forget(v *View) {
 	}
 }
 
-// closeView ends v and drops at most n of its kept contents. It reports whether
-// some are left: call it again.
+// closeView closes v and releases at most n of the contents that were saved for
+// it. If it returns true, some contents remain, and the caller must call it
+// again.
 func (t *tree) closeView(v *View, n int) (more bool) {
 	if !v.closed {
 		v.closed = true
@@ -176,10 +198,14 @@ func (t *tree) closeView(v *View, n int) (more bool) {
 	return len(v.kept) > 0
 }
 
-// Close is closeView for a caller that has only the view.
+// Close closes the view and releases at most n of the old contents that were
+// saved for it. If it returns true, some contents remain, and the caller must
+// call Close again.
 func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 
-// drop lets go of v's last kept content, or hands it to the next older view that needs it.
+// drop releases the last of the saved contents that are assigned to v. If the
+// next older open view needs that content too, drop reassigns the content to
+// that view instead of freeing it.
 func (vs *versions) drop(v *View) {
 	k := v.kept[len(v.kept)-1]
 	v.kept[len(v.kept)-1] = kept{}
@@ -201,7 +227,7 @@ func (vs *versions) drop(v *View) {
 	}
 }
 
-// erase takes an old content out of the history.
+// erase removes a saved content from its znode's list in vs.history.
 func (vs *versions) erase(k kept) {
 	switch newer := vs.history[k.node]; {
 	case newer != k.old:
@@ -212,13 +238,14 @@ func (vs *versions) erase(k kept) {
 	case k.old.older != nil:
 		vs.history[k.node] = k.old.older
 	case len(vs.history) == 1:
-		vs.history = nil // a map never shrinks
+		vs.history = nil // free the whole map, because Go maps never shrink
 	default:
 		delete(vs.history, k.node)
 	}
 }
 
-// ContentOf returns what a znode of the view holds in it.
+// ContentOf returns the content that n had when the view was opened. n must be
+// a znode of the view.
 func (v *View) ContentOf(n *Znode) *Content {
 	c := &n.Content
 	for old := v.tree.vers.history[n]; old != nil && old.until > v.epoch; old = old.older {
@@ -227,7 +254,9 @@ func (v *View) ContentOf(n *Znode) *Content {
 	return c
 }
 
-// Get walks to path from the root: the tree's index knows only the present.
+// Get returns the znode at path and its content in the view, or nils if the
+// view has no such znode. It walks down from the root, because the tree's hash
+// index knows only the znodes that exist now.
 func (v *View) Get(path string) (*Znode, *Content) {
 	n, c := v.tree.root, v.ContentOf(v.tree.root)
 	for end := 1; n != nil && end <= len(path) && path != "/"; end++ {

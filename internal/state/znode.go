@@ -16,54 +16,60 @@ const (
 	nodeEphemeral
 	nodeContainer
 	nodeTTL
-	// nodeParent is an implicit parent, from format 2 on. It behaves like a
-	// container until it is written to.
+	// nodeParent is a parent that the Parents mode has created implicitly. It
+	// behaves like a container until it is written to, and then becomes
+	// persistent. This kind exists from format 2 on.
 	nodeParent
 )
 
-// Znode is one node of the tree, with its present content. Its path never
-// changes, but reading it needs the lock, like the rest of the content.
+// Znode is one node of the tree, with its current content. Reading any part of
+// a Znode requires the state's lock. That includes the path: although the path
+// never changes, it shares a string with the data.
 type Znode struct{ Content }
 
-// Content is what a znode holds at one time.
+// Content is the path, data and metadata of a znode at one point in time.
 //
-// The host's garbage collector visits every znode in every cycle. So a small
-// persistent leaf, which most znodes of a large tree are, is only these 64
-// bytes and its text.
+// The struct is kept small, because the garbage collector of the host program
+// visits every znode in every cycle. Most znodes of a large tree are small
+// persistent leaves, and such a znode consists of only these 64 bytes and one
+// string.
 type Content struct {
-	text         string  // the path, and behind it the data if that is short
-	more         *extras // nil if they are all zero
+	text         string  // the path, followed by the data if both together fit into maxText
+	more         *extras // nil if all the extra fields are zero
 	Czxid, Mzxid Zxid
 	ctime, mtime int64
 	Version      int32
-	inline       uint16 // bytes of data in text
+	inline       uint16 // the length of the data that is stored in text
 	kind         nodeKind
 	Null         bool
 }
 
-// extras are the fields that most znodes do not need. Znodes that need only an
-// ACL share the extras in that list.
+// extras holds the fields that most znodes do not need. Znodes whose only such
+// field is the ACL do not allocate their own extras, but share the one in
+// AccessList.alone.
 type extras struct {
-	acl      *AccessList         // nil: the open ACL
-	children *sorted[*Znode]     // by name; nil: none
-	sequence *sorted[sequential] // sequential children by number; not for views
-	data     string              // if it is not in text
-	dataSum  uint32              // of data, so a child's change need not read it
+	acl      *AccessList         // nil means the open ACL
+	children *sorted[*Znode]     // sorted by name; nil if there are no children
+	sequence *sorted[sequential] // the sequential children, sorted by number; not saved for views
+	data     string              // the data, if it is not stored in Content.text
+	dataSum  uint32              // the checksum of data, cached so that a child's change need not read it
 	aversion int32
-	pzxid    Zxid      // relative to Czxid
-	creates  int64     // of children, ever: sequence numbers come from it (DM-25)
-	owner    SessionID // of an ephemeral
+	pzxid    Zxid      // the Pzxid, as an offset from Czxid
+	creates  int64     // how many children were ever created: the next sequence number (DM-25)
+	owner    SessionID // the session that owns an ephemeral znode
 	ttl      int64     // milliseconds
 }
 
-// maxText bounds a path and data that share an allocation. Callers keep paths
-// and names, and each keeps alive the data that was behind it.
+// maxText is the largest combined length of a path and data that are stored in
+// a single string. It is small because callers retain paths and names, and such
+// a substring also keeps the data that follows it in memory.
 const maxText = 256
 
-// Named returns a znode that has only a path, to search for its place.
+// Named returns a Znode that has only a path, for use as a search key in a
+// b-tree of znodes.
 func Named(path string) *Znode { return &Znode{Content{text: path}} }
 
-// newZnode returns a znode that is in no tree yet.
+// newZnode returns a new znode that has not been inserted into a tree yet.
 func newZnode(path, data string, null bool, kind nodeKind, acl *AccessList) *Znode {
 	n := &Znode{Content{text: path, kind: kind}}
 	if acl != nil {
@@ -75,7 +81,8 @@ func newZnode(path, data string, null bool, kind nodeKind, acl *AccessList) *Zno
 
 var noExtras = new(extras)
 
-// extra returns the extras for reading.
+// extra returns the extra fields of c for reading. The result may be shared
+// with other znodes, so it must not be modified.
 func (c *Content) extra() *extras {
 	if c.more == nil {
 		return noExtras
@@ -87,7 +94,8 @@ func (c *Content) ownsExtra() bool {
 	return c.more != nil && (c.more.acl == nil || c.more != &c.more.acl.alone)
 }
 
-// ownExtra returns the extras for writing.
+// ownExtra returns the extra fields of c for writing. If c has no extras of its
+// own yet, it allocates them.
 func (c *Content) ownExtra() *extras {
 	if !c.ownsExtra() {
 		c.more = &extras{acl: c.ACL()}
@@ -106,16 +114,19 @@ func (c *Content) Data() string {
 	return c.extra().data
 }
 
-// ACL returns the access control list, nil for the open one.
+// ACL returns the znode's access control list. The result is nil for the open
+// ACL.
 func (c *Content) ACL() *AccessList { return c.extra().acl }
 
-// Pzxid returns the zxid of the last change of the children.
+// Pzxid returns the zxid at which a child was last created or deleted.
 func (c *Content) Pzxid() Zxid { return c.Czxid + c.extra().pzxid }
 
-// childrenChanged raises Pzxid.
+// childrenChanged records that a child was created or deleted at zxid, by
+// raising Pzxid.
 func (c *Content) childrenChanged(zxid Zxid) { c.ownExtra().pzxid = max(c.Pzxid(), zxid) - c.Czxid }
 
-// write replaces the data by a copy of data, which may be part of a log entry.
+// write replaces the znode's data. It stores a copy, because data may point
+// into a log entry.
 func (c *Content) write(data string, null bool) {
 	path, apart := c.Path(), ""
 	if len(path)+len(data) > maxText {
@@ -131,7 +142,7 @@ func (c *Content) write(data string, null bool) {
 	}
 }
 
-// frozen returns a copy that later changes of c do not affect.
+// frozen returns a copy of c that later changes to c do not affect.
 func (c *Content) frozen() Content {
 	old := *c
 	if c.ownsExtra() {
@@ -145,16 +156,17 @@ func (c *Content) frozen() Content {
 	return old
 }
 
-// Detached returns a copy of c's current children, which later changes do not
-// affect. Calls for the same znode must not run concurrently.
+// Detached returns a Content that holds only a copy of the current list of
+// children of c. Children that are created or deleted later do not affect the
+// copy. Calls for the same znode must not run concurrently.
 func (c *Content) Detached() *Content {
 	return &Content{more: &extras{children: cloneSorted(c.more.children)}}
 }
 
-// children returns them by name, nil if there are none.
+// children returns the znode's children, sorted by name, or nil if it has none.
 func (c *Content) children() *sorted[*Znode] { return c.extra().children }
 
-// NumChildren counts them.
+// NumChildren returns the number of the znode's children.
 func (c *Content) NumChildren() int {
 	if c.children() == nil {
 		return 0
@@ -162,8 +174,9 @@ func (c *Content) NumChildren() int {
 	return btreeOf(c.children()).Len()
 }
 
-// Stat shows a content as clients see it. cversion counts creates plus deletes
-// (DM-30); the owner of a container or TTL znode is not shown (DM-18).
+// Stat returns the znode's metadata as clients see it. Cversion is the number
+// of creations plus deletions of children (DM-30). Owner is 0 for a container
+// or a TTL znode (DM-18).
 func (c *Content) Stat() Stat {
 	x, n := c.extra(), c.NumChildren()
 	return Stat{
@@ -173,20 +186,22 @@ func (c *Content) Stat() Stat {
 	}
 }
 
-// Uncounted returns how many creations of children Stat's Cversion has lost by
-// overflowing.
+// Uncounted returns how many creations of children are missing from the
+// Cversion in Stat, because that 32-bit field has overflowed.
 func (c *Content) Uncounted() int64 { return c.extra().creates &^ (1<<31 - 1) }
 
-// bytes returns the length of the path and the data.
+// bytes returns the combined length of the path and the data.
 func (c *Content) bytes() int64 { return int64(len(c.text) + len(c.extra().data)) }
 
-// written reports whether the znode was written to after its creation.
+// written reports whether the znode's data or ACL has been set since the znode
+// was created.
 func (c *Content) written() bool { return c.Version != 0 || c.extra().aversion != 0 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// hash is the znode's part in the tree's digest. It covers everything that is
-// replicated. Children are covered by their own hashes and the count.
+// hash returns the znode's contribution to the tree's digest. It covers every
+// replicated field of the znode. Of the children it covers only their number,
+// because each child contributes its own hash.
 func (c *Content) hash() uint64 {
 	x, path, data := c.extra(), c.Path(), c.Data()
 	dataSum := x.dataSum
@@ -212,12 +227,14 @@ func (c *Content) hash() uint64 {
 	return h
 }
 
-// checksum reads s where it lies: values can be large.
+// checksum returns the CRC-32C of s. It avoids copying s into a byte slice,
+// because the data of a znode can be large.
 func checksum(s string) uint32 {
 	return crc32.Checksum(unsafe.Slice(unsafe.StringData(s), len(s)), castagnoli)
 }
 
-// mix spreads x over all 64 bits (the finisher of splitmix64).
+// mix scrambles x so that each of its bits affects all 64 bits of the result.
+// It is based on the finalizer of splitmix64.
 func mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

@@ -10,8 +10,10 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// command runs one line. Each group of commands reports whether it knows the
-// first word. What none knows is a write.
+// command executes one line of a script, which has been split into the fields
+// f. It offers the line to each group of commands in turn, and a group reports
+// whether it recognized the first word. A line that no group recognizes is run
+// as a transaction with a single operation.
 func (g *player) command(f []string) {
 	if g.openCommand(f) || g.sessionCommand(f) || g.ensembleCommand(f) || g.readCommand(f) || g.watchCommand(f) {
 		return
@@ -27,7 +29,8 @@ func (g *player) report(q state.Request) state.Outcome {
 	return out
 }
 
-// attachZxid returns that of a session, or 0 if the state does not know it.
+// attachZxid returns the AttachZxid of the named session, or 0 if the state has
+// no record of the session.
 func (g *player) attachZxid(name string) state.Zxid {
 	if sess := g.Session(g.sessions[name]); sess != nil {
 		return sess.AttachZxid
@@ -35,7 +38,8 @@ func (g *player) attachZxid(name string) state.Zxid {
 	return 0
 }
 
-// openCommand opens a session, or selects one.
+// openCommand handles the commands that open a session or select the current
+// session. It reports whether f is such a command.
 func (g *player) openCommand(f []string) bool {
 	switch f[0] {
 	case "as":
@@ -73,7 +77,8 @@ func (g *player) openCommand(f []string) bool {
 	return true
 }
 
-// sessionCommand changes or ends a session.
+// sessionCommand handles the commands that change or end a session. It reports
+// whether f is such a command.
 func (g *player) sessionCommand(f []string) bool {
 	switch f[0] {
 	case "close":
@@ -111,7 +116,9 @@ func (g *player) sessionCommand(f []string) bool {
 	return true
 }
 
-// ensembleCommand does what the ensemble does by itself, or changes the stamp.
+// ensembleCommand handles the commands that simulate what the ensemble does on
+// its own, such as reaping a znode, and those that change the leader's stamp.
+// It reports whether f is such a command.
 func (g *player) ensembleCommand(f []string) bool {
 	switch f[0] {
 	case "reap":
@@ -155,7 +162,8 @@ func (g *player) ensembleCommand(f []string) bool {
 	return true
 }
 
-// readCommand prints a part of the state.
+// readCommand handles the commands that print a part of the state. It reports
+// whether f is such a command.
 func (g *player) readCommand(f []string) bool {
 	switch f[0] {
 	case "stat":
@@ -215,7 +223,8 @@ func (g *player) readCommand(f []string) bool {
 	return true
 }
 
-// watchCommand sets, removes or counts watches.
+// watchCommand handles the commands that set, remove or count watches. It
+// reports whether f is such a command.
 func (g *player) watchCommand(f []string) bool {
 	switch f[0] {
 	case "watch":

@@ -11,20 +11,23 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Watching receives the effects of a script.
+// Watching is the watch implementation that a script drives. Play tells it
+// about sessions and changes, and asks it which events the watchers have
+// received.
 type Watching interface {
 	Opened(id state.SessionID, ids []state.Identity)
 	Identified(id state.SessionID, ids []state.Identity)
-	Changed(s *state.State)         // has Changes, and sessions that have Ended
-	Replaced(old, now *state.State) // by a snapshot
-	Heard() []string                // since the last call
+	Changed(s *state.State)         // s.Changes and s.Ended hold the effects of a request
+	Replaced(old, now *state.State) // a snapshot has replaced the state
+	Heard() []string                // returns the events received since the previous call
 	Watch(name string, id state.SessionID, kind, path string)
 	Unwatch(name string, id state.SessionID, kind, path string, dry bool) bool
 	Watches() int
 }
 
-// Play runs a script and returns it with what its commands print now. each is
-// called after each command.
+// Play runs the script in text on a new state. It returns the script with the
+// actual output of each command in place of the recorded output. Play calls
+// each after every command, and stops if each returns an error.
 func Play(text string, w Watching, each func(*state.State) error) (now string, err error) {
 	defer func() {
 		if f, ok := recover().(failure); ok {
@@ -38,7 +41,7 @@ func Play(text string, w Watching, each func(*state.State) error) (now string, e
 		locals:   map[string][]state.Identity{},
 	}
 	g.stamp = state.Stamp{Now: 1000, Format: state.NewestFormat, Term: 1}
-	g.Format = g.stamp.Format // so that zxids count from 0, and not from the clock
+	g.Format = g.stamp.Format // set the format first, so that zxids start at 0 instead of at the clock
 	g.OpenEpoch(state.Epoch{Cluster: "c", Members: []state.Member{{ID: "m1", Storage: "s1", Addr: "a1"}}}, g.stamp)
 	g.Configure([]state.Server{{ID: "m1", Voter: true}})
 	g.settle()
@@ -65,7 +68,8 @@ func Play(text string, w Watching, each func(*state.State) error) (now string, e
 	return strings.Join(out, "\n") + "\n", nil
 }
 
-// failure is a mistake in a script.
+// failure is the panic value that reports a mistake in a script. Play recovers
+// it and returns it as an error.
 type failure struct{ error }
 
 type player struct {
@@ -73,7 +77,7 @@ type player struct {
 	stamp    state.Stamp
 	watching Watching
 	sessions map[string]state.SessionID
-	locals   map[string][]state.Identity // of sessions that the state does not know
+	locals   map[string][]state.Identity // the identities of local sessions, by name
 	current  string
 	line     string
 	out      []string
@@ -94,8 +98,8 @@ func (g *player) events() {
 	}
 }
 
-// settle passes the effects of the last request to the watcher, and clears
-// them.
+// settle passes the effects of the last request to the watch implementation,
+// and then clears them from the state.
 func (g *player) settle() {
 	g.watching.Changed(g.State)
 	g.Changes, g.Ended = nil, nil
@@ -108,7 +112,8 @@ func (g *player) do(q state.Request) state.Outcome {
 	return out
 }
 
-// restored is the state after a snapshot and its restoration.
+// restored writes a snapshot of the state, and returns a new state that was
+// read from that snapshot.
 func (g *player) restored() *state.State {
 	var b bytes.Buffer
 	f := g.Freeze()
@@ -138,7 +143,8 @@ func (g *player) run(lines []string) {
 	g.txn(g.request(ops...))
 }
 
-// request is a transaction of the current session.
+// request returns the request that runs ops as one transaction of the current
+// session.
 func (g *player) request(ops ...state.Op) state.Request {
 	if ids, local := g.locals[g.current]; local {
 		return state.Request{Kind: state.ReqLocal, IDs: ids, Ops: ops}
@@ -150,7 +156,8 @@ func (g *player) request(ops ...state.Op) state.Request {
 	return q
 }
 
-// fields splits a line at spaces; quoted parts are unquoted.
+// fields splits a line at spaces. A quoted Go string in the line is unquoted,
+// and may contain spaces.
 func (g *player) fields(line string) (f []string) {
 	for line = strings.TrimSpace(line); line != ""; line = strings.TrimLeft(line, " ") {
 		word := ""
@@ -181,7 +188,8 @@ func (g *player) number(s string) int64 {
 	return n
 }
 
-// option returns the value of key=value among f.
+// option returns the value of the field of f that has the form key=value, or
+// otherwise if there is no such field.
 func option(f []string, key, otherwise string) string {
 	for _, s := range f {
 		if v, ok := strings.CutPrefix(s, key+"="); ok {
@@ -333,7 +341,8 @@ func (g *player) identities(f []string) (ids []state.Identity) {
 	return ids
 }
 
-// stat prints the owner by name: scripts know no session ids.
+// stat formats a Stat for a script's output. It shows the owner by its name in
+// the script, because scripts do not deal with session IDs.
 func (g *player) stat(s state.Stat) string {
 	owner := "-"
 	for name, id := range g.sessions {
@@ -347,7 +356,8 @@ func (g *player) stat(s state.Stat) string {
 		owner, s.DataLength, s.NumChildren)
 }
 
-// Difference returns the first line in which two runs of a script differ.
+// Difference describes the first line at which the actual result of a script
+// differs from the expected result, for use in a test's failure message.
 func Difference(got, want string) string {
 	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	command := ""

@@ -9,36 +9,40 @@ import (
 )
 
 var (
-	// ErrShort is reported when the input ends inside a value, or announces
-	// more than it can hold.
+	// ErrShort is reported when the input ends in the middle of a value, or
+	// when a length or a count in the input is too large for the bytes that
+	// remain.
 	ErrShort = errors.New("codec: input ends early")
 
-	// ErrMalformed is reported for bytes that no encoder writes: a varint
-	// longer than it needs to be or out of range, a bool that is neither 0
-	// nor 1.
+	// ErrMalformed is reported for input that no encoder would write, such as a
+	// varint that is out of range or longer than necessary, or a bool that is
+	// neither 0 nor 1.
 	ErrMalformed = errors.New("codec: malformed value")
 
-	// ErrTrailing is reported by Done when input is left.
+	// ErrTrailing is reported by Done if some of the input has not been read.
 	ErrTrailing = errors.New("codec: bytes after the end")
 )
 
-// AppendUvarint appends x in groups of seven bits, lowest first.
+// AppendUvarint appends x as a variable-length integer, with seven bits in each
+// byte and the least significant bits first.
 func AppendUvarint(b []byte, x uint64) []byte {
 	return binary.AppendUvarint(b, x)
 }
 
-// AppendVarint appends x so that numbers near zero, of either sign, are short.
+// AppendVarint appends x as a zigzag-encoded variable-length integer, in which
+// both positive and negative numbers near zero take few bytes.
 func AppendVarint(b []byte, x int64) []byte {
 	return binary.AppendVarint(b, x)
 }
 
-// AppendString appends the length of s, as a uvarint, and s.
+// AppendString appends the length of s as a uvarint, followed by the bytes of
+// s.
 func AppendString(b []byte, s string) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(s))), s...)
 }
 
-// AppendBytes appends the length of p, as a uvarint, and p. Nil and empty are
-// the same.
+// AppendBytes appends the length of p as a uvarint, followed by the bytes of p.
+// A nil slice and an empty slice have the same encoding.
 func AppendBytes(b, p []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(p))), p...)
 }
@@ -61,15 +65,16 @@ func AppendUint64(b []byte, x uint64) []byte {
 	return binary.BigEndian.AppendUint64(b, x)
 }
 
-// A Reader takes values off the front of a byte slice, which it never
-// changes. After the first error every method returns a zero value. The zero
-// Reader has nothing to read.
+// A Reader decodes values one after another from a byte slice, which it never
+// modifies. After the first error, every method that reads a value returns a
+// zero value, and Err and Done report the error. The zero Reader has empty
+// input.
 type Reader struct {
 	b   []byte
 	err error
 }
 
-// NewReader returns a Reader of b.
+// NewReader returns a Reader that reads from b.
 func NewReader(b []byte) Reader {
 	return Reader{b: b}
 }
@@ -97,7 +102,8 @@ func (r *Reader) Varint() int64 {
 	return int64(x>>1) ^ -int64(x&1)
 }
 
-// Int32 reads what AppendVarint wrote and refuses what an int32 cannot hold.
+// Int32 reads a number that AppendVarint wrote. It records ErrMalformed if the
+// number does not fit into an int32.
 func (r *Reader) Int32() int32 {
 	x := r.Varint()
 	if x < math.MinInt32 || x > math.MaxInt32 {
@@ -107,14 +113,15 @@ func (r *Reader) Int32() int32 {
 	return int32(x)
 }
 
-// String reads what AppendString wrote. It is a copy.
+// String reads a string that AppendString wrote. The result is a copy, which
+// does not share memory with the input.
 func (r *Reader) String() string {
 	return string(r.Bytes())
 }
 
-// Bytes reads what AppendBytes wrote. The result is a part of the input, cut
-// so that appending to it leaves the input alone. It is nil after an error
-// and not otherwise.
+// Bytes reads a byte slice that AppendBytes wrote. The result shares memory
+// with the input, but its capacity is limited, so appending to it does not
+// overwrite the input. The result is nil if and only if an error has occurred.
 func (r *Reader) Bytes() []byte {
 	n := r.Uvarint()
 	if r.err != nil {
@@ -155,9 +162,13 @@ func (r *Reader) Uint64() uint64 {
 	return binary.BigEndian.Uint64(p)
 }
 
-// Count reads a uvarint that says how many elements follow, each of them at
-// least min bytes long (min below 1 counts as 1). A number that the rest of
-// the input cannot hold is an error, so a caller may allocate by it.
+// Count reads the number of elements in a list, encoded as a uvarint. min is
+// the smallest number of bytes that one element can take, and a value below 1
+// is treated as 1.
+//
+// Count records ErrShort if the remaining input is too short for that many
+// elements. The caller can therefore safely allocate a slice of the returned
+// size, even if the input is corrupt.
 func (r *Reader) Count(min int) int {
 	if min < 1 {
 		min = 1
@@ -170,17 +181,19 @@ func (r *Reader) Count(min int) int {
 	return int(n)
 }
 
-// Len returns how many bytes are left to read: none after an error.
+// Len returns the number of bytes that are left to read. It returns 0 after an
+// error.
 func (r *Reader) Len() int {
 	return len(r.b)
 }
 
-// Err returns the first error.
+// Err returns the first error that occurred while reading, or nil.
 func (r *Reader) Err() error {
 	return r.err
 }
 
-// Done returns the first error, or ErrTrailing when input is left.
+// Done is called after the last value has been read. It returns the first error
+// that occurred, or else ErrTrailing if some of the input has not been read.
 func (r *Reader) Done() error {
 	if r.err == nil && len(r.b) > 0 {
 		r.fail(ErrTrailing)
@@ -188,8 +201,8 @@ func (r *Reader) Done() error {
 	return r.err
 }
 
-// take cuts n bytes off the front. It returns nil when there are too few or
-// an error happened before, and only then.
+// take consumes and returns the next n bytes. It returns nil if and only if
+// fewer than n bytes remain or an error has already occurred.
 func (r *Reader) take(n int) []byte {
 	if r.err != nil {
 		return nil
@@ -206,8 +219,8 @@ func (r *Reader) take(n int) []byte {
 	return p
 }
 
-// fail keeps err unless one is kept already. Dropping the input makes every
-// later read come out empty.
+// fail records err, unless an earlier error has been recorded. It also discards
+// the remaining input, so that all later reads return zero values.
 func (r *Reader) fail(err error) {
 	if r.err == nil {
 		r.err = err
@@ -215,5 +228,6 @@ func (r *Reader) fail(err error) {
 	r.b = nil
 }
 
-// Rest returns what has not been read, aliasing the input, and reads it.
+// Rest consumes and returns all the remaining input. The result shares memory
+// with the input.
 func (r *Reader) Rest() []byte { return r.take(r.Len()) }

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package codec appends and reads the primitives our binary formats are made
-// of: variable-length integers, fixed big-endian integers, single bytes, and
-// strings with their length in front.
+// Package codec encodes and decodes the primitive values that zk's binary
+// formats are made of: variable-length integers, fixed-size big-endian
+// integers, single bytes and length-prefixed strings. The Append functions
+// encode values, and a [Reader] decodes them.
 //
-// An encoding is canonical. A value has one encoding and a decoder accepts no
-// other, so equal values are equal bytes and the other way round.
+// The encoding is canonical: each value has exactly one encoding, and a Reader
+// accepts no other. Two values are therefore equal if and only if their
+// encodings are equal.
 //
-// A Reader keeps its first error. A decoder reads all its fields in a row and
-// asks for the error once, at the end:
+// A Reader remembers the first error that occurs, so a decoder can read all its
+// fields in a row and check for an error once, at the end:
 //
 //	r := codec.NewReader(b)
 //	name, size := r.String(), r.Uint64()

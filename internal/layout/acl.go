@@ -7,23 +7,29 @@ import (
 	"strings"
 )
 
-// ACLOfDeleted is the scheme of an ACL that stands for that of a job which is created
-// anew. Its id ends the path of a znode that the transaction has deleted. The member fills
-// in that znode's list. One of an earlier release refuses the scheme.
+// ACLOfDeleted is a placeholder ACL scheme that asks the member to copy the ACL
+// of a znode that the same transaction deletes. A queue uses it when it
+// recreates a job's znode, but may not read the job's ACL in full. The ID of
+// the ACL entry is the end of the deleted znode's path.
+//
+// A member that runs an earlier release rejects the scheme.
 const ACLOfDeleted = "acl of the deleted"
 
-// ACLForLock is the scheme of an ACL that stands for that of a lock of REST or zkctl. The
-// member fills in session.Share of the parent's list. One of an earlier release refuses
-// the scheme.
+// ACLForLock is a placeholder ACL scheme for the znodes of a lock that is taken
+// through the REST API or zkctl. The member replaces it with an ACL that
+// session.Share derives from the parent's ACL. A member that runs an earlier
+// release rejects the scheme.
 const ACLForLock = "acl for a lock"
 
-// aclEntry is zk.ACL, which this package cannot import.
+// aclEntry has the same fields as zk.ACL, which this package cannot import.
 type aclEntry[P any] = struct {
 	Perm       P
 	Scheme, ID string
 }
 
-// HidesHashes reports whether a list was read without zk.PermAdmin, and so cannot be copied (DM-50).
+// HidesHashes reports whether the password hashes in an ACL are masked, which
+// happens if the ACL was read without zk.PermAdmin (DM-50). Such an ACL cannot
+// be copied to another znode.
 func HidesHashes[A ~aclEntry[P], P any](acl []A) bool {
 	return slices.ContainsFunc(acl, func(a A) bool {
 		entry := aclEntry[P](a)

@@ -4,23 +4,23 @@ package layout
 
 import "strings"
 
-// The children of a job queue in kazoo's layout. The state knows the first four
-// (DM-130).
+// These are the names of the children of a job queue's znode in kazoo's layout.
+// The state machine depends on the first four (DM-130).
 const (
-	QueueEntries = "entries"     // the jobs
-	QueueClaims  = "taken"       // an ephemeral for each claimed job, with the name of its entry
+	QueueEntries = "entries"     // a znode for each job, called its entry
+	QueueClaims  = "taken"       // an ephemeral for each claimed job, named like the job's entry
 	QueueWaiters = "waiting"     // an ephemeral for each idle consumer
-	QueueLimit   = "claim-limit" // not a directory: its data is the limit and the pause
+	QueueLimit   = "claim-limit" // not a directory: its data holds the queue's claim limit and pause
 
 	QueueKeys     = "keys"     // the keys that deduplicate jobs
 	QueueErrors   = "errors"   // the errors of dead letters
-	QueueIDs      = "ids"      // a record for each job that has an id
-	QueueOutcomes = "outcomes" // how those jobs have ended
+	QueueIDs      = "ids"      // a record for each job that has an ID
+	QueueOutcomes = "outcomes" // the outcomes of finished jobs that have an ID
 
 	QueueHistory = "job-history" // the age and the last error of jobs that were retried or postponed
 )
 
-// How the names in a queue's directories begin.
+// These are the prefixes of the znode names in a queue's directories.
 const (
 	EntryPrefix  = "entry-" // in QueueEntries and QueueClaims
 	WaiterPrefix = "w-"     // in QueueWaiters
@@ -28,29 +28,31 @@ const (
 	IDPrefix     = "id-"    // in QueueIDs and QueueOutcomes
 )
 
-// CuratorClaimsSuffix follows the path of a queue in Curator's layout, to make
-// the path of its claims.
+// CuratorClaimsSuffix is appended to the path of a queue in Curator's layout,
+// to form the path of the directory that holds the queue's claims.
 const CuratorClaimsSuffix = "-locks"
 
-// The children of a semaphore, as Curator names them.
+// These are the names that Curator gives to the children of a semaphore's
+// znode.
 const (
 	SemaphoreLeases  = "leases" // an ephemeral for each unit that is held
 	SemaphoreWaiters = "locks"  // the wait queue
 )
 
-// The children of a cron job.
+// These are the names of the children of a cron job's znode.
 const (
 	CronStatus  = "cron-status"
 	CronControl = "cron-control"
 	CronRunners = "runners"
 )
 
-// TimedLeaseHolder is the child of a timed lease that says who has it, as kazoo
-// names it.
+// TimedLeaseHolder is the name of the child znode that records who holds a
+// timed lease. kazoo uses the same name.
 const TimedLeaseHolder = "lease_holder"
 
-// IsOutcome reports whether a child of QueueOutcomes is the outcome of a job. It
-// does not decode the JSON, which may hold a large result.
+// IsOutcome reports whether the child of QueueOutcomes with the given name and
+// data records the outcome of a job. It looks only at the start of the data,
+// because decoding the JSON could mean decoding a large result.
 func IsOutcome(name, data string) bool {
 	return strings.HasPrefix(name, IDPrefix) && strings.HasPrefix(data, `{"status":`)
 }

@@ -11,20 +11,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Kind is a kind of contender. A contender's name has a random part, the mark of
-// its kind, and a sequence number.
+// Kind is a kind of contender, meaning a znode that holds or waits for a lock,
+// a leadership or a semaphore. A contender's name consists of a random part, a
+// fixed string called the mark that identifies the kind, and a sequence number.
 type Kind uint8
 
-// The kinds. kazoo has one mark for Lock, Latch and Write, and none for Lease.
+// These are the kinds of contender. In kazoo's layout, Lock, Latch and Write
+// have the same mark, and Lease has no mark.
 const (
 	Lock  Kind = iota // for a lock, a semaphore's wait queue, or Curator's LeaderSelector
 	Latch             // for Curator's LeaderLatch
 	Read              // for the read lock of a read-write lock
-	Write             // for its write lock
+	Write             // for the write lock of a read-write lock
 	Lease             // a unit of a semaphore that is held
 )
 
-// Protected begins the names of Curator's and go-zookeeper's contenders.
+// Protected is the prefix with which Curator and go-zookeeper begin the names
+// of their contenders.
 const Protected = "_c_"
 
 var marks = [...]struct{ curator, kazoo string }{
@@ -35,20 +38,23 @@ var marks = [...]struct{ curator, kazoo string }{
 	Lease: {"-lease-", ""},
 }
 
-// CuratorMark returns what Curator writes between the UUID and the number.
+// CuratorMark returns the string, such as "-lock-", that Curator puts between
+// the UUID and the sequence number in the name of a contender of this kind.
 func (k Kind) CuratorMark() string { return marks[k].curator }
 
 // CuratorPrefix returns a contender's name in Curator's layout, without its
 // sequence number.
 func (k Kind) CuratorPrefix(uuid string) string { return Protected + uuid + marks[k].curator }
 
-// KazooPrefix is CuratorPrefix for kazoo's layout.
+// KazooPrefix returns a contender's name in kazoo's layout, without its
+// sequence number.
 func (k Kind) KazooPrefix(uuid string) string {
 	return strings.ReplaceAll(uuid, "-", "") + marks[k].kazoo
 }
 
-// Parse reports whether a name is a contender of this kind, and if so whether it
-// has kazoo's layout. All contenders ignore other names.
+// Parse reports in ok whether name is the name of a contender of this kind. If
+// it is, kazoo reports whether the name has kazoo's layout rather than
+// Curator's. Contenders ignore sibling znodes with any other name.
 func (k Kind) Parse(name string) (kazoo, ok bool) {
 	if _, ok := zkpath.Sequence(name); !ok {
 		return false, false
@@ -65,15 +71,17 @@ func (k Kind) Parse(name string) (kazoo, ok bool) {
 	return false, ok && (IsUUID(id) || IsHex(id, 32))
 }
 
-// Contends reports whether a name is a contender of this kind.
+// Contends reports whether name is the name of a contender of this kind, in
+// either layout.
 func (k Kind) Contends(name string) bool {
 	_, ok := k.Parse(name)
 	return ok
 }
 
-// LockNumber returns the place of a contender for a lock, or -1 for another name.
-// Unlike Lock.Contends, it also accepts the plain lock-0000000001 of ZooKeeper's
-// manual.
+// LockNumber returns the sequence number in the name of a lock's contender,
+// which determines its place in the wait queue. It returns -1 for any other
+// name. Unlike Lock.Contends, it also accepts plain names such as
+// lock-0000000001, which the lock recipe in ZooKeeper's manual uses.
 func LockNumber(name string) int64 {
 	prefix := strings.TrimRight(name, "0123456789")
 	n, err := strconv.ParseInt(name[len(prefix):], 10, 64)
@@ -83,13 +91,15 @@ func LockNumber(name string) int64 {
 	return n
 }
 
-// Queued reports whether tools, which do not know the recipe of a directory, list
-// a name in its wait queue.
+// Queued reports whether name is the name of a contender for any kind of lock
+// or election. Tools use it to list the wait queue in a directory without
+// knowing which recipe the directory belongs to.
 func Queued(name string) bool {
 	return LockNumber(name) >= 0 || Read.Contends(name) || Write.Contends(name) || Latch.Contends(name)
 }
 
-// SortQueue puts the names of contenders in the order of their wait queue.
+// SortQueue sorts the names of contenders by sequence number, which is the
+// order of their wait queue.
 func SortQueue(names []string) {
 	slices.SortFunc(names, func(a, b string) int {
 		i, _ := zkpath.Sequence(a)
@@ -98,10 +108,14 @@ func SortQueue(names []string) {
 	})
 }
 
-// Holders returns how many contenders at the head of a wait queue hold the lock:
-// all readers up to the first that is none, or else the first contender alone.
-// The others wait. So does a znode among them that no session owns: it blocks the
-// lock, but nobody holds it. name returns the name of a contender's znode.
+// Holders returns how many contenders at the head of a sorted wait queue hold
+// the lock. If the queue begins with readers, all readers before the first
+// other contender hold the lock. Otherwise, only the first contender holds it.
+// The function name returns the name of a contender's znode.
+//
+// Holders looks only at names. If one of the counted znodes is not owned by a
+// session, the caller should treat it as waiting: such a znode blocks the lock,
+// although nobody holds it.
 func Holders[C any](queue []C, name func(C) string) int {
 	readers := 0
 	for readers < len(queue) && Read.Contends(name(queue[readers])) {

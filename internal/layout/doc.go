@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package layout defines the names of the recipes' znodes: their directories,
-// the entries of a job queue, and the contenders for a lock. The recipes write
-// these names, and the state, admin and zkctl read them.
+// Package layout defines how the znodes of the recipes are named. It covers the
+// recipes' directories, the entries of a job queue ([Entry]), and the
+// contenders for a lock ([Kind]). The recipes create znodes with these names,
+// and the state machine, package admin and zkctl interpret them.
 //
-// The state chooses a queue's next job by these names. If ParseEntry or a name
-// of a queue's child changed, members of different releases would diverge.
+// The state machine chooses a queue's next job by these names. Therefore, the
+// results of [ParseEntry] and the names of a queue's children must not change.
+// If they did, the states of members that run different releases would diverge.
 package layout

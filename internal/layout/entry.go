@@ -9,20 +9,27 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Entry is what the name of a job's entry, or of its claim, says. The name is
+// Entry holds the fields that are encoded in the name of a job's znode, which
+// is called the job's entry. The job's claim znode has the same name. The name
+// has the form
 //
 //	entry-PRIO-[@DUE-][=ID=-]SEQ
 //
-// kazoo's LockingQueue writes only PRIO and SEQ. In byte order, the entries of a
-// priority form three runs: plain ones, those with only an id, and delayed ones.
+// where SEQ is the sequence number. kazoo's LockingQueue writes only PRIO and
+// SEQ.
+//
+// When names are sorted bytewise, the entries of each priority form three
+// groups: first the plain entries, then the entries with an ID but no due time,
+// and last the delayed entries.
 type Entry struct {
-	Priority int    // three digits; lower ones go first
-	Due      int64  // in ms of the ensemble's time, 13 digits; 0: at once
+	Priority int    // three digits; jobs with lower values are delivered first
+	Due      int64  // 13 digits, in milliseconds of the ensemble's time; 0 means no delay
 	ID       string // escaped; see SplitID
 	Seq      int64
 }
 
-// ParseEntry reports false for a name that is not an entry's.
+// ParseEntry parses the name of a job's entry or claim. It reports false if
+// name does not have that form.
 func ParseEntry(name string) (e Entry, ok bool) {
 	rest, ok := strings.CutPrefix(name, EntryPrefix)
 	if !ok {
@@ -51,7 +58,9 @@ func ParseEntry(name string) (e Entry, ok bool) {
 	return e, true
 }
 
-// cutNumber cuts a number of so many digits and a hyphen off s.
+// cutNumber parses a number with exactly the given count of digits, followed by
+// a hyphen, at the start of s. It returns the number and what follows the
+// hyphen.
 func cutNumber(s string, digits int) (n int64, rest string, ok bool) {
 	if len(s) <= digits || s[digits] != '-' || !AllDigits(s[:digits]) {
 		return 0, s, false
@@ -62,7 +71,7 @@ func cutNumber(s string, digits int) (n int64, rest string, ok bool) {
 	return n, s[digits+1:], true
 }
 
-// AllDigits reports whether s is a number and nothing else.
+// AllDigits reports whether s consists of one or more decimal digits.
 func AllDigits(s string) bool {
 	for i := range len(s) {
 		if s[i] < '0' || s[i] > '9' {
@@ -72,11 +81,13 @@ func AllDigits(s string) bool {
 	return s != ""
 }
 
-// JoinID returns the Entry.ID of a job that has an order key, an id of its own,
-// or both. They must be escaped, so that neither has a comma.
+// JoinID returns the Entry.ID for a job that has an order key, a job ID, or
+// both. The caller must have escaped key and id with Escape, so that neither
+// contains a comma.
 func JoinID(key, id string) string { return key + "," + id }
 
-// SplitID reverses JoinID. Both results are empty if joined has no comma.
+// SplitID splits an Entry.ID into the order key and the job ID that were passed
+// to JoinID. Both results are empty if joined contains no comma.
 func SplitID(joined string) (key, id string) {
 	if key, id, ok := strings.Cut(joined, ","); ok {
 		return key, id
@@ -100,18 +111,22 @@ func withPriority(priority int, rest string) string {
 	return fmt.Sprintf("%s%03d-%s", EntryPrefix, priority, rest)
 }
 
-// BeforePlain sorts just before all entries of a priority.
+// BeforePlain returns a name that sorts just before all entries of the given
+// priority, of which the plain entries come first.
 func BeforePlain(priority int) string { return withPriority(priority, "") }
 
-// BeforeIDs sorts just before the entries of a priority that have an id and no
-// delay.
+// BeforeIDs returns a name that sorts just before the entries of the given
+// priority that have an ID and no delay.
 func BeforeIDs(priority int) string { return withPriority(priority, "=") }
 
-// BeforeID is BeforeIDs for one id.
+// BeforeID returns a name that sorts just before the entries that have the
+// given priority and ID, and no delay.
 func BeforeID(priority int, id string) string { return withPriority(priority, "="+id+"=-") }
 
-// BeforeDelayed sorts just before the delayed entries of a priority.
+// BeforeDelayed returns a name that sorts just before the delayed entries of
+// the given priority.
 func BeforeDelayed(priority int) string { return withPriority(priority, "@") }
 
-// AfterPriority sorts just after all entries of a priority.
+// AfterPriority returns a name that sorts just after all entries of the given
+// priority.
 func AfterPriority(priority int) string { return fmt.Sprintf("%s%03d.", EntryPrefix, priority) }

@@ -4,8 +4,10 @@ package layout
 
 import "strings"
 
-// Escape turns any key into a part of a znode's name, as url.PathEscape of Go 1.26
-// does. All processes must find the same znode, whichever Go has built them.
+// Escape percent-encodes an arbitrary key so that it can be part of a znode's
+// name. The result is the same as that of url.PathEscape in Go 1.26. Escape
+// does not call that function, because all processes must map a key to the same
+// znode, whichever version of Go they were built with.
 func Escape(key string) string {
 	const (
 		kept   = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~$&+:=@"

@@ -4,7 +4,8 @@ package layout
 
 import "encoding/hex"
 
-// UUID formats random bytes as a UUID of version 4, which Curator puts into names.
+// UUID formats random bytes as a version 4 UUID, which is the form that Curator
+// uses in the names of znodes.
 func UUID(random [16]byte) string {
 	random[6] = random[6]&0x0f | 0x40
 	random[8] = random[8]&0x3f | 0x80
@@ -20,7 +21,7 @@ func IsUUID(s string) bool {
 	return IsHex(s[:8]+s[9:13]+s[14:18]+s[19:23]+s[24:], 32)
 }
 
-// IsHex reports whether s is n hex digits.
+// IsHex reports whether s consists of exactly n hexadecimal digits.
 func IsHex(s string, n int) bool {
 	if len(s) != n {
 		return false

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// Error has the fields of zk.Error, which says what they mean.
+// Error is the internal counterpart of zk.Error. It has the same fields, and
+// they are documented there.
 type Error struct {
 	Op           string
 	Path         string
@@ -23,8 +24,9 @@ type Error struct {
 	Err          error
 }
 
-// Error returns "op path: code: cause". It does not repeat a code with which the
-// cause begins, and it cuts a very long path.
+// Error returns a message of the form "op path: code: cause". It omits the code
+// if the text of the cause already begins with it, and truncates a very long
+// path.
 func (e *Error) Error() string {
 	s := e.Op
 	if n := 500; len(e.Path) > n {
@@ -39,8 +41,9 @@ func (e *Error) Error() string {
 	if e.Err != nil {
 		why = ": " + e.Err.Error()
 	}
-	// A caller that has stopped waiting says nothing about the leader. If there is
-	// none, Err says so.
+	// The text of ErrUnavailable says that no leader is reachable, which would
+	// be misleading if the caller merely stopped waiting. Omit the code in that
+	// case. If there really is no leader, the text of Err says so.
 	canceled := errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded)
 	gaveUp := e.Code == state.ErrUnavailable && canceled
 	if code := ": " + e.exactCode().Error(); !strings.HasPrefix(why, code) && !gaveUp {
@@ -53,8 +56,10 @@ func (e *Error) Error() string {
 	return s
 }
 
-// exactCode returns Code, unless that is only there for programs that do not know
-// the code of the cause.
+// exactCode returns the code to show in the error's text, which is normally
+// e.Code. However, ErrLimitReached and ErrNoSpace are reported with a more
+// general code in e.Code, for programs that do not know these two codes. In
+// that case, exactCode returns the specific code.
 func (e *Error) exactCode() state.Code {
 	switch {
 	case e.Code == state.ErrThrottled && errors.Is(e.Err, state.ErrLimitReached):
@@ -73,12 +78,14 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Code, e.Err}
 }
 
-// reason is what an error says besides its code.
+// reason is an error that consists only of an explanation. It is used as the
+// cause of an Error, to add detail to the code.
 type reason string
 
 func (r reason) Error() string { return string(r) }
 
-// Reason returns the cause for a text, or nil if that is empty.
+// Reason returns an error with the given text, for use as the Err field of an
+// Error. It returns nil if text is empty.
 func Reason(text string) error {
 	if text == "" {
 		return nil
@@ -86,8 +93,8 @@ func Reason(text string) error {
 	return reason(text)
 }
 
-// LimitReached is the cause of an ErrThrottled that is not temporary. Its
-// text names the limit.
+// LimitReached is used as the cause of an ErrThrottled error that is due to a
+// fixed limit rather than to a temporary condition. Its text names the limit.
 type LimitReached string
 
 // Error returns the text.
@@ -96,40 +103,48 @@ func (e LimitReached) Error() string { return string(e) }
 // Unwrap returns ErrLimitReached.
 func (LimitReached) Unwrap() error { return state.ErrLimitReached }
 
-// Reject returns an Error with the reason why, which may be empty.
+// Reject returns an Error with the given operation, path and code. The text why
+// explains the error, and may be empty.
 func Reject(op, path string, code state.Code, why string) error {
 	return &Error{Op: op, Path: path, Code: code, Err: Reason(why)}
 }
 
-// TooLarge returns an ErrTooLarge whose reason has sizes and their limits.
+// TooLarge returns an Error with the code ErrTooLarge. Its explanation is
+// formatted as by fmt.Sprintf, and should state the actual sizes and their
+// limits.
 func TooLarge(op, path, format string, numbers ...any) error {
 	return Reject(op, path, state.ErrTooLarge, fmt.Sprintf(format, numbers...))
 }
 
-// AtMost returns the reason for a limit that was reached.
+// AtMost returns the text "what: at most n", for use as the explanation of an
+// error about a limit that was reached.
 func AtMost(what string, n int) string { return what + ": at most " + strconv.Itoa(n) }
 
-// NilContext is the error of a call without a context.
+// NilContext returns the error for a call that was passed a nil context.
 func NilContext(op string) error { return Reject(op, "", state.ErrBadArguments, "nil context") }
 
-// Canceled reports that ctx ended before anything could have happened.
+// Canceled returns the error for a call whose context was done before the call
+// could have had any effect.
 func Canceled(ctx context.Context, op, path string) error {
 	return &Error{Op: op, Path: path, Code: state.ErrUnavailable, Err: wait.Cause(ctx)}
 }
 
-// Is reports whether err itself, and not a cause of it, is an Error with code.
+// Is reports whether err is an *Error with the given code. Unlike errors.Is, it
+// does not examine the errors that err wraps.
 func Is(err error, code state.Code) bool {
 	e, ok := err.(*Error)
 	return ok && e.Code == code
 }
 
-// MaybeApplied reports whether err says that a write's outcome is unknown.
+// MaybeApplied reports whether err is the error of a write whose outcome is
+// unknown, meaning that the write may or may not have been applied.
 func MaybeApplied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.MaybeApplied
 }
 
-// Unreadable is the error of a snapshot or a backup that the state cannot read.
+// Unreadable converts an error that package state returned while reading a
+// snapshot or a backup into an Error for the operation op.
 func Unreadable(op string, err error) error {
 	e := &Error{Op: op, Code: state.CodeOf(err), Err: err}
 	if f, ok := errors.AsType[*state.Fault](err); ok {
@@ -138,8 +153,10 @@ func Unreadable(op string, err error) error {
 	return e
 }
 
-// UnlessCode returns what err says besides its code: nothing if it is a bare
-// Code, and the cause of an Error that was made without an operation.
+// UnlessCode returns the part of err that adds information to its code, for use
+// as the cause of a new Error. It returns nil if err is just a Code, and the
+// cause of err if err is an Error without an Op. It returns any other error
+// unchanged.
 func UnlessCode(err error) error {
 	if _, bare := err.(state.Code); bare {
 		return nil

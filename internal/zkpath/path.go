@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Join returns the path of a child of dir.
+// Join returns the path of the child of dir with the given name.
 func Join(dir, name string) string {
 	if dir == "/" {
 		return "/" + name
@@ -16,8 +16,8 @@ func Join(dir, name string) string {
 	return dir + "/" + name
 }
 
-// Parent returns everything before the last slash. It is "/" for the root and
-// its children.
+// Parent returns the part of path before the last slash. It returns "/" for the
+// root and for the root's children.
 func Parent(path string) string {
 	if i := strings.LastIndexByte(path, '/'); i > 0 {
 		return path[:i]
@@ -25,10 +25,11 @@ func Parent(path string) string {
 	return "/"
 }
 
-// Base returns what follows the last slash. It is "" for the root.
+// Base returns the part of path after the last slash. It returns "" for the
+// root.
 func Base(path string) string { return path[strings.LastIndexByte(path, '/')+1:] }
 
-// Split returns Parent and Base.
+// Split returns Parent(path) and Base(path).
 func Split(path string) (dir, name string) {
 	i := strings.LastIndexByte(path, '/')
 	if i > 0 {
@@ -37,13 +38,14 @@ func Split(path string) (dir, name string) {
 	return "/", path[i+1:]
 }
 
-// Within reports whether path is root or below it.
+// Within reports whether path is equal to root or is a descendant of root.
 func Within(path, root string) bool {
 	return root == "/" || strings.HasPrefix(path, root) && (len(path) == len(root) || path[len(root)] == '/')
 }
 
-// Compare orders paths by segments, so that a subtree directly follows its
-// root.
+// Compare compares two paths segment by segment, and returns -1, 0 or +1. In
+// this order, unlike in plain string order, a znode is always directly followed
+// by its descendants.
 func Compare(a, b string) int {
 	for i := range min(len(a), len(b)) {
 		switch {
@@ -59,22 +61,25 @@ func Compare(a, b string) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// Sequence returns the counter at the end of a sequential znode's name. It is
-// false where the name does not end in at least ten digits.
+// Sequence returns the sequence number at the end of a sequential znode's name.
+// ok is false if the name does not end in at least ten digits. If the prefix
+// before the number ends in digits too, they may be read as part of the number.
 func Sequence(path string) (seq int64, ok bool) {
 	i := len(path)
 	for unit := int64(1); i > 0 && path[i-1] >= '0' && path[i-1] <= '9'; unit *= 10 {
 		i--
-		seq += unit * int64(path[i]-'0') // only used if it has ten digits
+		seq += unit * int64(path[i]-'0') // may overflow, but is used only if there are exactly ten digits
 	}
 	switch digits := len(path) - i; {
 	case digits < 10:
 		return 0, false
-	case digits == 10: // the usual case, in every comparison of two sequential znodes
+	case digits == 10: // the usual case, which every comparison of two sequential znodes reaches
 		return seq, true
 	}
-	// A digit of the prefix may stand before the counter; only names past ten
-	// digits are longer, and those do not start with a zero.
+	// The name ends in more than ten digits. Either the sequence number has
+	// outgrown ten digits, or the prefix before the number ends in a digit. A
+	// number with more than ten digits never starts with a zero, so if the
+	// digits do, only the last ten are the sequence number.
 	digits := path[i:]
 	if digits[0] == '0' {
 		digits = digits[len(digits)-10:]

@@ -8,17 +8,21 @@ import (
 	"unicode/utf8"
 )
 
-// No znode's path is longer or deeper. ZooKeeper's default request has no room
-// for a longer one, and its stack overflows in the snapshot of a deeper one.
+// MaxBytes and MaxDepth are the upper limits on the length and the depth of any
+// znode's path. They follow from what ZooKeeper can handle: a longer path does
+// not fit into a request of its default maximum size, and a deeper path
+// overflows its stack when it takes a snapshot.
 const (
 	MaxBytes = 1 << 20
 	MaxDepth = 4096
 )
 
-// Bad says why no znode can have path, or nothing.
+// Bad returns the reason why path is invalid even under the largest limits,
+// MaxBytes and MaxDepth. It returns "" if path is valid.
 func Bad(path string) string { return Problem(path, MaxBytes, MaxDepth) }
 
-// Problem says what is wrong with path, or nothing.
+// Problem returns the reason why path is invalid under the given limits on its
+// length and depth, or "" if it is valid.
 func Problem(path string, maxBytes, maxDepth int) string {
 	switch {
 	case path == "":
@@ -34,7 +38,7 @@ func Problem(path string, maxBytes, maxDepth int) string {
 	}
 	depth, start := 0, 1
 	for i := 1; i <= len(path); {
-		for i < len(path) && path[i] > '/' && path[i] < 0x7f { // most characters
+		for i < len(path) && path[i] > '/' && path[i] < 0x7f { // fast path for common ASCII characters
 			i++
 		}
 		if i == len(path) || path[i] == '/' {
@@ -59,8 +63,9 @@ func Problem(path string, maxBytes, maxDepth int) string {
 		if r == utf8.RuneError && n == 1 {
 			return "path is not valid UTF-8"
 		}
-		// ZooKeeper tests UTF-16 units, so it also rejects every character that
-		// needs surrogates (DM-4).
+		// These are the characters that ZooKeeper rejects. It checks UTF-16
+		// code units and forbids surrogates, so it also rejects every character
+		// above U+FFFF (DM-4).
 		if r < 0x20 || r >= 0x7f && r <= 0x9f || r >= 0xd800 && r <= 0xf8ff || r >= 0xfff0 {
 			return fmt.Sprintf("%U is not allowed in a path", r)
 		}

@@ -11,48 +11,60 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The leader writes its log in parallel with its followers: appended entries
-// are queued for a writer goroutine, and replicated meanwhile. Raft counts the
-// leader's copy at once, which is too early. So Stored holds back a follower's
-// acknowledgement until the leader's disk has the entries too, or the followers
-// form a quorum without it. A follower appends asynchronously too, so that it
-// can apply what others have committed, but its responses wait for the disk.
-// docs/internals/ordering.md has the argument.
+// This file implements asynchronous appends, which let the leader write its log
+// in parallel with its followers. Appended entries are queued for a writer
+// goroutine, and raft replicates them while that goroutine is still writing.
+//
+// Raft assumes that the leader has stored an entry as soon as the append
+// returns, so it could commit an entry that is not yet on a quorum of disks. To
+// prevent that, Store.Stored withholds each follower's acknowledgement from
+// raft until the leader's disk has the entries too, or until the followers that
+// have them form a quorum without the leader.
+//
+// A follower also appends asynchronously, so that it can apply entries that the
+// others have committed without waiting for its own disk. Its responses to the
+// leader still wait for the disk. docs/internals/ordering.md explains why all
+// this is safe.
 
 const (
-	// maxPendingBytes bounds the payload that waits for the disk. Beyond it,
-	// appends are synchronous.
+	// maxPendingBytes limits the payload of the entries that are queued for the
+	// disk. While the queue is larger than this, appends are synchronous.
 	maxPendingBytes = 8 << 20
 
 	wholeLog = math.MaxUint64
 )
 
-// raftNode is what a Store needs from raft.
+// raftNode is the part of *raft.Raft that a Store uses.
 type raftNode interface {
 	State() raft.RaftState
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// asyncAppend holds the entries that raft has appended and the disk may not
-// have yet.
+// asyncAppend is the state of asynchronous appends: the entries that raft has
+// appended but that may not be on disk yet, and what each follower has
+// acknowledged.
 type asyncAppend struct {
-	raft    raftNode // nil before Lead
+	raft    raftNode // nil until Store.Lead is called
 	self    raft.ServerID
-	pending []raft.Log // the end of the log, not yet flushed
-	size    int64      // of its payload
-	writing bool       // writePending is running
+	pending []raft.Log // the newest entries of the log, which are not flushed yet
+	size    int64      // the payload of pending, in bytes
+	writing bool       // whether the writePending goroutine is running
 
-	term   uint64                   // the term of stored
-	stored map[raft.ServerID]uint64 // last index that each follower has on disk
+	term   uint64                   // the term in which the acknowledgements in stored were made
+	stored map[raft.ServerID]uint64 // the last index that each follower has on disk
 
-	servers []raft.Server // the configuration that voters was taken from
+	servers []raft.Server // the raft configuration from which voters was computed
 	voters  []raft.ServerID
 }
 
-// currentVoters returns the voters of raft's newest configuration. Each observer's
-// acknowledgement needs them, so it must not search all members (D57). Raft makes a
-// new list for each configuration, and the list's address identifies it. The caller
-// holds mu for writing.
+// currentVoters returns the voters of raft's newest configuration. The caller
+// must hold Store.mu for writing.
+//
+// The result is cached, because it is needed for every acknowledgement,
+// including those of observers, and scanning all members each time would be too
+// slow in a large ensemble (D57). Raft allocates a new slice of servers for
+// each configuration, so the slice's address shows whether the cache is still
+// valid.
 func (a *asyncAppend) currentVoters() []raft.ServerID {
 	if a.raft == nil {
 		return nil
@@ -70,19 +82,22 @@ func (a *asyncAppend) currentVoters() []raft.ServerID {
 	return a.voters
 }
 
-// Lead enables asynchronous appends while r, this member's raft, is a follower
-// or leads other voters. From then on the caller must pass each follower's
-// acknowledgement through Stored before r sees it, and call Flushed before it
-// sends r's response to a leader.
+// Lead enables asynchronous appends. They are used while r, this member's raft,
+// is a follower, or is the leader of an ensemble with other voters.
+//
+// After calling Lead, the caller has two duties. It must pass each follower's
+// acknowledgement to [Store.Stored] before r sees the acknowledgement, and it
+// must call [Store.Flushed] before it sends a response from r to a leader.
 func (s *Store) Lead(self raft.ServerID, r raftNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.async.self, s.async.raft = self, r
 }
 
-// followerQuorum reports whether the followers that have the log up to index
-// form a quorum without the leader, and whether there is any other voter. The
-// caller holds mu.
+// followerQuorum reports in have whether the voting followers that have stored
+// the log up to index form a quorum without the leader. It reports in others
+// whether the ensemble has any voter besides this member. The caller must hold
+// s.mu.
 func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	voters, without := s.async.currentVoters(), 0
 	for _, id := range voters {
@@ -96,10 +111,13 @@ func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	return without > len(voters)/2, others
 }
 
-// appendAsync queues entries for the writer goroutine, or reports false if they
-// must be written synchronously. A configuration change always is, so that the
-// leader's disk has the log up to it before raft counts by the new
-// configuration.
+// appendAsync queues entries for the writer goroutine. It returns false,
+// without queuing anything, if the caller must write the entries synchronously
+// instead.
+//
+// A configuration change is always written synchronously. This ensures that the
+// leader's disk has the log up to the change before raft starts to count
+// acknowledgements by the new configuration.
 func (s *Store) appendAsync(logs []*raft.Log) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,7 +148,7 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 	if state == raft.Leader {
 		s.Rounds.add(logs)
 	} else {
-		s.Rounds.release(wholeLog) // release the rounds that are left from when this member led
+		s.Rounds.release(wholeLog) // stop holding entries from when this member was the leader
 	}
 	if !s.async.writing {
 		s.async.writing = true
@@ -140,8 +158,9 @@ func (s *Store) appendAsync(logs []*raft.Log) bool {
 	return true
 }
 
-// writePending writes the queued entries until none is left. Those that arrive
-// during one write form the next batch.
+// writePending is the writer goroutine. It writes the queued entries to disk,
+// and returns when the queue is empty or a write fails. Entries that are queued
+// during one write form the batch for the next write.
 func (s *Store) writePending() {
 	defer s.endCall()
 	for {
@@ -150,7 +169,10 @@ func (s *Store) writePending() {
 		s.mu.RUnlock()
 		s.Rounds.Await(first)
 		s.mu.RLock()
-		released := s.Rounds.Await(0) // asked under the lock, or it could miss that a newer entry is held
+		// Ask which entries are released while holding s.mu. Otherwise a newer
+		// entry that Rounds is holding back could be appended in between, and
+		// be written too early.
+		released := s.Rounds.Await(0)
 		logs := s.async.pending[:min(released, s.last)-first+1]
 		s.mu.RUnlock()
 		stored := make([]*raft.Log, len(logs))
@@ -179,12 +201,13 @@ func (s *Store) writePending() {
 	}
 }
 
-// Flushed returns when the disk has the log up to index, and an error if the
-// store has failed or is closed.
+// Flushed blocks until the entries up to index are on disk. It returns an error
+// if the store has failed or is closed.
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
-// FlushedContext is Flushed, but also fails once ctx is canceled. The store watches
-// ctx until then, so that further calls with it allocate nothing.
+// FlushedContext is like [Store.Flushed], but also fails once ctx is canceled.
+// The store registers ctx only once, and keeps watching it until it is
+// canceled, so that further calls with the same context do not allocate.
 func (s *Store) FlushedContext(ctx context.Context, index uint64) error {
 	err := s.awaitFlush(func() bool {
 		s.watchLocked(ctx)
@@ -193,7 +216,8 @@ func (s *Store) FlushedContext(ctx context.Context, index uint64) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-// watchLocked has the end of ctx signal progress.
+// watchLocked arranges for the waiters on s.progress to be woken when ctx is
+// done. The caller must hold s.mu.
 func (s *Store) watchLocked(ctx context.Context) {
 	done := ctx.Done()
 	if done == nil || s.watched[done] {
@@ -211,8 +235,9 @@ func (s *Store) watchLocked(ctx context.Context) {
 	})
 }
 
-// awaitFlush returns when enough reports true or the disk has the log up to
-// index. It fails if the store has failed or is closed.
+// awaitFlush blocks until the entries up to index are on disk, or until enough,
+// which is called with s.mu held, returns true. It returns an error if the
+// store has failed or is closed.
 func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	s.Rounds.release(index)
 	s.mu.Lock()
@@ -230,9 +255,11 @@ func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	}
 }
 
-// Stored records a follower's acknowledgement of index to the leader of term.
-// It returns when raft may count the acknowledgement, or an error if raft must
-// not.
+// Stored records that follower id has acknowledged the log up to index to this
+// member, as the leader of term. It then blocks until it is safe for raft to
+// count the acknowledgement, which is when the entries are on this member's
+// disk or on the disks of a quorum of followers. If Stored returns an error,
+// raft must not see the acknowledgement.
 func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 	s.mu.Lock()
 	if term > s.async.term {
@@ -244,7 +271,9 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 			s.forgetFormerFollowers()
 		}
 		s.async.stored[id] = max(s.async.stored[id], index)
-		// Only a voter can complete a quorum, and hundreds of observers may wait.
+		// Wake the waiters only for a voter's acknowledgement. An observer's
+		// cannot complete a quorum, and the acknowledgements of hundreds of
+		// observers may be waiting.
 		if slices.Contains(s.async.currentVoters(), id) {
 			s.progress.Broadcast()
 		}
@@ -259,14 +288,17 @@ func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 	}, index)
 }
 
-// forgetFormerFollowers bounds stored, because a term can outlast many
-// followers. The caller holds mu.
+// forgetFormerFollowers removes the members that have left the ensemble from
+// s.async.stored. The map would otherwise keep growing, because many followers
+// can join and leave during one term. The caller must hold s.mu.
 func (s *Store) forgetFormerFollowers() {
 	if s.async.raft == nil {
 		return
 	}
 	servers := s.async.raft.GetConfiguration().Configuration().Servers
-	if len(s.async.stored) < len(servers)-1 { // a new leader hears from all of them at once
+	// Skip the cleanup while the map is still filling up, because a new leader
+	// hears from all of its followers at the same time.
+	if len(s.async.stored) < len(servers)-1 {
 		return
 	}
 	kept := make(map[raft.ServerID]uint64, len(servers))

@@ -16,20 +16,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Votes is the file with a member's term, vote and identity.
+// Votes is the open raft-boltdb file in which a member stores its term, its
+// vote and its identity. This package calls it the votes file.
 type Votes interface {
 	raft.StableStore
 	io.Closer
 }
 
-// OpenBolt checks and opens the file name in dir, and creates it if it is
-// missing. The log is kept in segments in the subdirectory log. A log inside
-// the file, as the first releases wrote it, is moved there. If log is "", the
-// caller keeps the log elsewhere.
+// OpenBolt checks and opens the votes file with the given name in dir, and
+// creates the file if it is missing.
+//
+// log names the subdirectory of dir that holds the log's segment files. The
+// first releases kept the log inside the votes file, and OpenBolt moves such a
+// log into segments. If log is "", the caller keeps the log elsewhere, and
+// nothing is moved.
 func OpenBolt(dir, name, log string) (Votes, error) { return openVotes(osFiles{}, dir, name, log) }
 
 func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
-	d, tmp := fsys.folder(dir), name+tmpSuffix // becomes the file when it is complete
+	d, tmp := fsys.folder(dir), name+tmpSuffix // a new file is written as tmp, and renamed when complete
 	if err := d.sync(); err != nil {
 		return nil, err
 	}
@@ -63,8 +67,10 @@ func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
 	return fsys.bolt(filepath.Join(dir, name))
 }
 
-// settleBolt adopts the temporary file if a member has run on it, which shows in
-// its count of starts. Otherwise it removes that file.
+// settleBolt deals with a temporary votes file that an earlier process has left
+// behind. If the temporary file has a higher incarnation than the regular file,
+// a member has already run on it, so settleBolt renames it to replace the
+// regular file. Otherwise it removes the temporary file.
 func settleBolt(d folder, name string) error {
 	tmp := name + tmpSuffix
 	left, err := readBolt(d, tmp, nil)
@@ -86,7 +92,8 @@ func settleBolt(d folder, name string) error {
 	return d.remove(tmp)
 }
 
-// incarnationOf returns the incarnation that is among the values, or 0.
+// incarnationOf returns the incarnation of the identity that is stored in
+// votes, or 0 if there is no valid identity.
 func incarnationOf(votes raft.StableStore) uint64 {
 	b, _ := votes.Get(keyIdentity)
 	b, _ = verifyValue(keyIdentity, b)
@@ -94,7 +101,8 @@ func incarnationOf(votes raft.StableStore) uint64 {
 	return ident.Incarnation
 }
 
-// makeBolt makes a file with the values of another store.
+// makeBolt creates a votes file at path, and copies the values of boltKeys into
+// it from another stable store.
 func makeBolt(fsys fileSystem, path string, from raft.StableStore) error {
 	b, err := fsys.bolt(path)
 	if err != nil {
@@ -108,8 +116,9 @@ func makeBolt(fsys fileSystem, path string, from raft.StableStore) error {
 	return cmp.Or(err, b.Close())
 }
 
-// readBolt checks a file and returns its values. It calls each, unless that is
-// nil, for the entries of the log in it, in order.
+// readBolt checks a votes file and returns its keys and values as an in-memory
+// store. If the file contains a log and each is not nil, readBolt also calls
+// each for every log entry, in order.
 func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemStore, error) {
 	votes := raft.NewInmemStore()
 	r, size, err := d.open(name)
@@ -124,7 +133,8 @@ func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemSto
 			return nil
 		}
 		var l raft.Log
-		// A decoding error shows up as a wrong checksum.
+		// The decoding error is ignored, because such an entry fails its
+		// checksum later.
 		codec.NewDecoderBytes(val, &codec.MsgpackHandle{}).Decode(&l)
 		l.Index = binary.BigEndian.Uint64(key)
 		return each(&l)
@@ -132,11 +142,14 @@ func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemSto
 	return votes, cmp.Or(err, r.Close())
 }
 
-// moveLog copies the log from the bolt file into segments. It first deletes the
-// segments of an interrupted attempt: until keyLog is set, the file has the
-// log.
+// moveLog copies the log from the votes file into segment files. It first
+// deletes any segments that an interrupted attempt has left behind. That is
+// safe because the votes file holds the authoritative log until keyLog is set
+// in it.
 func moveLog(fsys fileSystem, dir, name, log string) error {
-	// The file is replaced next. A program that has it open would write to a deleted file.
+	// Fail if another program has the votes file open. The caller is about to
+	// replace the file, and that program would go on writing to the deleted
+	// one.
 	if err := fsys.probe(filepath.Join(dir, name)); err != nil {
 		return err
 	}
@@ -179,9 +192,10 @@ func moveLog(fsys fileSystem, dir, name, log string) error {
 	return cmp.Or(err, g.Close())
 }
 
-// checkNotAhead fails if the segments in log go beyond the log in the bolt file.
-// Then they are no interrupted copy: a member has run on them, and the file is an
-// older one that has come back.
+// checkNotAhead returns an error if the segments in the folder log have newer
+// entries than the log inside the votes file. Such segments cannot be an
+// interrupted copy of that log, and must not be deleted: a member has already
+// run on them, and the votes file is an outdated version that has reappeared.
 func checkNotAhead(log, d folder, name string) error {
 	g, err := openSegments(log, segmentSize, false)
 	if _, incomplete := errors.AsType[*CorruptError](err); incomplete {
@@ -210,12 +224,13 @@ func checkNotAhead(log, d folder, name string) error {
 	return nil
 }
 
-// keyLog is set if the log is in segments. A release that does not know the key
-// rejects the file as a newer format.
+// keyLog is a key in the votes file. It has the value segmented if the log is
+// kept in segment files. A release that predates segments does not know the
+// key, and therefore rejects the file as being in a newer format.
 var keyLog, segmented = []byte("Log"), []byte{1}
 
-// inSegments reports whether the log is in segments beside the file that has
-// these values.
+// inSegments reports whether the values of a votes file say that the log is
+// kept in segment files, rather than in the votes file itself.
 func inSegments(votes raft.StableStore) (bool, error) {
 	v, _ := votes.Get(keyLog)
 	if v == nil {

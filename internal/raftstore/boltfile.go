@@ -12,16 +12,20 @@ import (
 	"slices"
 )
 
-// CheckBolt checks a file of raft-boltdb before bbolt opens it. What is wrong
-// with it is a *CorruptError. It calls each for every key, in order.
+// CheckBolt validates the structure of a raft-boltdb file, so that bbolt never
+// opens a damaged one. It reports damage as a *CorruptError. It calls each for
+// every key in the file, in order.
 //
-// bbolt puts a checksum on nothing but its two meta pages, and believes the
-// rest: damage can make it panic, on a goroutine of its own where we cannot
-// recover, read outside the file, loop for ever, or silently miss a bucket, a
-// vote or the end of the log. Where it finds one meta page damaged it goes back
-// by one transaction, which may be a vote. So every page that is in use must be
-// as bbolt writes it, byte after byte, and every key must be one that is ours.
-// What the keys stand for has checksums of its own.
+// The check is needed because bbolt has checksums only on its two meta pages,
+// and trusts the rest of the file. Damage can make bbolt panic on a goroutine
+// of its own, where we cannot recover. It can also make bbolt read outside the
+// file, loop forever, or silently miss a bucket, a vote or the end of the log.
+// If one meta page is damaged, bbolt rolls back the last transaction, which may
+// have stored a vote.
+//
+// CheckBolt therefore requires every page that is in use to be laid out exactly
+// as bbolt writes it, and every key to be one that this package uses. The
+// values are protected separately, by checksums of their own.
 func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []byte) error) error {
 	f := boltFile{r: r, each: each}
 	m, err := f.meta(0, size)
@@ -66,29 +70,34 @@ func corruptFile(format string, args ...any) error {
 	return &CorruptError{Reason: "file: " + fmt.Sprintf(format, args...)}
 }
 
-// boltKeys lists the keys that this release writes. Any other key is from a
-// newer release.
+// boltKeys lists the keys that this release writes to the votes file. Any other
+// key was written by a newer release.
 var boltKeys = [][]byte{keyIdentity, keyTerm, keyVote, keyEnsemble, keyLog}
 
 func isBoltKey(key []byte) bool {
 	return slices.ContainsFunc(boltKeys, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// The format of bbolt's file, whose integers are in the byte order of the machine.
+// These constants describe bbolt's file format. Integers in the file use the
+// machine's byte order.
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
 
-	boltMetaSize   = 64 // behind a page's header
-	boltPageHeader = 16 // id, flags, count, number of pages that follow
+	boltMetaSize   = 64 // size of the metadata that follows a meta page's header
+	boltPageHeader = 16 // size of a page's header: ID, flags, count, number of overflow pages
 	boltElement    = 16
-	boltRef        = 16 // a bucket: its root page, or 0 and the page itself behind it; a sequence
+
+	// boltRef is the size of a bucket's header, which consists of the ID of the
+	// root page and a sequence number. If the ID is 0, the bucket's only page
+	// follows the header inline.
+	boltRef = 16
 
 	boltBranch, boltLeaf, boltFreelist = 1, 2, 16 // flags of a page
 	boltBucket                         = 1        // flag of an element
 	boltNoFreelist                     = math.MaxUint64
 
-	boltDepth = 64 // of a tree; far more than 2^64 entries need
+	boltDepth = 64 // the limit on a tree's depth, far more than 2^64 entries need
 )
 
 var native = binary.NativeEndian
@@ -97,7 +106,7 @@ type boltMeta struct {
 	pageSize uint32
 	root     uint64
 	freelist uint64
-	pages    uint64 // how many pages were ever used
+	pages    uint64 // the number of pages that have ever been used
 	txid     uint64
 }
 
@@ -105,7 +114,7 @@ type boltFile struct {
 	boltMeta
 	r    io.ReaderAt
 	each func(bucket string, key, val []byte) error
-	used []bool // pages that something refers to
+	used []bool // by page ID, whether a reference to the page has been seen
 }
 
 func (f *boltFile) meta(at, size int64) (m boltMeta, err error) {
@@ -135,7 +144,8 @@ func (f *boltFile) meta(at, size int64) (m boltMeta, err error) {
 	return m, nil
 }
 
-// page reads a page that nothing has referred to before.
+// page reads the page with the given ID, including its overflow pages, and
+// marks them as used. It fails if one of them has been referenced before.
 func (f *boltFile) page(id uint64) (b []byte, err error) {
 	if id >= f.pages {
 		return nil, corruptFile("page %d of %d", id, f.pages)
@@ -157,7 +167,8 @@ func (f *boltFile) page(id uint64) (b []byte, err error) {
 	return b, err
 }
 
-// use notes that something refers to n pages.
+// use marks n pages, starting at id, as referenced. It fails if one of them is
+// out of range or has been referenced before.
 func (f *boltFile) use(id, n uint64) error {
 	if id < 2 || id >= f.pages || n > f.pages-id {
 		return corruptFile("page %d and %d more, of %d", id, n-1, f.pages)
@@ -171,8 +182,8 @@ func (f *boltFile) use(id, n uint64) error {
 	return nil
 }
 
-// freePages checks the list of free pages. bbolt hands them out again: none
-// may be in use.
+// freePages checks the list of free pages. bbolt will reuse those pages, so
+// none of them may hold live data.
 func (f *boltFile) freePages() error {
 	if f.freelist == boltNoFreelist {
 		return nil
@@ -196,7 +207,8 @@ func (f *boltFile) freePages() error {
 	return nil
 }
 
-// bucket checks a bucket: a tree of its own, or a page inside of val.
+// bucket checks the bucket with the given name. val either refers to the root
+// page of the bucket's tree, or contains the bucket's only page inline.
 func (f *boltFile) bucket(val []byte, name string) error {
 	ours := func(e element) error {
 		known := len(e.key) == 8 // the key of a log entry is its index
@@ -226,8 +238,9 @@ func (f *boltFile) bucket(val []byte, name string) error {
 	return elements(b, nil, nil, ours)
 }
 
-// tree checks the pages from one on downwards. Their keys are at least from and,
-// unless it is nil, less than below.
+// tree checks the subtree whose root is page id, and calls visit for each
+// element of its leaves. Every key in the subtree must be at least from and,
+// unless below is nil, less than below.
 func (f *boltFile) tree(id uint64, from, below []byte, depth int, visit func(element) error) error {
 	if depth > boltDepth {
 		return corruptFile("page %d is too deep", id)
@@ -265,16 +278,19 @@ func (f *boltFile) tree(id uint64, from, below []byte, depth int, visit func(ele
 	return nil
 }
 
-// element is a key with what belongs to it: in a leaf flags and a value, in a
-// branch the page of it and all keys up to the next.
+// element is one entry of a bbolt page. In a leaf page, it consists of a key,
+// flags and a value. In a branch page, it consists of a key and the ID of a
+// child page, which holds the keys from this key up to the next element's key.
 type element struct {
 	flags    uint32
 	child    uint64
 	key, val []byte
 }
 
-// elements checks a page and calls visit for each element. Behind the header
-// bbolt writes a table, and then keys and values without a gap.
+// elements checks the page b and calls visit for each of its elements. The keys
+// must be ascending and within the bounds from and below, as in boltFile.tree.
+// The layout must be the one that bbolt writes: the page's header, a table of
+// the elements, and then the keys and values without any gaps.
 func elements(b, from, below []byte, visit func(element) error) error {
 	id, branch, n := native.Uint64(b), native.Uint16(b[8:]) == boltBranch, int(native.Uint16(b[10:]))
 	next := uint64(boltPageHeader + n*boltElement)

@@ -15,17 +15,20 @@ import (
 )
 
 const (
-	// boltWait is how long opening waits for a lock on the file itself, which only
-	// a foreign tool can hold.
+	// boltWait is how long opening the votes file waits for bbolt's lock on
+	// that file. Only a tool other than zk can be holding the lock, because
+	// members exclude each other with the directory's lock.
 	boltWait = time.Second
 
-	// votesBucket is where raft-boltdb keeps the values of a stable store.
+	// votesBucket is the bucket in which raft-boltdb keeps the values of a
+	// stable store.
 	votesBucket = "conf"
 )
 
-// bolt opens a file that is checked. Every fsync is on. The list of free pages
-// is not stored, which would be one more write for each change, but found at
-// open.
+// bolt opens a votes file, which the caller must have checked, with all of
+// bbolt's fsyncs enabled. bbolt is told to rebuild its list of free pages when
+// it opens the file, because storing the list would cost one more write for
+// each change.
 func (osFiles) bolt(path string) (votes Votes, err error) {
 	err = Protect(func() (err error) {
 		votes, err = openBoltVotes(path, &bbolt.Options{
@@ -47,7 +50,9 @@ func openBoltVotes(path string, options *bbolt.Options) (Votes, error) {
 	return boltVotes{db}, nil
 }
 
-// boltVotes stores no key for which CheckBolt would refuse the file.
+// boltVotes wraps a raft-boltdb store, and rejects keys that are not in
+// boltKeys. Storing such a key would make CheckBolt reject the file at the next
+// start.
 type boltVotes struct{ *raftboltdb.BoltStore }
 
 func (v boltVotes) Set(key, val []byte) error {
@@ -59,7 +64,8 @@ func (v boltVotes) Set(key, val []byte) error {
 
 func (osFiles) probe(path string) error { return probeBolt(path) }
 
-// probeBolt returns a *LockedError if a program has a checked file open for writing.
+// probeBolt returns a *LockedError if some program has the votes file at path
+// open for writing. The caller must have checked the file with CheckBolt.
 func probeBolt(path string) error {
 	db, err := bbolt.Open(path, 0, &bbolt.Options{Timeout: boltWait, ReadOnly: true, OpenFile: busyfile.OpenFile})
 	if errors.Is(err, bolterrors.ErrTimeout) {

@@ -4,25 +4,29 @@ package raftstore
 
 import "github.com/hashicorp/raft"
 
-// entryOverhead is about what a cached entry takes besides its payload.
+// entryOverhead is roughly how many bytes of memory a cached entry needs in
+// addition to its payload.
 const entryOverhead = 128
 
-// cache keeps the newest entries of the log: an unbroken run that ends where
-// the log ends. Its bound is in bytes, because an entry is between nothing and
-// two megabytes.
+// cache keeps the newest entries of the log in memory. The cached entries are
+// consecutive, and the last of them is the last entry of the log. The cache is
+// limited by bytes and not by the number of entries, because an entry can have
+// any size from zero to two megabytes.
 type cache struct {
 	limit int
 	size  int
-	logs  []raft.Log // live from head on
+	logs  []raft.Log // the cached entries are logs[head:]
 	head  int
-	first uint64 // index of logs[head]
+	first uint64 // the log index of logs[head]
 }
 
 func entrySize(l *raft.Log) int { return entryOverhead + len(l.Data) + len(l.Extensions) }
 
 func (c *cache) len() int { return len(c.logs) - c.head }
 
-// push adds the entry that follows the last one.
+// push appends an entry, and evicts the oldest entries if the cache exceeds its
+// limit. If l does not directly follow the last cached entry, the cache is
+// cleared first.
 func (c *cache) push(l raft.Log) {
 	if c.limit <= 0 {
 		return

@@ -9,11 +9,13 @@ import (
 	"time"
 )
 
-// errEnded is the outcome of a goroutine that ended without returning.
+// errEnded is reported for a function that did not return, because its
+// goroutine was ended by runtime.Goexit.
 var errEnded = errors.New("its goroutine exited")
 
-// spawn calls f on a goroutine of its own and returns where its error will be.
-// A panic, a fault on mapped memory and a goroutine that ends are errors too.
+// spawn runs f on a new goroutine, and returns a channel that receives f's
+// result. The channel also receives an error if f panics, faults on
+// memory-mapped data or calls runtime.Goexit.
 func spawn(f func() error) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -24,9 +26,13 @@ func spawn(f func() error) <-chan error {
 	return done
 }
 
-// call runs f, which uses log, stable or snapshots, and waits for it.
-// After a timeout f keeps running, so it must not touch what the caller may then
-// change.
+// call runs f, which accesses the underlying log, stable store or snapshot
+// store, on a new goroutine, and waits for the result. op describes the
+// operation in errors and warnings, and p selects what happens if f hangs. If
+// the store has failed or is closed, call returns an error without running f.
+//
+// If the call times out, f keeps running in the background, so f must not use
+// any memory that the caller may change after call has returned.
 func (s *Store) call(op string, p patience, f func() error) error {
 	s.mu.Lock()
 	err := s.err
@@ -45,7 +51,8 @@ func (s *Store) call(op string, p patience, f func() error) error {
 	}), op, p, 0)
 }
 
-// endCall notes the end of a call.
+// endCall records that a call to an underlying store has finished. If it was
+// the last call of a closed store, Close can now release the underlying stores.
 func (s *Store) endCall() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,20 +62,23 @@ func (s *Store) endCall() {
 	}
 }
 
-// callOrFail is call, but an error fails the store.
+// callOrFail is like Store.call, but treats any error other than ErrClosed as
+// fatal, and marks the store as failed.
 func (s *Store) callOrFail(op string, p patience, f func() error) error {
 	err := s.call(op, p, f)
 	if err == nil || err == ErrClosed {
 		return err
 	}
-	if _, stalled := errors.AsType[*StallError](err); !stalled { // a StallError names op
+	if _, stalled := errors.AsType[*StallError](err); !stalled { // a StallError already includes op
 		err = fmt.Errorf("%s: %w", op, err)
 	}
 	return s.fail(err)
 }
 
-// callHere is callOrFail for a goroutine that may hang with the disk, because
-// nothing waits for it. That saves handing f to another one.
+// callHere is like callOrFail, but runs f on the calling goroutine, which saves
+// the cost of switching to another one. If f times out, the store fails, but
+// the caller remains blocked in f. It is therefore only for goroutines that
+// nothing waits for.
 func (s *Store) callHere(op string, f func() error) (err error) {
 	if s.timeout >= 0 {
 		done := make(chan error)
@@ -88,12 +98,15 @@ func (s *Store) callHere(op string, f func() error) (err error) {
 	return Protect(f)
 }
 
-// write is callOrFail for changes of log or stable.
+// write is like callOrFail, but holds the write lock while f runs. It is for
+// calls that modify the log or the stable store.
 func (s *Store) write(op string, f func() error) error {
 	return s.writes.do(op, func() error { return s.callOrFail(op, stalls, f) })
 }
 
-// fail makes err the store's failure if it is the first, and returns the first.
+// fail marks the store as failed with err, and calls Config.Fail, unless the
+// store has failed already. In both cases it returns the error with which the
+// store first failed.
 func (s *Store) fail(err error) error {
 	s.mu.Lock()
 	if s.err != nil {
@@ -111,11 +124,14 @@ func (s *Store) fail(err error) error {
 	return err
 }
 
-// failure returns the first failure, or nil.
+// failure returns the error with which the store first failed, or nil if it has
+// not failed.
 func (s *Store) failure() error { return s.currentStatus().err }
 
-// exitOnError returns nil and ErrClosed, which raft tolerates. Any other error
-// fails the store and ends the calling goroutine, because raft would panic.
+// exitOnError filters the errors that are about to be returned to raft. It
+// returns err if that is nil or ErrClosed, which raft tolerates. Raft would
+// panic on any other error, so exitOnError instead marks the store as failed
+// and ends the calling goroutine with runtime.Goexit.
 func (s *Store) exitOnError(err error) error {
 	if err != nil && err != ErrClosed {
 		s.fail(err)
@@ -124,8 +140,10 @@ func (s *Store) exitOnError(err error) error {
 	return err
 }
 
-// Guard calls f, which may start raft, on its own goroutine. If f panics or the
-// store ends that goroutine, Guard returns an error.
+// Guard runs f on a new goroutine and returns f's error. It also returns an
+// error if f panics, or if the store fails and ends that goroutine. Use it for
+// code that calls the store's raft methods on the caller's goroutine, such as
+// raft.NewRaft.
 func (s *Store) Guard(f func() error) error {
 	err := <-spawn(f)
 	if failure := s.failure(); err == errEnded && failure != nil {
@@ -134,8 +152,9 @@ func (s *Store) Guard(f func() error) error {
 	return err
 }
 
-// Failed reports that the store has failed. The member must neither send what
-// it may not have written nor vote: that way the others elect one that can.
+// Failed reports whether the store has failed. A member whose store has failed
+// must not vote, and must not send anything that it may not have written to
+// disk. The other members then elect a leader whose store works.
 func (s *Store) Failed() bool {
 	select {
 	case <-s.dead:
@@ -145,13 +164,19 @@ func (s *Store) Failed() bool {
 	}
 }
 
-// Close flushes pending appends, rejects further calls, waits for running ones,
-// and releases the underlying stores. It waits until a call stalls, and not at
-// all for one that has already timed out. It then returns a *StallError, and the
-// release follows when the call returns, if ever. Closing twice is fine.
+// Close flushes the pending appends, rejects further calls, waits for the
+// running calls to return, and then releases the underlying stores. It is safe
+// to call Close more than once.
+//
+// If the disk hangs, Close waits only until a call counts as stalled, and it
+// does not wait at all for a call that has already timed out. Close then
+// returns a *StallError, and the underlying stores are released in the
+// background if the hung call ever returns.
 func (s *Store) Close() error {
 	s.BeginClose()
-	s.Flushed(wholeLog) // a failure loses nothing acknowledged: see Stored
+	// The error is ignored, because a failed flush loses no entry that has been
+	// acknowledged (see Store.Stored).
+	s.Flushed(wholeLog)
 	s.mu.Lock()
 	again := s.closed
 	s.closed = true

@@ -10,10 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// checksumVersion is the format of the trailer behind each stored value or
-// entry: the version itself, and a CRC-32C of everything that raft relies on. A
-// later version must keep this trailer and cover its own number by the
-// checksum, so that newer data can be told from damaged data.
+// Every stored value and log entry ends with a trailer, which consists of the
+// format's version (checksumVersion) and a CRC-32C of everything that raft
+// relies on.
+//
+// Future versions must keep this trailer, and must include their version number
+// in the checksum. This lets a release distinguish data in a newer format from
+// damaged data.
 const (
 	checksumVersion = 1
 	trailerSize     = 1 + 4
@@ -21,11 +24,12 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// checksum continues a CRC-32C, which begins with 0.
+// checksum adds b to the running CRC-32C sum. Pass 0 to start a new checksum.
 func checksum(sum uint32, b []byte) uint32 { return crc32.Update(sum, castagnoli, b) }
 
-// entrySum is the checksum of a log entry. Lengths are part of it, so that no
-// byte can move from one field to the next.
+// entrySum returns the checksum of a log entry whose extensions, without the
+// trailer, are ext. The lengths of the data and the extensions are included, so
+// that the checksum changes if a byte moves from one field to the other.
 func entrySum(version byte, l *raft.Log, ext []byte) uint32 {
 	var h [34]byte
 	h[0], h[1] = version, byte(l.Type)
@@ -38,10 +42,13 @@ func entrySum(version byte, l *raft.Log, ext []byte) uint32 {
 	return checksum(sum, ext)
 }
 
-// checksumEntry returns the entry to store for l. The trailer goes behind the
-// extensions, which are short: they are copied, while the data, which may be
-// long, is shared. AppendedAt is left out: nothing may depend on it, and
-// nothing is stored that the checksum does not cover.
+// checksumEntry returns l in the form in which it is stored, with the checksum
+// trailer appended to its extensions. The trailer is put there because the
+// extensions are short and cheap to copy. The data, which may be large, is
+// shared with l.
+//
+// The AppendedAt field is dropped. Nothing may depend on it, and we store only
+// what the checksum covers.
 func checksumEntry(l *raft.Log) raft.Log {
 	ext := make([]byte, len(l.Extensions), len(l.Extensions)+trailerSize)
 	copy(ext, l.Extensions)
@@ -50,13 +57,14 @@ func checksumEntry(l *raft.Log) raft.Log {
 	return raft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: l.Data, Extensions: ext}
 }
 
-// bareEntry is l as it will be read back from disk.
+// bareEntry returns l as it would look after being stored and read back, that
+// is, without AppendedAt and with nil instead of empty slices.
 func bareEntry(l *raft.Log) raft.Log {
 	return raft.Log{Index: l.Index, Term: l.Term, Type: l.Type, Data: orNil(l.Data), Extensions: orNil(l.Extensions)}
 }
 
-// verifyEntry checks the entry that was stored at index and returns it without
-// its trailer.
+// verifyEntry checks that the stored entry l is intact and has the given index,
+// and returns the entry without its checksum trailer.
 func verifyEntry(index uint64, l *raft.Log) (raft.Log, error) {
 	n := len(l.Extensions) - trailerSize
 	switch {
@@ -83,7 +91,8 @@ func orNil(b []byte) []byte {
 	return b
 }
 
-// valueSum is the checksum of a value under its key.
+// valueSum returns the checksum of a value in the stable store. It also covers
+// the key, so that a value is only valid under its own key.
 func valueSum(version byte, key, val []byte) uint32 {
 	var h [9]byte
 	h[0] = version

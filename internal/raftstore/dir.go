@@ -13,13 +13,15 @@ import (
 	"syscall"
 )
 
-// lockName is the file whose lock is the directory's. It stays when the lock
-// is gone: removing it would let two processes lock two files of that name.
+// lockName is the name of the file that a member locks to get exclusive use of
+// its directory. The file is not removed when the lock is released, because two
+// processes could then each lock a different file with this name.
 const lockName = "LOCK"
 
-// LockDir makes the directory if it is not there, makes its path durable, and
-// locks it until what it returns is closed. A directory that is locked already,
-// in this process too, is a *LockedError at once.
+// LockDir creates the directory at path if it is missing, makes the path
+// durable, and locks the directory until the returned Closer is closed. If the
+// directory is already locked, by this process or by another, LockDir returns a
+// *LockedError without waiting.
 func LockDir(path string) (io.Closer, error) {
 	if err := makeTopDir(osFiles{}, path); err != nil {
 		return nil, err
@@ -38,13 +40,14 @@ func LockDir(path string) (io.Closer, error) {
 	return dirLock{f}, nil
 }
 
-// dirLock is a locked file. Its Close frees the lock at once.
+// dirLock is the open lock file of a directory. Closing it releases the lock
+// immediately.
 type dirLock struct{ *os.File }
 
-// errHeld is lockFile's error if the lock is already held.
+// errHeld is returned by lockFile if the lock is already held.
 var errHeld = errors.New("held")
 
-// writePID writes this process's id into the lock file.
+// writePID writes the ID of this process into the lock file.
 func writePID(f *os.File) error {
 	if err := f.Truncate(0); err != nil {
 		return err
@@ -53,7 +56,8 @@ func writePID(f *os.File) error {
 	return err
 }
 
-// readPID returns the process id in the lock file, or 0 if there is none yet.
+// readPID returns the process ID in the lock file, or 0 if the holder has not
+// written it yet.
 func readPID(name string) int {
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -67,8 +71,9 @@ func readPID(name string) int {
 	return pid
 }
 
-// makeTopDir makes a member's directory. It makes every name on the way to it
-// durable, even those that it has not created.
+// makeTopDir creates a member's directory if it is missing. It then syncs the
+// directories above it, including those that already existed, so that the whole
+// path survives a crash.
 func makeTopDir(fsys fileSystem, path string) error {
 	if err := mkdirAll(fsys, path); err != nil {
 		return err
@@ -78,7 +83,9 @@ func makeTopDir(fsys fileSystem, path string) error {
 		return err
 	}
 	return syncAll(ancestors, func(dir string) error {
-		// A directory that cannot be synced at all is not the member's business.
+		// Ignore errors that mean that this ancestor cannot be synced at all,
+		// for example because it is read-only. Such a directory is outside the
+		// member's control.
 		err := fsys.folder(dir).sync()
 		if err != nil && !errors.Is(err, os.ErrPermission) && !errors.Is(err, errors.ErrUnsupported) &&
 			!errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.EROFS) {
@@ -88,8 +95,10 @@ func makeTopDir(fsys fileSystem, path string) error {
 	})
 }
 
-// explainUnsupported names the cause if err says that the file system lacks a feature.
-// The system's own text, such as "invalid argument", points elsewhere.
+// explainUnsupported wraps err with an explanation if err indicates that the
+// file system does not support the given feature. The operating system's own
+// message, such as "invalid argument", would mislead the operator. Other errors
+// are returned unchanged.
 func explainUnsupported(feature string, err error) error {
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.ENODEV) || errors.Is(err, syscall.ENOLCK) ||
 		errors.Is(err, errors.ErrUnsupported) {
@@ -99,7 +108,8 @@ func explainUnsupported(feature string, err error) error {
 	return err
 }
 
-// makeDir makes a directory in a member's directory, and its name durable.
+// makeDir creates a subdirectory of a member's directory if it is missing, and
+// syncs the parent so that the subdirectory survives a crash.
 func makeDir(fsys fileSystem, path string) (folder, error) {
 	if err := mkdirAll(fsys, path); err != nil {
 		return nil, err
@@ -117,7 +127,7 @@ func mkdirAll(fsys fileSystem, path string) error {
 	return err
 }
 
-// osFiles is the file system of the operating system.
+// osFiles implements fileSystem with the operating system's real files.
 type osFiles struct{}
 
 func (osFiles) folder(path string) folder { return &directory{dir: path} }

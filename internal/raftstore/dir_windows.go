@@ -12,10 +12,13 @@ import (
 
 const sharingViolation = syscall.Errno(32)
 
-// lockFile opens a file so that no other handle, even in this process, can
-// write to it, until it is closed or the process ends. Reading who holds it
-// stays possible, which a lock on its bytes would prevent.
-// It waits for a reader that shuts out writers, as the probe of InUse does.
+// lockFile opens a file in a sharing mode that keeps all other handles,
+// including those of this process, from writing to it. The lock lasts until the
+// file is closed or the process ends. Unlike a byte-range lock, this mode still
+// lets others read the holder's process ID from the file.
+//
+// If a reader has opened the file in a mode that excludes writers, as InUse
+// does briefly, lockFile waits for that reader.
 func lockFile(name string) (*os.File, error) {
 	return busyfile.Retry(func() (*os.File, error) { return tryLockFile(name) })
 }
@@ -36,14 +39,16 @@ func tryLockFile(name string) (*os.File, error) {
 	return os.NewFile(uintptr(h), name), nil
 }
 
-// admitsReaders tells a member's lock from a program that shares the file with nobody.
+// admitsReaders reports whether the lock file can be opened for reading. A
+// member's lock allows that, so the result distinguishes a member from another
+// program that has opened the file exclusively.
 func admitsReaders(name string) bool {
 	f, err := os.Open(name)
 	return err == nil && f.Close() == nil
 }
 
-// InUse reports whether a directory is locked. The probe does not make lockFile
-// fail, which tries again.
+// InUse reports whether a member has locked dir. The probe does not make a
+// concurrent call of lockFile fail, because lockFile retries.
 func InUse(dir string) bool {
 	path, err := syscall.UTF16PtrFromString(filepath.Join(dir, lockName))
 	if err != nil {
@@ -57,9 +62,9 @@ func InUse(dir string) bool {
 	return err == sharingViolation
 }
 
-// SyncDir does nothing: Windows has no way to sync a directory, and its file
-// systems journal what is renamed.
+// SyncDir does nothing on Windows, which has no way to sync a directory. Its
+// file systems record renames in their journal.
 func SyncDir(string) error { return nil }
 
-// ancestors returns none, because none can be synced.
+// ancestors returns no directories, because Windows cannot sync any of them.
 func (osFiles) ancestors(string) ([]string, error) { return nil, nil }

@@ -1,30 +1,49 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package raftstore keeps a member's log, votes, snapshots and identity. Its
-// invariant is that raft reads what it has written, or the member stops: a bad
-// disk neither crashes the host process nor corrupts the replicated state.
+// Package raftstore stores a member's raft log, votes, snapshots and identity.
+// It guarantees that raft either reads back exactly what it has written, or the
+// member stops. A bad disk therefore neither crashes the host process nor
+// corrupts the replicated state.
 //
-// A Store stands between raft and any raft.LogStore and raft.StableStore. It
-// puts a checksum on everything and checks it on every read; it writes a vote
-// as one record; it notices calls that do not return. After the first error it
-// writes nothing again. It has an Identity, and stands between raft and a store
-// of snapshots as well, so that an older snapshot is never restored if the log
-// has a gap after it. A leader writes its entries while it replicates them, and
-// Stored keeps raft from committing them before a quorum has them on disk. Its
-// Rounds gather the entries of busy members first.
+// # The Store
 //
-// The package also has the storage under a Store: the directory lock, the log
-// in segments, snapshots in files, and votes in a raft-boltdb file, with a
-// check of that file that does not rely on bbolt.
+// A [Store] sits between raft and any raft.LogStore and raft.StableStore, which
+// may be the defaults or the user's own. It adds the following to them:
 //
-// raft panics when its store reports an error on its main goroutine. So a Store
-// does not report one: it tells Config.Fail and ends the calling goroutine with
-// runtime.Goexit. Raft's deferred steps run, its pending futures are answered,
-// and Shutdown returns. Two things follow for the user of a raft on top of a
-// Store:
+//   - It puts a checksum on everything that it writes, and verifies the
+//     checksum on every read.
+//   - It writes a vote as a single record, so that a crash cannot leave half of
+//     one.
+//   - It detects calls that hang.
+//   - It fails permanently at the first error, and writes nothing after that.
+//   - It records which member the data belongs to (see [Identity]).
+//   - It wraps the snapshot store too, so that raft never restores an older
+//     snapshot if there is a gap between that snapshot and the log.
+//   - It lets a leader write entries while it replicates them. [Store.Stored]
+//     keeps raft from committing entries before a quorum has them on disk.
+//   - It briefly holds back a leader's new entries, so that the writes of
+//     several busy members share one flush (see [Rounds]).
 //
-//   - The transport must not pipeline. A replication goroutine that ends while
-//     it pipelines leaves another behind, for which Shutdown waits for ever.
-//   - raft.NewRaft and raft.BootstrapCluster run in Store.Guard, because they
-//     call the store on their caller's goroutine.
+// # The default storage
+//
+// The package also provides the storage that a Store wraps by default.
+// [LockDir] locks the member's directory, [Segments] keeps the log in
+// preallocated files, and [Files] keeps the snapshots. [OpenBolt] opens the
+// votes file, a raft-boltdb file with the term, the vote and the identity,
+// after [CheckBolt] has validated the file without relying on bbolt.
+//
+// # Failures
+//
+// Raft panics if its store returns an error on raft's main goroutine. A Store
+// therefore does not return such an error. Instead it calls Config.Fail and
+// ends the calling goroutine with runtime.Goexit. Raft's deferred functions
+// then run, its pending futures are answered, and its Shutdown method returns.
+//
+// Code that runs raft on top of a Store must follow two rules because of this:
+//
+//   - The transport must not use pipelining. If a replication goroutine is
+//     ended while it is pipelining, it leaves a second goroutine behind, for
+//     which raft's Shutdown waits forever.
+//   - raft.NewRaft and raft.BootstrapCluster must run inside [Store.Guard],
+//     because they call the store on their caller's goroutine.
 package raftstore

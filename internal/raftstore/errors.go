@@ -11,17 +11,18 @@ import (
 )
 
 var (
-	// errNotFound is what a StableStore says of a missing key. Raft compares
-	// the text.
+	// errNotFound is the error that a raft.StableStore returns for a missing
+	// key. Its text must not change, because raft recognizes the error by its
+	// text.
 	errNotFound = errors.New("not found")
 
-	// ErrClosed is the answer to a call after Close.
+	// ErrClosed is returned by calls that are made after [Store.Close].
 	ErrClosed = errors.New("store is closed")
 )
 
-// CorruptError reports stored data that is not what was written.
+// CorruptError reports that stored data differs from what was written.
 type CorruptError struct {
-	Index  uint64 // of the log entry; 0 if it is not about one
+	Index  uint64 // the index of the damaged log entry, or 0 if the damage is elsewhere
 	Reason string
 }
 
@@ -32,7 +33,8 @@ func (e *CorruptError) Error() string {
 	return "corrupt log entry " + strconv.FormatUint(e.Index, 10) + ": " + e.Reason
 }
 
-// NewerError reports intact data in the format of a newer release.
+// NewerError reports data that is intact, but that a newer release has written
+// in a format which this release does not know.
 type NewerError struct {
 	What string
 }
@@ -41,8 +43,9 @@ func (e *NewerError) Error() string {
 	return e.What + " is of an unknown format: a newer release of this module is needed"
 }
 
-// StallError reports a call of the underlying store that does not return. What
-// it was to write may still be written.
+// StallError reports that a call to an underlying store has not returned in
+// time. The call is still running, so the data that it was writing may yet
+// reach the disk.
 type StallError struct {
 	Op    string
 	Limit time.Duration
@@ -52,10 +55,11 @@ func (e *StallError) Error() string {
 	return fmt.Sprintf("%s has been stuck for more than %v", e.Op, e.Limit)
 }
 
-// PanicError is a panic, or a fault on mapped memory, of the underlying store.
+// PanicError reports that an underlying store has panicked, or has faulted on
+// memory-mapped data.
 type PanicError struct {
 	Value any
-	Stack []byte // of the panic; the store may be the user's
+	Stack []byte // the stack of the panic, which may be in the user's own store
 }
 
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n%s", e.Value, e.Stack) }
@@ -66,10 +70,10 @@ func (e *PanicError) Unwrap() error {
 	return err
 }
 
-// LockedError reports a directory that is in use.
+// LockedError reports that a member's directory is already in use.
 type LockedError struct {
 	Path string // the lock file
-	PID  int    // of the holder; 0 if unknown
+	PID  int    // the process that holds the lock, or 0 if unknown
 }
 
 func (e *LockedError) Error() string {
@@ -88,8 +92,9 @@ func (e *IdentityError) Error() string {
 	return fmt.Sprintf("the directory belongs to member %q, not %q", e.Have, e.Want)
 }
 
-// Protect calls f and turns a panic, or a fault on memory that is mapped from
-// a file, into an error.
+// Protect calls f and returns its error. If f panics, or faults on a
+// memory-mapped file, Protect returns a *PanicError instead of crashing the
+// process.
 func Protect(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

@@ -19,37 +19,38 @@ import (
 )
 
 const (
-	// keepSnapshots is how many are kept: one may still be on its way to a
-	// follower when the next is complete.
+	// keepSnapshots is the number of snapshots that are kept. The previous
+	// snapshot is kept too, because it may still be in transit to a follower
+	// when the next one is complete.
 	keepSnapshots = 2
 
-	// syncEvery is how much of a snapshot is written between two syncs, so that
-	// none of them takes long, and an append to the log does not wait behind a
-	// gigabyte.
+	// syncEvery is how many bytes of a snapshot are written between two syncs.
+	// Syncing in steps keeps each sync short, so that an append to the log does
+	// not have to wait for a gigabyte of snapshot data to be flushed.
 	syncEvery = 8 << 20
 
 	snapSuffix = ".snapshot"
 	tmpSuffix  = ".tmp"
 )
 
-// Files is a raft.SnapshotStore with one file for each snapshot.
+// Files is a raft.SnapshotStore that keeps each snapshot in one file.
 //
-// It is not raft.FileSnapshotStore, which passes over a snapshot whose
-// description is damaged: raft would go back to an older one and lose what the
-// log does not have any more. Here a damaged snapshot stays in the list, and
-// Open says what is wrong.
+// We do not use raft.FileSnapshotStore, because it silently skips a snapshot
+// whose metadata is damaged. Raft would then restore an older snapshot, and
+// lose the entries that have since been deleted from the log. Files keeps
+// listing a damaged snapshot, and [Files.Open] reports the damage.
 type Files struct {
 	folder folder
 	logger *slog.Logger
 
 	mu     sync.Mutex
-	number uint64 // of the newest file
+	number uint64 // the serial number in the name of the newest file
 }
 
 var _ raft.SnapshotStore = (*Files)(nil)
 
-// OpenFiles opens a store of snapshots in a directory, which it makes if it is
-// not there.
+// OpenFiles opens the snapshot store in dir, and creates the directory if it is
+// missing.
 func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
 	f, err := makeDir(osFiles{}, dir)
 	if err != nil {
@@ -59,18 +60,21 @@ func OpenFiles(dir string, logger *slog.Logger) (*Files, error) {
 	return openFiles(f, logger)
 }
 
-// Free returns how many bytes may still be written to the volume, if that is known.
+// Free returns how many bytes can still be written to the volume that holds the
+// snapshots, and whether that number is known.
 func (s *Files) Free() (bytes int64, known bool) { return freeOf(s.folder) }
 
 // Prune removes all snapshots but the newest.
 func (s *Files) Prune() error { return s.reap(1) }
 
-// NewMemory returns a store that ends with the process.
+// NewMemory returns a snapshot store that keeps its files in memory, so they
+// are lost when the process ends.
 func NewMemory(logger *slog.Logger) *Files {
 	return &Files{folder: &memory{files: map[string][]byte{}}, logger: logger}
 }
 
-// openFiles settles what an earlier process has left.
+// openFiles opens the snapshot store in f, and cleans up the temporary files
+// that an earlier process has left behind.
 func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 	s := &Files{folder: f, logger: logger}
 	if err := f.sync(); err != nil {
@@ -96,8 +100,9 @@ func openFiles(f folder, logger *slog.Logger) (*Files, error) {
 	return s, nil
 }
 
-// settle adopts the temporary file of a snapshot if it is complete, and removes
-// it otherwise.
+// settle deals with the leftover temporary file of the named snapshot. It gives
+// the file its final name if the snapshot is complete, and removes the file
+// otherwise.
 func (s *Files) settle(name string) error {
 	r, size, err := s.folder.open(name + tmpSuffix)
 	if err != nil {
@@ -115,8 +120,9 @@ func (s *Files) settle(name string) error {
 	return nil
 }
 
-// snapName is the name of a snapshot file. It has the term and index, so that
-// these are known even if the file cannot be read.
+// snapName is the parsed name of a snapshot file. The name includes the
+// snapshot's term and index, so that they are known even if the file cannot be
+// read.
 type snapName struct{ term, index, number uint64 }
 
 func (n snapName) String() string {
@@ -137,7 +143,7 @@ func parseSnapName(name string) (n snapName, ok bool) {
 	return n, n.String() == name
 }
 
-// names lists the complete files, the newest first.
+// names returns the names of the complete snapshot files, newest first.
 func (s *Files) names() ([]snapName, error) {
 	all, err := s.folder.list()
 	if err != nil {
@@ -155,8 +161,9 @@ func (s *Files) names() ([]snapName, error) {
 	return list, nil
 }
 
-// List describes the snapshots, the newest first. For one that cannot be read
-// it reports the index and term in its name.
+// List returns the metadata of the snapshots, newest first and at most
+// keepSnapshots of them. A snapshot that cannot be read is still listed, with
+// the index and term from its file name.
 func (s *Files) List() ([]*raft.SnapshotMeta, error) {
 	names, err := s.names()
 	if err != nil {
@@ -177,8 +184,10 @@ func (s *Files) List() ([]*raft.SnapshotMeta, error) {
 	return list, nil
 }
 
-// Open reads the whole snapshot once and returns it if all is well; otherwise
-// the error is a *CorruptError, or a *NewerError.
+// Open verifies a snapshot by reading the whole file once, and then returns its
+// metadata and a reader for its data. It returns a *CorruptError if the
+// snapshot is damaged, and a *NewerError if the snapshot is in the format of a
+// newer release.
 func (s *Files) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	n, ok := parseSnapName(id)
 	if !ok {
@@ -207,7 +216,8 @@ func (s *Files) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}{bufio.NewReaderSize(io.NewSectionReader(r, 0, m.Size), 64<<10), r}, nil
 }
 
-// Create begins a snapshot. It counts once its sink is closed without an error.
+// Create starts writing a new snapshot. The snapshot becomes part of the store
+// once the returned sink has been closed without an error.
 func (s *Files) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
@@ -230,8 +240,9 @@ func (s *Files) Create(
 	return &sink{files: s, w: w, meta: meta}, nil
 }
 
-// reap removes all but so many of the newest, once those are sure to outlive a
-// crash.
+// reap removes old snapshots, and keeps the given number of newest ones. It
+// syncs the directory first, so that the snapshots that remain are certain to
+// survive a crash.
 func (s *Files) reap(keep int) error {
 	names, err := s.names()
 	if err == nil {
@@ -246,15 +257,18 @@ func (s *Files) reap(keep int) error {
 	return nil
 }
 
-// remove removes a file that the member does not need. Windows refuses that
-// while another program reads it: then it is tried again next time.
+// remove removes a file that the member no longer needs, and only logs a
+// failure. Windows rejects the removal while another program is reading the
+// file. In that case, the next cleanup tries again.
 func (s *Files) remove(name string) {
 	if err := withoutRetries(s.folder).remove(name); err != nil {
 		s.logger.Debug("removing an old snapshot", "err", err)
 	}
 }
 
-// sink writes one snapshot. Raft closes it, or cancels it, more than once.
+// sink writes one snapshot to a temporary file. Raft may call Close or Cancel
+// on the same sink more than once, so only the first of those calls has an
+// effect.
 type sink struct {
 	files    *Files
 	w        writer
@@ -262,12 +276,12 @@ type sink struct {
 	sum      uint32
 	unsynced int
 	done     bool
-	err      error // the first, of Write or Close
+	err      error // the first error from Write or Close
 }
 
 func (k *sink) ID() string { return k.meta.ID }
 
-// Write appends data.
+// Write appends p to the snapshot's data.
 func (k *sink) Write(p []byte) (int, error) {
 	if k.err == nil && k.done {
 		k.err = fs.ErrClosed
@@ -287,7 +301,8 @@ func (k *sink) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Close completes the snapshot. When it returns nil, the snapshot outlives any crash.
+// Close completes the snapshot. If it returns nil, the snapshot survives any
+// crash.
 func (k *sink) Close() error {
 	if k.done {
 		return k.err
@@ -312,7 +327,7 @@ func (k *sink) Close() error {
 	return k.err
 }
 
-// Cancel drops the snapshot.
+// Cancel discards the unfinished snapshot.
 func (k *sink) Cancel() error {
 	if k.done {
 		return nil

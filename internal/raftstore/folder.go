@@ -18,31 +18,34 @@ import (
 	"github.com/zk/zk/internal/busyfile"
 )
 
-// A name that a process sees need not be on the disk: an earlier process may
-// have been killed before it synced the directory. So a folder is synced when
-// it is opened, and nothing is removed until all needed files are found.
+// A file that is visible in a directory is not necessarily durable, because an
+// earlier process may have been killed before it synced the directory. This
+// package therefore syncs each directory when it opens it, and removes nothing
+// until it has found all the files that it needs.
 
-// fileSystem is where a member's directory is.
+// fileSystem abstracts the file system that holds a member's directory.
 type fileSystem interface {
 	folder(path string) folder
-	mkdir(path string) error                 // fine if a directory is there
-	ancestors(path string) ([]string, error) // the directories above, on its volume
-	bolt(path string) (Votes, error)         // creates the file if it is missing
-	probe(path string) error                 // a *LockedError if a program has this bolt file open
+	mkdir(path string) error                 // succeeds if the directory already exists
+	ancestors(path string) ([]string, error) // the directories above path on the same volume
+	bolt(path string) (Votes, error)         // opens a votes file, and creates it if it is missing
+	probe(path string) error                 // returns a *LockedError if the votes file is in use
 }
 
-// folder holds files.
+// folder is a flat collection of files, such as a directory on disk or a map in
+// memory.
 type folder interface {
 	list() ([]string, error)
 	create(name string) (writer, error)
 	open(name string) (r reader, size int64, err error)
 	edit(name string) (editor, error)
 	rename(from, to string) error
-	remove(name string) error // fine if it is not there
-	sync() error              // makes what was created, renamed and removed durable
+	remove(name string) error // succeeds if the file does not exist
+	sync() error              // makes earlier creations, renames and removals durable
 }
 
-// syncFile makes durable what an earlier process has written to a file.
+// syncFile syncs the named file, to make durable what an earlier process has
+// written to it.
 func syncFile(f folder, name string) error {
 	e, err := f.edit(name)
 	if err != nil {
@@ -51,11 +54,12 @@ func syncFile(f folder, name string) error {
 	return cmp.Or(e.Sync(), e.Close())
 }
 
-// maxSyncs is how many files or directories are synced at once.
+// maxSyncs is how many files or directories syncAll syncs concurrently.
 const maxSyncs = 32
 
-// syncAll runs syncs whose order does not matter at the same time, so that a slow
-// disk can serve them with one flush.
+// syncAll calls syncOne for all elements concurrently, up to maxSyncs at a
+// time, and returns the first error. Use it for syncs whose order does not
+// matter, so that a slow disk can serve several of them with one flush.
 func syncAll[T any](all []T, syncOne func(T) error) (err error) {
 	for some := range slices.Chunk(all, maxSyncs) {
 		var running []<-chan error
@@ -69,8 +73,12 @@ func syncAll[T any](all []T, syncOne func(T) error) (err error) {
 	return err
 }
 
-// adopt gives a complete temporary file its name. The release that wrote it may
-// have relied on that name without syncing it, and then it is the only copy.
+// adopt syncs the complete temporary file tmp, and durably renames it to name.
+//
+// A complete temporary file that is found after a crash is adopted and not
+// deleted, because it may be the only copy of its data. The release that wrote
+// it may have renamed it and relied on it without syncing the directory, in
+// which case a crash can undo the rename.
 func adopt(f folder, tmp, name string) error {
 	if err := syncFile(f, tmp); err != nil {
 		return err
@@ -81,7 +89,8 @@ func adopt(f folder, tmp, name string) error {
 	return f.sync()
 }
 
-// editor changes a file in place. Its length stays.
+// editor overwrites parts of an existing file, without changing the file's
+// length.
 type editor interface {
 	io.WriterAt
 	io.Closer
@@ -98,28 +107,32 @@ type reader interface {
 	io.Closer
 }
 
-// directory is a folder on disk.
+// directory implements folder with a directory on disk.
 type directory struct {
 	dir       string
 	inService atomic.Bool
 }
 
-// beginService lets a folder wait for file descriptors from now on. An error would
-// stop the member for good, whereas a stall ends. Until then a caller gets the error.
+// beginService makes the folder's calls wait from now on if the process has run
+// out of file descriptors. Once the member is running, an error would stop it
+// permanently, whereas waiting only stalls it until a descriptor is free.
+// Before beginService, the calls return the error to their caller.
 func beginService(f folder) {
 	if d, ok := f.(*directory); ok {
 		d.inService.Store(true)
 	}
 }
 
-// endService ends those waits, so that none outlives Close.
+// endService undoes beginService, so that no call is still waiting for a file
+// descriptor after the store has been closed.
 func endService(f folder) {
 	if d, ok := f.(*directory); ok && d != nil {
 		d.inService.Store(false)
 	}
 }
 
-// withDescriptor makes a call that needs a file descriptor.
+// withDescriptor runs call, which needs a file descriptor. Between beginService
+// and endService, it retries call for as long as no descriptor is available.
 func (d *directory) withDescriptor(call func() error) error {
 	return busyfile.AwaitDescriptor(d.inService.Load, call)
 }
@@ -171,7 +184,8 @@ func (d *directory) edit(name string) (editor, error) {
 	return &editedFile{f}, nil
 }
 
-// editedFile is a file whose length stays.
+// editedFile implements editor. The file's length never changes, so Sync needs
+// to flush only the data.
 type editedFile struct{ f *os.File }
 
 func (e *editedFile) WriteAt(p []byte, at int64) (int, error) { return e.f.WriteAt(p, at) }
@@ -195,8 +209,10 @@ func (d *directory) sync() error { return d.withDescriptor(func() error { return
 
 func (d *directory) free() (uint64, bool) { return freeIn(d.dir) }
 
-// withoutRetries returns f for a cleanup that is repeated later if it fails. That
-// must not hold up writes, and a backup may keep an old file open for minutes.
+// withoutRetries returns a view of f whose renames and removals fail
+// immediately if another program has the file open. It is for cleanups that
+// will be repeated later anyway. Such a cleanup must not delay writes by
+// waiting, and a backup program may keep an old file open for minutes.
 func withoutRetries(f folder) folder {
 	if d, ok := f.(*directory); ok {
 		return singleTry{d}
@@ -204,14 +220,16 @@ func withoutRetries(f folder) folder {
 	return f
 }
 
-// singleTry is a directory that does not wait to rename or remove a file in use.
+// singleTry is a directory that does not retry a rename or a removal if the
+// file is in use.
 type singleTry struct{ *directory }
 
 func (d singleTry) rename(from, to string) error { return os.Rename(d.path(from), d.path(to)) }
 
 func (d singleTry) remove(name string) error { return unlessMissing(os.Remove(d.path(name))) }
 
-// freeOf returns the free bytes of a folder's volume, if it is on one.
+// freeOf returns the free bytes on the volume that holds f. known is false if f
+// is not on a volume, or if the volume does not report its free space.
 func freeOf(f folder) (bytes int64, known bool) {
 	volume, ok := f.(interface{ free() (uint64, bool) })
 	if !ok {
@@ -221,7 +239,8 @@ func freeOf(f folder) (bytes int64, known bool) {
 	return int64(min(free, 1<<60)), known
 }
 
-// memory is a folder that ends with the process.
+// memory implements folder in memory, so its files are lost when the process
+// ends.
 type memory struct {
 	mu    sync.Mutex
 	files map[string][]byte
@@ -270,9 +289,10 @@ func (m *memory) remove(name string) error {
 
 func (m *memory) sync() error { return nil }
 
-// memoryWriter is a file that appears when it is closed.
+// memoryWriter writes a file of a memory folder. The file appears in the folder
+// only when the writer is closed.
 type memoryWriter struct {
-	parts  [][]byte // one growing slice would be copied again and again
+	parts  [][]byte // joined on Close, because a single growing slice would be copied repeatedly
 	memory *memory
 	name   string
 }

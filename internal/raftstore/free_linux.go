@@ -7,6 +7,7 @@ import (
 	"syscall"
 )
 
-// blockSize returns the unit of the block counts. Bsize is the best size of a
-// transfer, which is far larger on Docker Desktop's shared folders.
+// blockSize returns the size in bytes of the blocks that s counts. It prefers
+// Frsize, because Bsize is the optimal transfer size, which is far larger than
+// a block on Docker Desktop's shared folders.
 func blockSize(s *syscall.Statfs_t) uint64 { return uint64(max(cmp.Or(s.Frsize, s.Bsize), 0)) }

@@ -4,6 +4,6 @@
 
 package raftstore
 
-// freeIn returns how many bytes may still be written below a directory: that is
-// not known here.
+// freeIn reports that the free space of a directory's volume is unknown on this
+// operating system.
 func freeIn(string) (bytes uint64, ok bool) { return 0, false }

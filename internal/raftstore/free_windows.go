@@ -7,8 +7,8 @@ import (
 	"unsafe"
 )
 
-// freeIn returns how many bytes may still be written below a directory; false
-// if that is not known.
+// freeIn returns how many bytes can still be written to the volume that holds
+// dir. ok is false if that is unknown.
 func freeIn(dir string) (bytes uint64, ok bool) {
 	path, err := syscall.UTF16PtrFromString(dir)
 	if err != nil {

@@ -13,42 +13,55 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A round is the entries that the leader flushes and replicates together. It
-// costs the same messages and flushes however many entries it has.
+// This file implements group commit. A round is a group of entries that the
+// leader flushes and replicates together. A round takes the same number of
+// messages and flushes no matter how many entries it has, so fewer and larger
+// rounds are cheaper.
 //
-// On short links each member has one entry in flight, and a busy member sends the
-// next one as soon as that is applied. Left alone, busy members take turns, and each
-// pays for rounds of its own. So the leader holds new entries back until the busy members
-// of the last round have sent their next ones. From then on they share rounds.
+// On a low-latency network, each member has one entry in flight at a time, and
+// a busy member sends its next entry as soon as the previous one has been
+// applied. Without intervention, busy members would alternate, and each entry
+// would get a round of its own. The leader therefore holds back new entries
+// until the busy members of the last round have sent their next entries. From
+// then on, those members share their rounds.
 //
-// A lone write may also wait for a second one from another member: see wait.Pairing.
+// An entry with a single write may also be held back to wait for a second write
+// from another member (see wait.Pairing).
 //
-// Holding only delays an entry. What counts as committed does not depend on it.
+// Holding back an entry only delays it. It has no effect on the rules by which
+// entries count as committed.
 
 const (
-	// maxGather is how long the leader waits for the busy members once their round
-	// is applied, or twice as long as that round took if that is less.
+	// maxGather limits how long the leader waits for the next entries of the
+	// busy members after their last round has been applied. If twice the
+	// duration of that round is less, the leader waits only that long.
 	maxGather = 2 * time.Millisecond
 
-	// maxHold ends the wait if the round is not applied.
+	// maxHold limits how long after the start of a round the leader holds back
+	// new entries if that round has still not been applied.
 	maxHold = 50 * time.Millisecond
 
-	// fullRound is the size from which a round costs more by its bytes than by its
-	// messages. Then it is better to overlap rounds than to wait.
+	// fullRound is the payload size at which a round starts without waiting for
+	// more entries. From this size on, a round's bytes cost more than its
+	// messages, so overlapping rounds is faster than waiting to fill them.
 	fullRound = 32 << 10
 )
 
-// Origin is what Rounds knows of an entry.
+// Origin describes where a log entry came from, so that [Rounds] can decide
+// whether to wait for more entries.
 type Origin struct {
 	Member string
 	Busy   bool // the member will probably send another entry as soon as this one is applied
-	Lone   bool // the entry has a single write
+	Lone   bool // the entry contains a single write
 }
 
-// Rounds decides when the leader's next round begins. The zero value holds nothing
-// back. Its lock may be taken inside the store's.
+// Rounds implements group commit on the leader: it holds back new entries
+// briefly, and decides when they are flushed and replicated together as the
+// next round. The zero value holds nothing back.
 //
-// Invariant: while entries are held, the timer is set.
+// Rounds.mu may be acquired while Store.mu is held.
+//
+// Invariant: whenever entries are being held back, the timer is running.
 type Rounds struct {
 	mu      sync.Mutex // guards the fields below
 	origin  func(*raft.Log) Origin
@@ -56,25 +69,26 @@ type Rounds struct {
 	pairing wait.Pairing
 	timer   *time.Timer
 
-	// Of the last round.
+	// These fields describe the last round that has begun.
 	began    time.Time
-	end      uint64        // its last entry; 0 once that is applied
-	awaited  []string      // its busy members that have not sent another entry
-	deadline time.Time     // for them, or for a second write
-	alone    bool          // it was lone, is not applied, and no entry has come since
-	took     time.Duration // of the last round that was applied
+	end      uint64        // the index of its last entry, or 0 once that has been applied
+	awaited  []string      // its busy members that have not sent their next entry yet
+	deadline time.Time     // when to stop waiting for those members, or for a second write
+	alone    bool          // it has a lone write, is not applied yet, and no entry has arrived since
+	took     time.Duration // the duration of the last round that was applied
 
-	// Of the next round.
-	first, last uint64 // its entries; first is 0 if it has none
+	// These fields describe the next round, whose entries are being held back.
+	first, last uint64 // the range of its entries; first is 0 if it has none
 	bytes       int64
 	busy        []string
-	lone        bool          // it has a single write, which came after the last round was applied
-	pairs       bool          // its first write waits for a second one
-	begun       chan struct{} // closed when it begins; nil until it has to wait
+	lone        bool          // it has a single write, which arrived after the last round was applied
+	pairs       bool          // its first write is waiting for a second write
+	begun       chan struct{} // closed when the round begins; nil until the round has to wait
 }
 
-// Gather has the leader hold entries back by their origin. From then on the caller
-// must call Await before it replicates entries.
+// Gather enables group commit. The function origin tells where each entry came
+// from, which determines whether the entry is held back. After calling Gather,
+// the caller must call [Rounds.Await] before it replicates entries.
 func (r *Rounds) Gather(origin func(*raft.Log) Origin) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,8 +101,9 @@ func (r *Rounds) Gather(origin func(*raft.Log) Origin) {
 	r.timer.Stop()
 }
 
-// Await waits until the round of the entry at index has begun. It returns the
-// index after which entries are held, or the largest index if none is.
+// Await blocks until the entry at index is no longer held back, because its
+// round has begun. It returns the highest index that may now be flushed and
+// replicated. That is math.MaxUint64 if no entries are being held back.
 func (r *Rounds) Await(index uint64) uint64 {
 	for {
 		r.mu.Lock()
@@ -104,7 +119,8 @@ func (r *Rounds) Await(index uint64) uint64 {
 	}
 }
 
-// add puts the leader's newest entries into the next round.
+// add adds entries that the leader has just appended to the next round, and
+// begins that round if it is due.
 func (r *Rounds) add(logs []*raft.Log) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,7 +144,9 @@ func (r *Rounds) add(logs []*raft.Log) {
 	r.scheduleLocked()
 }
 
-// applied starts the wait for the busy members once their round is applied.
+// applied records that the log has been applied up to index. If that completes
+// the last round, the short wait for the next entries of that round's busy
+// members starts now.
 func (r *Rounds) applied(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +160,10 @@ func (r *Rounds) applied(index uint64) {
 	r.scheduleLocked()
 }
 
-// endAloneLocked notes how long a lone write has stayed alone.
+// endAloneLocked is called when another entry arrives, or when the last round
+// has been applied. If that round consisted of a lone write, it tells r.pairing
+// how long the write went without a successor. r.pairing uses this to decide
+// whether the next lone write should wait for a second one.
 func (r *Rounds) endAloneLocked() {
 	if r.alone {
 		r.alone = false
@@ -150,7 +171,8 @@ func (r *Rounds) endAloneLocked() {
 	}
 }
 
-// release begins the next round now if that has an entry up to index.
+// release begins the next round immediately if that round is holding back an
+// entry at or before index.
 func (r *Rounds) release(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

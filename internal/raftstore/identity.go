@@ -13,34 +13,42 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// keyIdentity is stored with the term and the vote. A member that loses those
-// loses its identity too, so its peers see an unknown data directory, and not a known
-// voter that has forgotten its votes (D18).
+// A member's identity is stored under keyIdentity in the same stable store as
+// its term and vote, so a member that loses its votes loses its identity too.
+// Its peers then see an unknown data directory, instead of trusting a known
+// voter that has forgotten how it voted (D18).
 var (
 	keyIdentity = []byte("Identity")
 	keyEnsemble = []byte("Ensemble")
 )
 
-// Identity says whose store this is.
+// Identity identifies the member that a store belongs to, the store itself, and
+// the member's current start.
 type Identity struct {
-	ID          string // of the member
-	Storage     string // random, made with the store
-	Incarnation uint64 // grows with each boot and never repeats
+	ID          string // the member's ID
+	Storage     string // a random ID that is generated when the store is created
+	Incarnation uint64 // increases with each start of the member, and never repeats
 }
 
-// nextIncarnation counts boots in the upper half and is random in the lower
-// half. A store restored from an old copy repeats the count, but still differs
-// from its earlier incarnation. The first release counted from 1.
+// nextIncarnation returns the incarnation for the start that follows last. The
+// upper 32 bits count the starts, and the lower 32 bits are random. A store
+// that is restored from an old copy repeats the count, but the random bits
+// still distinguish the new start from the earlier one with the same count.
+//
+// The first release used a plain counter that began at 1, so last may have
+// nothing in its upper bits.
 func nextIncarnation(last uint64) uint64 {
 	var random [4]byte
 	rand.Read(random[:])
 	return (last>>32+1)<<32 | uint64(binary.BigEndian.Uint32(random[:]))
 }
 
-// Boot reads the identity, or makes one in an empty store, and counts one more
-// start. It is called once, before raft begins. An empty id means the one that
-// is stored, or a generated one. Another one than is stored is an
-// *IdentityError, unless the member can be renamed.
+// Boot loads the member's identity, or creates one if the store is empty, and
+// stores it with a new incarnation. Call Boot once, before raft starts.
+//
+// If id is empty, the member keeps its stored ID, or gets a generated ID if the
+// store is new. If id differs from the stored ID, Boot returns an
+// *IdentityError, unless the member can be renamed (see Config.Rename).
 func (s *Store) Boot(id string) (Identity, error) {
 	ident, err := s.identity()
 	switch {
@@ -53,7 +61,9 @@ func (s *Store) Boot(id string) (Identity, error) {
 		}
 	case err != nil:
 		return Identity{}, err
-	case ident.Incarnation>>32 == math.MaxUint32: // the state would ignore the writes of a lower one
+	// The count must not wrap around, because the state machine ignores writes
+	// from a lower incarnation.
+	case ident.Incarnation>>32 == math.MaxUint32:
 		return Identity{}, &CorruptError{Reason: "the member has used up its 2^32 starts"}
 	case id != "" && id != ident.ID:
 		if err := s.rename(ident, id); err != nil {
@@ -69,10 +79,14 @@ func (s *Store) Boot(id string) (Identity, error) {
 	return ident, s.direct("", func() error { return s.stable.Set(keyIdentity, summed) })
 }
 
-// Renew gives a new storage id to a restarted store that has at most the first
-// log entry. Its member kept the promises that it made during bootstrap in
-// memory, and has forgotten them, so it must not pass for the same peer. Call
-// Renew after Boot, with Boot's result.
+// Renew gives the store a new storage ID if its member has restarted while the
+// ensemble was still bootstrapping, so that the store has at most the first log
+// entry. That entry is deleted. In all other cases, Renew returns ident
+// unchanged. Call Renew after [Store.Boot], with Boot's result.
+//
+// During bootstrap, a member makes promises to its peers that it keeps only in
+// memory. After a restart it has forgotten them, so the peers must not take it
+// for the same member as before.
 func (s *Store) Renew(ident Identity) (Identity, error) {
 	if ident.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
 		return ident, nil
@@ -95,12 +109,12 @@ func (s *Store) readEnsemble() (string, error) {
 	return string(b), err
 }
 
-// Ensemble returns the id of the ensemble that the log belongs to, or "" if
+// Ensemble returns the ID of the ensemble that the log belongs to, or "" if
 // that is unknown.
 func (s *Store) Ensemble() string { return s.currentStatus().ensemble }
 
-// SetEnsemble stores the id of the ensemble that the log belongs to. After a
-// fatal error it does not return.
+// SetEnsemble stores the ID of the ensemble that the log belongs to. On a fatal
+// error, it ends the calling goroutine instead of returning.
 func (s *Store) SetEnsemble(id string) error {
 	if id == s.Ensemble() {
 		return nil
@@ -108,7 +122,8 @@ func (s *Store) SetEnsemble(id string) error {
 	return s.exitOnError(s.set(keyEnsemble, []byte(id), func() { s.ensemble = id }))
 }
 
-// HasIdentity reports whether a member has started on a stable store.
+// HasIdentity reports whether votes contains a member's identity, which means
+// that a member has started on this stable store before.
 func HasIdentity(votes raft.StableStore) (bool, error) {
 	var val []byte
 	err := Protect(func() (err error) { val, err = votes.Get(keyIdentity); return err })
@@ -118,7 +133,9 @@ func HasIdentity(votes raft.StableStore) (bool, error) {
 	return len(val) > 0, nil
 }
 
-// StoredTerm returns the term in a stable store, or 0. The first term with a leader is 2.
+// StoredTerm returns the current raft term that is recorded in votes, or 0 if
+// there is none. Bootstrapping stores term 1, so 2 is the first term that can
+// have a leader.
 func StoredTerm(votes raft.StableStore) (uint64, error) {
 	s := &Store{stable: votes}
 	term, err := s.getUint64(keyTerm, s.direct)

@@ -11,19 +11,26 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// keySnapshot has the name and the file of the snapshot that the log follows. See KeepLog.
+// keySnapshot is the key in the stable store under which a member that uses
+// Store.KeepLog saves the snapshot that precedes its log. The value consists of
+// the snapshot's file name and the file's contents.
 var keySnapshot = []byte("Snapshot")
 
-// KeepLog is for a durable log without a durable store of snapshots. It returns one in
-// memory, to be passed to GuardSnapshots. The log is then never compacted. Only a
-// leader's snapshot can replace it, so that one is saved in the stable store.
+// KeepLog prepares the store for a member that has a durable log but no durable
+// snapshot store. It returns an in-memory snapshot store, which the caller must
+// pass to [Store.GuardSnapshots].
+//
+// Because the member's own snapshots do not survive a restart, its log is never
+// compacted. The log can only be replaced by a snapshot from the leader, and
+// such a snapshot is saved in the stable store.
 func (s *Store) KeepLog() (*Files, error) {
 	s.keepsLog = true
 	return s.savedSnapshot()
 }
 
-// CopySavedSnapshot is for a member that has run with KeepLog, and now has a store of
-// snapshots. If that is empty, it gets the one that the log follows.
+// CopySavedSnapshot migrates a member that used to run with [Store.KeepLog],
+// and that now has the snapshot store to. If to is empty, the snapshot that
+// precedes the log is copied into it from the stable store.
 func (s *Store) CopySavedSnapshot(to raft.SnapshotStore) error {
 	if has, err := to.List(); err != nil || len(has) > 0 {
 		return err
@@ -41,7 +48,7 @@ func (s *Store) CopySavedSnapshot(to raft.SnapshotStore) error {
 		return err
 	}
 	defer data.Close()
-	_, peers := raft.NewInmemTransport("x") // raft's stores encode addresses with it
+	_, peers := raft.NewInmemTransport("x") // raft's snapshot stores need a transport to encode addresses
 	sink, err := to.Create(m.Version, m.Index, m.Term, m.Configuration, m.ConfigurationIndex, peers)
 	if err != nil {
 		return err
@@ -52,7 +59,8 @@ func (s *Store) CopySavedSnapshot(to raft.SnapshotStore) error {
 	return sink.Close()
 }
 
-// savedSnapshot returns a store in memory, with the snapshot of saveReceived if there is one.
+// savedSnapshot returns an in-memory snapshot store. It contains the snapshot
+// that saveReceived has saved in the stable store, if there is one.
 func (s *Store) savedSnapshot() (*Files, error) {
 	files := map[string][]byte{}
 	switch b, err := s.get(keySnapshot, s.direct); {
@@ -66,7 +74,10 @@ func (s *Store) savedSnapshot() (*Files, error) {
 	return openFiles(&memory{files: files}, s.logger)
 }
 
-// saveReceived makes a snapshot in memory durable, unless the log or a newer one has it all.
+// saveReceived makes the in-memory snapshot with the given ID durable by saving
+// it in the stable store. If the log or a newer snapshot already covers
+// everything up to end, the snapshot's last entry, saveReceived only waits
+// until the log is flushed that far.
 func (s *Store) saveReceived(id string, end position) error {
 	if s.has(end) || end.index <= s.Covered() {
 		return s.Flushed(end.index)

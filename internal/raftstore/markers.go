@@ -16,14 +16,17 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A marker is a list of strings that a member keeps outside its log. It is a value in
-// Config.Stable, or a file in Config.Dir, because earlier releases refuse a file of
-// votes with a new key.
+// A marker is a named list of strings that a member stores outside its log, so
+// that it survives a restart. If Config.Dir is set, each marker is a file in
+// that directory, because earlier releases reject a votes file that has an
+// unknown key. Otherwise the marker is a value in Config.Stable.
 
-// Marker returns what SetMarker has stored under a name, or nil.
+// Marker returns the values that [Store.SetMarker] has stored under name, or
+// nil if there is no such marker.
 func (s *Store) Marker(name string) ([]string, error) {
 	if s.dir != nil {
-		// With stores of the user's, the member may have run without a directory before.
+		// A member with custom stores may have run without a directory before.
+		// If its marker file is missing, fall back to the stable store.
 		if _, err := os.Stat(s.dir.path(name)); !s.marksEntries || !errors.Is(err, fs.ErrNotExist) {
 			return ReadMarker(s.dir.dir, name)
 		}
@@ -31,7 +34,8 @@ func (s *Store) Marker(name string) ([]string, error) {
 	return decodeMarker(s.get([]byte(name), s.direct))
 }
 
-// ReadMarker is Marker for a directory whose member has not started.
+// ReadMarker is like [Store.Marker], but reads the marker's file from dir
+// directly, for use before the member has opened its store.
 func ReadMarker(dir, name string) ([]string, error) {
 	b, err := busyfile.ReadFile(filepath.Join(dir, name))
 	if err == nil {
@@ -54,7 +58,8 @@ func decodeMarker(b []byte, err error) (values []string, _ error) {
 	return values, nil
 }
 
-// SetMarker replaces a marker durably. Calls for one name must not overlap.
+// SetMarker durably replaces the values of the named marker. It must not be
+// called concurrently for the same name.
 func (s *Store) SetMarker(name string, values []string) error {
 	if s.dir == nil {
 		return s.set([]byte(name), encodeMarker(values), func() {})
@@ -67,8 +72,11 @@ func (s *Store) SetMarker(name string, values []string) error {
 	return adopt(d, tmp, name)
 }
 
-// OverwriteMarker is SetMarker for a marker that may be lost. It writes one block in place,
-// where a new file costs many. A crash may damage the marker, and Marker then fails.
+// OverwriteMarker is a cheaper form of [Store.SetMarker], for a marker that the
+// member can afford to lose. It overwrites the marker's file in place, which
+// writes one disk block, whereas creating a new file writes many. A crash
+// during the write may damage the marker, and [Store.Marker] then returns an
+// error.
 func (s *Store) OverwriteMarker(name string, values []string) error {
 	if s.dir == nil {
 		return s.SetMarker(name, values)
@@ -96,7 +104,8 @@ func encodeMarker(values []string) (b []byte) {
 
 const listedName = "listed"
 
-// Listed returns the ids that SetListed has stored, or nil.
+// Listed returns the member IDs that [Store.SetListed] has stored, or nil if
+// there are none.
 func (s *Store) Listed() ([]string, error) {
 	ids, err := s.Marker(listedName)
 	if err != nil {
@@ -105,19 +114,24 @@ func (s *Store) Listed() ([]string, error) {
 	return ids, nil
 }
 
-// SetListed stores the ids that have been on this member's list of peers.
+// SetListed stores the IDs of the members that are, or have been, in this
+// member's list of peers.
 func (s *Store) SetListed(ids []string) error { return s.SetMarker(listedName, ids) }
 
 const entriesMarker = "custom-log"
 
-// HadEntries reports whether the user's log of the member in dir cannot be empty. The log
-// does not show that by itself, because a leader's snapshot empties it.
+// HadEntries reports whether a marker in dir says that the member's custom log
+// store must contain entries. It lets the caller detect that the custom log has
+// been lost. An empty log alone does not prove that, because installing a
+// snapshot from the leader also empties the log.
 func HadEntries(dir string) (bool, error) {
 	values, err := ReadMarker(dir, entriesMarker)
 	return slices.Contains(values, "true"), err
 }
 
-// markEntries follows each append, and precedes the deletion of all entries.
+// markEntries updates the marker that HadEntries reads. It is called with true
+// after each append, and with false before all entries are deleted, so the
+// marker never claims entries that the log does not have.
 func (s *Store) markEntries(has bool) error {
 	if !s.marksEntries || has && s.marked {
 		return nil

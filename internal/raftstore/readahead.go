@@ -4,28 +4,37 @@ package raftstore
 
 import "github.com/hashicorp/raft"
 
-// Raft reads the log one entry at a time: twice at a start, and for each member
-// that catches up. A call of the disk for each costs more than applying it.
+// This file implements read-ahead for the log. Raft reads the log one entry at
+// a time, twice when the member starts and again for each member that catches
+// up. Reading each entry from disk separately would cost more than applying it.
 
-// maxRunEntries and maxRunBytes bound what is read from the log at once.
+// maxRunEntries and maxRunBytes limit how much of the log is fetched by a
+// single read.
 const (
 	maxRunEntries = 256
 	maxRunBytes   = 256 << 10
 )
 
-// storedRun is consecutive entries as the log has them. They are not verified.
+// storedRun holds consecutive entries that were read from the underlying log
+// together. Their checksums have not been verified yet.
 type storedRun struct {
 	first   uint64
 	logs    []raft.Log
-	deletes int // the store's count of deletions at the read; a later deletion outdates logs
+	deletes int // Store.deletes at the time of the read; logs is stale once that changes
 }
 
-// readStored returns an entry of the underlying log, which it calls through via.
-// It reads further ahead for as long as entries are asked for in order. So
-// readers that disturb each other waste no more than they use.
+// readStored returns the entry at index from the underlying log, without
+// verifying it. All calls to the log go through the function via.
 //
-// last and deletes are the store's, from one moment. Beyond last the log may
-// still have entries whose deletion is already counted.
+// While entries are requested in order, readStored doubles how many it reads
+// ahead, and any other access resets that number to one. Concurrent readers
+// that keep replacing each other's read-ahead therefore waste no more entries
+// than they use.
+//
+// last and deletes are the store's last index and deletion count, which the
+// caller must have read together. readStored does not read beyond last, because
+// the underlying log may still have entries there whose deletion has already
+// been counted.
 func (s *Store) readStored(index, last uint64, deletes int, via func(func() error) error) (*raft.Log, error) {
 	count := uint64(1)
 	if r := s.ahead.Load(); r != nil && r.deletes == deletes && index >= r.first {

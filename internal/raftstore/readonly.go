@@ -16,12 +16,15 @@ import (
 	"github.com/zk/zk/internal/busyfile"
 )
 
-// These functions read a member's directory without writing to it, even while
-// the member runs. Votes and log are copied into memory, and snapshots never
-// change. A copy made during a write can look damaged, and succeeds a moment
-// later.
+// The functions in this file read a member's directory without modifying it,
+// and work even while the member is running. They copy the votes and the log
+// into memory. Snapshot files are read in place, because they never change. A
+// copy that is made while the member is writing can appear to be damaged, but
+// succeeds if it is repeated a moment later.
 
-// CopyBolt reads a file of votes. log is nil if the log is in segments.
+// CopyBolt reads the votes file with the given name in dir into memory. It also
+// returns the log if that is stored inside the file. If the log is kept in
+// segment files, log is nil.
 func CopyBolt(dir, name string) (votes, log *raft.InmemStore, err error) {
 	return copyBolt(&directory{dir: dir}, name)
 }
@@ -38,11 +41,12 @@ func copyBolt(d folder, name string) (votes, log *raft.InmemStore, err error) {
 	return votes, log, nil
 }
 
-// IsSegment reports whether a file has the name of a segment of a log.
+// IsSegment reports whether the last element of path is the name of a log
+// segment file.
 func IsSegment(path string) bool { return segmentNumber(filepath.Base(path)) > 0 }
 
-// CopySegments opens a copy, in memory, of the log in a directory, or of a
-// single segment.
+// CopySegments copies a log into memory and opens the copy. path is either the
+// log's directory or a single segment file.
 func CopySegments(path string) (*Segments, error) {
 	d, only := &directory{dir: path}, ""
 	if info, err := os.Stat(path); err != nil {
@@ -64,7 +68,9 @@ func CopySegments(path string) (*Segments, error) {
 			return nil, err
 		}
 		if only != "" && len(b) >= headSize && isHead(b, b[:keySize], nil) {
-			putHead(b, b[:keySize], binary.BigEndian.Uint32(b[keySize:])&^sealFollowed, nil) // read only this segment
+			// Clear sealFollowed in the copy, so that the next segment is not
+			// reported as missing.
+			putHead(b, b[:keySize], binary.BigEndian.Uint32(b[keySize:])&^sealFollowed, nil)
 		}
 		c.files[name] = b
 	}
@@ -74,8 +80,8 @@ func CopySegments(path string) (*Segments, error) {
 	return openSegments(c, segmentSize, false)
 }
 
-// ReadFiles opens the snapshots in a directory, only for reading. The directory
-// may be missing.
+// ReadFiles opens the snapshots in dir for reading only. A missing directory is
+// treated as an empty store.
 func ReadFiles(dir string) (*Files, error) {
 	d := &directory{dir: dir}
 	_, err := d.list()
@@ -85,12 +91,13 @@ func ReadFiles(dir string) (*Files, error) {
 	return &Files{folder: d}, err
 }
 
-// ErrNoSnapshot is ReadFile's error for a file that does not end like a
-// snapshot.
+// ErrNoSnapshot is returned by [ReadFile] for a file that does not end with the
+// trailer of a snapshot.
 var ErrNoSnapshot = errors.New("no snapshot")
 
-// ReadFile checks a file with a snapshot, whatever its name is, and opens what
-// the state machine has written.
+// ReadFile verifies the snapshot file at path, which may have any name. It
+// returns the snapshot's metadata, and a reader for the data that the state
+// machine wrote.
 func ReadFile(path string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	r, size, err := (&directory{}).open(path)
 	if err != nil {
@@ -110,8 +117,9 @@ func ReadFile(path string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}{bufio.NewReader(io.NewSectionReader(r, 0, m.Size)), r}, nil
 }
 
-// CopyVotes returns a stable store for a log that was copied without its votes.
-// It has the highest term, so that every entry passes the check.
+// CopyVotes returns a substitute stable store for opening a log that was copied
+// without its votes file. The store has the highest possible term, so that
+// [Open] does not reject any entry for being newer than the current term.
 func CopyVotes() raft.StableStore {
 	s := raft.NewInmemStore()
 	s.Set(keyTerm, checksumValue(keyTerm, []byte{0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}))

@@ -9,15 +9,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// IsGenerated reports whether an id has the form of randomName.
+// IsGenerated reports whether id looks like a member ID that [Store.Boot] has
+// generated.
 func IsGenerated(id string) bool {
 	return len(id) == len(randomName()) && strings.Trim(id, "abcdefghijklmnopqrstuvwxyz234567") == ""
 }
 
-// rename gives a member with a generated id the one that it is asked for, if it
-// is alone in its ensemble. So a member that has begun without a name can grow
-// into a list of names. Its own disk is a quorum, so it appends the configuration
-// itself. Boot stores the id afterwards, and repeats that after a crash.
+// rename changes a member's generated ID to id, provided that the member is the
+// only one in its ensemble. This lets an ensemble that began as a single member
+// without a configured ID grow into one with a list of named peers.
+//
+// A sole member's disk is a quorum by itself, so rename appends the new raft
+// configuration directly to the log. Boot stores the new ID afterwards. If the
+// process crashes in between, the next call finds the configuration already
+// there, and Boot only stores the ID.
 func (s *Store) rename(ident Identity, id string) error {
 	refusal := &IdentityError{Have: ident.ID, Want: id}
 	if !s.renames || !IsGenerated(ident.ID) {
@@ -39,7 +44,9 @@ func (s *Store) rename(ident Identity, id string) error {
 	}})
 }
 
-// newestServers returns the configuration that raft would start with.
+// newestServers returns the servers of the configuration that raft would start
+// with. That is the newest configuration in the log, or else the configuration
+// of the newest snapshot.
 func (s *Store) newestServers() (servers []raft.Server, err error) {
 	err = s.Guard(func() error { // raft panics if it cannot decode a configuration
 		for first, i := s.bounds(); i >= max(first, 1); i-- {

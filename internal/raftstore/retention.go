@@ -4,23 +4,24 @@ package raftstore
 
 import "github.com/hashicorp/raft"
 
-// Retention helps a member to decide how much log to keep.
+// Retention groups the operations with which a member decides how much of its
+// log to keep, both in the store and in the cache.
 type Retention struct{ Store *Store }
 
 const (
-	// entryMemory is about what an entry takes besides its payload, in a log in
-	// memory and in the cache.
+	// entryMemory is roughly how many bytes an entry needs in addition to its
+	// payload, when it is held both in an in-memory log and in the cache.
 	entryMemory = 256
 
 	growthStep = 1 << 20
 )
 
-// Grown returns a channel that has a value after the log has grown by another
-// MiB. It is for one receiver.
+// Grown returns a channel that is signaled each time the log has grown by
+// another MiB. Only one goroutine may receive from it.
 func (r Retention) Grown() <-chan struct{} { return r.Store.grown }
 
-// Tail returns the lowest index, but none below from, from which on the log
-// takes at most so many bytes of memory.
+// Tail returns the first index of the longest suffix of the log that takes at
+// most the given number of bytes in memory. The result is never less than from.
 func (r Retention) Tail(from uint64, bytes int64) uint64 {
 	s := r.Store
 	s.mu.RLock()
@@ -34,8 +35,9 @@ func (r Retention) Tail(from uint64, bytes int64) uint64 {
 	return from
 }
 
-// Uncache drops the entries up to index from the cache. The newest MiB stays, for
-// members that a new leader finds a little behind.
+// Uncache evicts the entries up to index from the cache. It keeps about the
+// newest MiB in any case, so that if this member becomes the leader, it can
+// serve followers that are slightly behind from memory.
 func (r Retention) Uncache(index uint64) {
 	s := r.Store
 	s.mu.Lock()
@@ -46,7 +48,8 @@ func (r Retention) Uncache(index uint64) {
 }
 
 // Replicated returns the index up to which all other members have acknowledged
-// the log. On a member that does not lead, it returns the last index.
+// the log. On a member that is not the leader, it returns the last index of the
+// log.
 func (r Retention) Replicated() uint64 {
 	s := r.Store
 	s.mu.RLock()

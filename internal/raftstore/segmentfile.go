@@ -12,53 +12,66 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A segment is a file that is written whole before it is used, and whose length
-// never changes:
+// The log is stored in segment files. Each file is written at its full length
+// before it is used, and that length never changes. A segment has this layout:
 //
-//	seal    a head without a body, written anew after each flush
-//	groups  one for each flush: a head and a body; the first one is the opening
-//	rest    zeros, or what an earlier segment with another key has left in the file
+//	seal    a head without a body, which is rewritten after each flush
+//	groups  one per flush, each a head and a body; the first is the opening
+//	rest    zeros, or leftovers from an earlier segment that used this file
 //
-// A head is the segment's key, which is 8 random bytes, a number, and the
-// CRC-32C of both and the body. A group's number is the length of its body.
-// Behind the last group stands a head with the number 0, written once that
-// group was flushed. The seal's number says where the flushed groups end.
+// A head consists of the segment's key, a number, and a CRC-32C of the key, the
+// number and the body. The key is 8 random bytes, and is different for each
+// segment, so leftovers are never valid. In a group's head, the number is the
+// length of the body. In the seal, it is the offset at which the flushed groups
+// end. The opening records the segment's number and length. Once a group has
+// been flushed, an end mark, which is a head with the number 0, is written
+// after it.
 //
-// So anything valid behind a group, another group or the head with the number
-// 0, proves that the group was flushed. So does the seal, which is in another
-// block than the log's end and outlives its loss. A damaged group without proof
-// was being written during a crash. It was never acknowledged, so it is dropped.
-// User data cannot pass for a proof, because users do not know the key.
+// When the log is opened, a damaged group may be either corruption or a write
+// that a crash interrupted. It is corruption if something proves that the group
+// was flushed. Any valid group or end mark after the group is such a proof. So
+// is the seal, which is in a different disk block than the end of the log, and
+// therefore survives the loss of that block. User data cannot be mistaken for a
+// proof, because users do not know the key.
 //
-// Proofs are not synced, and reach the disk with the next flush. So after a
-// power loss the last group may have none. A seal may also lag far behind:
-// earlier releases wrote it only when they closed the segment.
+// A damaged group for which there is no proof that it was flushed is taken to
+// be a write that a crash interrupted. Such a write was never acknowledged, so
+// the group is dropped.
+//
+// The end mark and the seal are not synced when they are written, and reach the
+// disk with the next flush. After a power loss, the last group may therefore
+// have no proof that it was flushed. A seal may also be far out of date,
+// because earlier releases wrote it only when they closed the segment.
 const (
 	segmentSuffix = ".segment"
 
 	keySize  = 8
 	headSize = keySize + 4 + 4
 
-	// sealFollowed is set in the seal of a segment that another one follows.
+	// sealFollowed is a flag in the number of a segment's seal. It says that
+	// the log continues in the next segment, so that the loss of that segment
+	// can be detected.
 	sealFollowed = 1 << 31
 
-	// What the format can hold.
-	maxGroupSize = 1 << 30 // an offset must fit below sealFollowed
+	// These are the limits of the file format.
+	maxGroupSize = 1 << 30 // offsets must be less than the sealFollowed bit
 	maxSegment   = math.MaxInt64
 	maxIndex     = math.MaxInt64
 )
 
-// A body begins with its type. A later version uses other numbers, for openings
-// too.
+// The first byte of a group's body is its type, which says what the rest of the
+// body contains. A future version of the format must use different type
+// numbers, for openings too, so that this release recognizes the log as newer.
 const (
-	bodyOpening  = 1 // the number and the length of the segment
-	bodyEntries  = 2 // entries up to its end
-	bodyDeletion = 3 // the first and the last index of a range that is deleted; 0 and maxIndex for all
+	bodyOpening  = 1 // the segment's number and its length
+	bodyEntries  = 2 // log entries, up to the end of the body
+	bodyDeletion = 3 // the first and last index of a deleted range; 0 and maxIndex mean the whole log
 )
 
 func segmentName(n uint64) string { return strconv.FormatUint(n, 10) + segmentSuffix }
 
-// segmentNumber returns the number in a segment's name, 0 if it is none.
+// segmentNumber returns the number in the name of a segment file, or 0 if name
+// is not the name of a segment.
 func segmentNumber(name string) uint64 {
 	n, err := strconv.ParseUint(strings.TrimSuffix(name, segmentSuffix), 10, 63)
 	if err != nil || segmentName(n) != name {
@@ -67,28 +80,31 @@ func segmentNumber(name string) uint64 {
 	return n
 }
 
-// putHead writes the head of a body, which may be missing.
+// putHead writes a head with the given key and number to the beginning of b.
+// Its checksum also covers body, which is nil for a seal or an end mark.
 func putHead(b, key []byte, number uint32, body []byte) {
 	copy(b, key)
 	binary.BigEndian.PutUint32(b[keySize:], number)
 	binary.BigEndian.PutUint32(b[keySize+4:], checksum(checksum(0, b[:keySize+4]), body))
 }
 
-// appendGroup appends a body with its head, or only a head.
+// appendGroup appends a head and body to b. If body is empty, it appends only a
+// head with the number 0.
 func appendGroup(b, key, body []byte) []byte {
 	var head [headSize]byte
 	putHead(head[:], key, uint32(len(body)), body)
 	return append(append(b, head[:]...), body...)
 }
 
-// isHead reports whether b begins with the head of body.
+// isHead reports whether b begins with a valid head for the given key and body.
 func isHead(b, key, body []byte) bool {
 	var want [headSize]byte
 	putHead(want[:], key, binary.BigEndian.Uint32(b[keySize:]), body)
 	return string(b[:headSize]) == string(want[:])
 }
 
-// groupBody returns the body of the group that b begins with, nil if there is none.
+// groupBody returns the body of the group at the beginning of b, or nil if b
+// does not begin with a valid group.
 func groupBody(b, key []byte) []byte {
 	if len(b) < headSize {
 		return nil

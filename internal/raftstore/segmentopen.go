@@ -13,8 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// OpenSegments opens the log in a directory, and reports damage as a
-// *CorruptError. If votes has no identity yet, a missing log is created.
+// OpenSegments opens the log in dir, and reports damage as a *CorruptError. If
+// there is no log, OpenSegments creates one only if votes contains no identity
+// yet. Otherwise a member has run here before, so the missing log is reported
+// as damage.
 func OpenSegments(dir string, votes raft.StableStore) (*Segments, error) {
 	f, err := makeDir(osFiles{}, dir)
 	if err != nil {
@@ -54,7 +56,7 @@ func openSegments(f folder, size int, fresh bool) (*Segments, error) {
 		}
 		if err = cmp.Or(findErr, err); err == nil {
 			for _, name := range temporary {
-				f.remove(name) // if this fails, create removes one that is in its way
+				f.remove(name) // if this fails, Segments.create removes the file when it needs the name
 			}
 			err = g.reap()
 		}
@@ -65,8 +67,8 @@ func openSegments(f folder, size int, fresh bool) (*Segments, error) {
 	}
 }
 
-// listSegments returns the numbers of the segments, in order, and the names of
-// the temporary files.
+// listSegments returns the numbers of the segments in f in ascending order, and
+// the names of the temporary files in f.
 func listSegments(f folder) (numbers []uint64, temporary []string, err error) {
 	names, err := f.list()
 	for _, name := range names {
@@ -80,10 +82,16 @@ func listSegments(f folder) (numbers []uint64, temporary []string, err error) {
 	return numbers, temporary, err
 }
 
-// load replays the segments behind the last gap in their numbers. Those before it
-// are left from a compaction if the log proves that it does not need them, and
-// otherwise one is missing. lacks is a segment that is not there and may have
-// entries, or 0.
+// load rebuilds the in-memory index by replaying the segments with the given
+// numbers, which are in ascending order.
+//
+// If the numbers have a gap, load replays only the segments after the last gap.
+// The earlier segments are harmless leftovers of a compaction if a deletion in
+// the replayed segments proves that the log no longer needs them. Without that
+// proof, load reports a missing segment.
+//
+// The result lacks is the number of a missing segment that may contain entries,
+// or 0. The caller looks for that segment among the temporary files.
 func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 	if len(numbers) == 0 {
 		return 1, missingSegment(1)
@@ -109,14 +117,19 @@ func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 		return 0, nil
 	case i > 0:
 		return before, missingSegment(before)
-	default: // earlier releases did not keep the proof; GuardSnapshots checks where the log begins
+	// Nothing proves that older segments are obsolete, but earlier releases did
+	// not keep such a proof, so this is not an error. Store.GuardSnapshots
+	// checks later that the log begins early enough.
+	default:
 		return before, nil
 	}
 }
 
 func missingSegment(n uint64) error { return corruptFile("%s is missing", segmentName(n)) }
 
-// findSegment returns the temporary file that has the most of segment n, or "".
+// findSegment searches the given temporary files for copies of segment n. It
+// returns the name of the copy with the most valid data, or "" if there is
+// none.
 func findSegment(f folder, n uint64, temporary []string) (found string, err error) {
 	if n == 0 {
 		return "", nil
@@ -141,7 +154,9 @@ func findSegment(f folder, n uint64, temporary []string) (found string, err erro
 	return found, nil
 }
 
-// readSegment returns a file, padded to two heads if it is shorter.
+// readSegment returns the contents of the named file. A file that is shorter
+// than two heads is padded with zeros to that length, so that callers need no
+// bounds checks.
 func readSegment(f folder, name string) ([]byte, error) {
 	r, size, err := f.open(name)
 	if err != nil {
@@ -154,8 +169,10 @@ func readSegment(f folder, name string) ([]byte, error) {
 	return b, cmp.Or(err, r.Close())
 }
 
-// openNext seals the newest segment, replays the next one, and makes that the
-// newest. The caller must sync the seal.
+// openNext advances to the next segment while the log is being loaded. It marks
+// the current segment's seal with sealFollowed and closes that segment. It then
+// replays the next segment, which becomes the newest. The caller must sync the
+// segment that was closed.
 func (g *Segments) openNext() error {
 	if g.file != nil {
 		err := cmp.Or(g.putSeal(sealFollowed), g.file.Close())
@@ -190,7 +207,10 @@ func (g *Segments) openNext() error {
 		return err
 	}
 	if last > headSize && !isHead(b[end:], g.key[:], nil) {
-		g.end = last // a process that was killed may have written the last group and not flushed it
+		// The last group has no end mark, so the previous process may have been
+		// killed after writing the group but before flushing it. Write and
+		// flush it again.
+		g.end = last
 		return g.flush(b[last:end])
 	}
 	return g.putSeal(0)

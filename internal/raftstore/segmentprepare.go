@@ -10,37 +10,43 @@ import (
 	"sync"
 )
 
-// A segment is prepared ahead of use, so that an append changes no file
-// metadata. Filling a new file with zeros writes the log a second time, though.
-// So compaction keeps the files of old segments as spares, and the next segments
-// take them over. A new key makes their old groups invalid.
+// Each segment file is written at its full length before it is used, so that an
+// append does not change any file metadata. However, filling every new file
+// with zeros would double the amount of data that the log writes. Compaction
+// therefore keeps the files of obsolete segments as spares, and new segments
+// reuse those files. A reused file gets a new key, which invalidates the old
+// groups in it.
 
 const (
-	// On a volume that is short of space a segment takes this part of what is
-	// free, but not less than minSegment. So the log can use the last bytes, and
-	// does not take those of a snapshot all at once. All spares together take no
-	// more than this part either.
+	// On a volume that is short of space, a new segment takes only
+	// 1/segmentShare of the free bytes, but at least minSegment bytes. This
+	// lets the log use the last bytes of the volume, and keeps a single segment
+	// from taking the space that a snapshot needs. The spare files together are
+	// limited to the same share of the free bytes.
 	segmentShare = 32
 	minSegment   = 16 << 10
 
-	// maxSpares is about twice what the log of a small tree fills between two
-	// snapshots.
+	// maxSpares limits the number of spare files. It is about twice the number
+	// of segments that the log of a small tree fills between two snapshots.
 	maxSpares = 32
 )
 
-// zeros fills new segments. Writing them in one piece would have Linux cache
-// them in huge pages, which makes every later append slower.
+// zeros is the buffer with which new segment files are filled, piece by piece.
+// If a file were filled with a single write, Linux would cache it in huge
+// pages, which makes every later append slower.
 var zeros [64 << 10]byte
 
-// blankSegment is a segment that has only its opening.
+// blankSegment describes a newly prepared segment, which contains no group
+// other than its opening.
 type blankSegment struct {
 	key  [keySize]byte
 	end  int // the offset at which the opening ends
 	size int
 }
 
-// newBlankSegment returns segment n with a new key, and the first bytes of its
-// file.
+// newBlankSegment generates a key for segment n. It returns a description of
+// the segment, and the bytes with which the segment's file must begin, which
+// are the seal and the opening.
 func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 	s := blankSegment{size: size}
 	rand.Read(s.key[:])
@@ -49,8 +55,9 @@ func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 	return s, b
 }
 
-// prepare starts to create the segment after the newest, with at least room
-// bytes for groups. It returns a function that waits for it, to be called once.
+// prepare starts to create the next segment in the background, with at least
+// room bytes for groups. It returns a function that waits for the result, and
+// that must be called only once.
 func (g *Segments) prepare(room int) func() (blankSegment, error) {
 	n, spare := g.newest+1, g.spares.take()
 	var s blankSegment
@@ -78,11 +85,14 @@ func (g *Segments) prepare(room int) func() (blankSegment, error) {
 	}
 }
 
-// overwrite makes head the durable beginning of a spare. It reports false if the
-// spare is not size bytes long, or cannot be written.
+// overwrite turns a spare file into a new segment by writing head to its
+// beginning and syncing it. It returns false if the file is not exactly size
+// bytes long, or cannot be written.
 func (g *Segments) overwrite(spare string, head []byte, size int) bool {
 	r, length, err := g.folder.open(spare)
-	// Without the sync, a crash could give the file its old name back.
+	// Sync the directory before changing the file. Otherwise a crash could undo
+	// the rename that made it a spare, and the overwritten file would reappear
+	// as the old segment.
 	if err != nil || r.Close() != nil || length != int64(size) || g.folder.sync() != nil {
 		return false
 	}
@@ -94,7 +104,8 @@ func (g *Segments) overwrite(spare string, head []byte, size int) bool {
 	return cmp.Or(err, f.Sync(), f.Close()) == nil
 }
 
-// create writes segment n as a new file: head, and zeros up to size.
+// create writes segment n as a new file, which consists of head followed by
+// zeros up to size bytes.
 func (g *Segments) create(n uint64, head []byte, size int) error {
 	tmp := segmentName(n) + tmpSuffix
 	if err := g.folder.remove(tmp); err != nil {
@@ -113,19 +124,22 @@ func (g *Segments) create(n uint64, head []byte, size int) error {
 	return g.publish(tmp, n, cmp.Or(err, w.Sync(), w.Close()))
 }
 
-// publish makes a file segment n, unless writing it has ended with err.
+// publish durably renames the file tmp to the name of segment n. err is the
+// result of writing tmp. If it is not nil, or if the rename fails, publish
+// removes tmp and returns the error.
 func (g *Segments) publish(tmp string, n uint64, err error) error {
 	if err == nil {
 		err = g.folder.rename(tmp, segmentName(n))
 	}
 	if err != nil {
-		g.folder.remove(tmp) // it may hold the last free bytes of the volume
+		g.folder.remove(tmp) // the file may be occupying the last free bytes of the volume
 		return err
 	}
 	return g.folder.sync()
 }
 
-// spareLimit returns how many spares the volume has room for.
+// spareLimit returns how many spare files may be kept, given the free space on
+// the volume.
 func (g *Segments) spareLimit() int {
 	free, known := freeOf(g.folder)
 	if !known {
@@ -134,8 +148,10 @@ func (g *Segments) spareLimit() int {
 	return int(min(maxSpares, free/segmentShare/int64(g.size)))
 }
 
-// retire takes segment n out of the log, and keeps its file if there are fewer
-// than limit spares. It reports false if the segment is still there.
+// retire removes the obsolete segment n from the log. If there are fewer than
+// limit spare files, it keeps the segment's file as a spare, and otherwise it
+// deletes the file. It returns false if the file could be neither renamed nor
+// deleted.
 func (g *Segments) retire(n uint64, limit int) bool {
 	f, name := withoutRetries(g.folder), segmentName(n)
 	if g.spares.len() < limit && f.rename(name, name+tmpSuffix) == nil {
@@ -145,8 +161,9 @@ func (g *Segments) retire(n uint64, limit int) bool {
 	return f.remove(name) == nil
 }
 
-// MakeRoom removes the spares if the volume has fewer free bytes than need. It may
-// run concurrently with any other call.
+// MakeRoom deletes the spare files, which the log keeps for reuse as future
+// segments, if the volume has fewer than need bytes free. It may be called
+// concurrently with any other method.
 func (g *Segments) MakeRoom(need int64) {
 	if g.spares.len() == 0 {
 		return
@@ -156,9 +173,10 @@ func (g *Segments) MakeRoom(need int64) {
 	}
 }
 
-// spares holds the names of the spare files.
+// spares holds the names of the files of obsolete segments that are kept for
+// reuse.
 type spares struct {
-	mu    sync.Mutex // never held across a call of the disk
+	mu    sync.Mutex // never held during disk I/O
 	names []string
 }
 
@@ -174,7 +192,8 @@ func (s *spares) add(name string) {
 	s.names = append(s.names, name)
 }
 
-// take returns a spare that is the caller's from now on, or "".
+// take removes a spare file from the list and returns its name, or returns ""
+// if there is none. The caller then owns the file.
 func (s *spares) take() (name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -184,7 +203,8 @@ func (s *spares) take() (name string) {
 	return name
 }
 
-// drop removes all but keep spares. The next Open removes one that stays.
+// drop deletes spare files until at most keep are left. If a file cannot be
+// deleted, it is removed the next time that the log is opened.
 func (s *spares) drop(f folder, keep int) {
 	s.mu.Lock()
 	keep = min(keep, len(s.names))

@@ -13,50 +13,55 @@ import (
 )
 
 const (
-	// segmentSize is the preallocated size of a segment. The next one is
-	// created when the current one is half full, so that appends do not wait
-	// for it.
+	// segmentSize is the preallocated size of a segment. The next segment is
+	// created when the current one is half full, so that appends do not have to
+	// wait for it.
 	segmentSize = 4 << 20
 
-	// maxEmptyTime is how long one compaction may empty segments. That takes flushes,
-	// and a call that runs for too long ends the member.
+	// maxEmptyTime limits how long one compaction spends on replacing obsolete
+	// segments with tiny files (see Segments.reap). Each replacement needs
+	// flushes, and the member stops if a call to the log takes too long.
 	maxEmptyTime = time.Second
 
-	// maxGroupBytes is about how much is flushed at once.
+	// maxGroupBytes is the approximate limit on the bytes in one group, and
+	// thus in one flush. A larger batch of entries is split into several
+	// groups.
 	maxGroupBytes = 1 << 20
 )
 
-// Segments is a raft.LogStore in files. A batch of entries costs one flush,
-// which writes no file metadata, because the files are preallocated.
+// Segments is a raft.LogStore that keeps the log in a sequence of preallocated
+// files, called segments. Appending a batch of entries costs one flush, and
+// because the files are preallocated, the flush writes no file metadata.
 //
-// Only one call at a time may change it. GetLog may run concurrently.
+// Calls that modify the log must not overlap. GetLog may be called concurrently
+// with them.
 type Segments struct {
 	folder  folder
-	size    int    // of a new segment
+	size    int    // the size of a new segment
 	oldest  uint64 // the number of the oldest segment
-	needed  uint64 // the log proves that no older segment has an entry; 0 if it does not
-	emptied uint64 // the newest segment that reap has emptied
+	needed  uint64 // segments older than this are proven to have no live entries; 0 without such proof
+	emptied uint64 // the newest segment that reap has replaced with a tiny file
 	newest  uint64
-	next    func() (blankSegment, error) // waits for the next segment; nil if it is not being prepared
+	next    func() (blankSegment, error) // waits for the next segment; nil if none is being prepared
 	spares  spares
-	group   []byte // reused for what is appended
+	group   []byte // a reusable buffer for encoding appended groups
 
-	// Of the newest segment.
-	file   editor // nil if it is not open
+	// These fields describe the newest segment, to which entries are appended.
+	file   editor // nil if the segment is not open
 	key    [keySize]byte
-	end    int    // of its groups
-	limit  int    // its length
+	end    int    // the offset at which its groups end
+	limit  int    // the length of its file
 	sealed uint32 // the number in its seal
-	failed bool   // nothing is written any more
+	failed bool   // a write has failed, so the seal must not be written any more
 
 	mu        sync.Mutex      // guards the fields below
-	first     uint64          // index of the oldest entry
-	locations []entryLocation // of the entries
-	from      uint64          // the segment that reader reads, 0 if there is none
+	first     uint64          // the index of the oldest entry
+	locations []entryLocation // one for each entry, starting at first
+	from      uint64          // the segment that reader has open, or 0
 	reader    reader
 }
 
-// entryLocation is where an entry is.
+// entryLocation says in which segment an entry is stored, and at which offset.
 type entryLocation struct {
 	segment  uint64
 	at, size uint32
@@ -66,8 +71,9 @@ func (p entryLocation) end() uint32 { return p.at + p.size }
 
 var _ raft.LogStore = (*Segments)(nil)
 
-// replay applies a group to the index in memory. The group ends at offset end
-// of a segment of size bytes.
+// replay updates the in-memory index with the body of one group. The group ends
+// at offset end in the given segment. size is the length of the segment's file,
+// which is checked against the opening.
 func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	r := codec.NewReader(body[1:])
 	switch body[0] {
@@ -95,18 +101,21 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	return r.Done()
 }
 
-// follows reports whether a log that ends at last, or is empty, can continue
-// with index.
+// follows reports whether an entry with the given index may be appended to a
+// log whose last index is last. If last is 0, the log is empty and may begin at
+// any valid index.
 func follows(index, last uint64) bool {
 	return index > 0 && index <= maxIndex && (last == 0 || index == last+1)
 }
 
-// replayDeletion applies a deletion that is stored in a segment.
+// replayDeletion removes the entries in the range from..to from the in-memory
+// index. segment is the segment in which the deletion is recorded.
 //
-// It also notes what the deletion proves, even if older segments were not
-// replayed. The log has no holes, so nothing is left before a deleted range that
-// entries follow. A range up to the last entry proves nothing: it may have been
-// only the log's end.
+// It also updates g.needed if the deletion proves that older segments are
+// obsolete, which works even if those segments were not replayed. The log has
+// no holes, so if entries remain after the deleted range, none can remain
+// before it. A range that only reaches to the last entry proves nothing,
+// because it may have truncated just the end of the log.
 func (g *Segments) replayDeletion(from, to, segment uint64) {
 	n := uint64(len(g.locations))
 	switch {
@@ -123,8 +132,10 @@ func (g *Segments) replayDeletion(from, to, segment uint64) {
 	}
 }
 
-// putSeal notes where the groups of the newest segment end. They must be flushed.
-// The seal itself reaches the disk with the next flush.
+// putSeal writes the seal of the newest segment, which records where the
+// segment's flushed groups end. All groups must already have been flushed.
+// followed is sealFollowed or 0. putSeal does not sync, so the seal reaches the
+// disk with the next flush.
 func (g *Segments) putSeal(followed uint32) error {
 	number := uint32(g.end) | followed | g.sealed&sealFollowed
 	if number == g.sealed {
@@ -137,7 +148,8 @@ func (g *Segments) putSeal(followed uint32) error {
 	return err
 }
 
-// seal makes the seal of the newest segment durable, and closes it.
+// seal writes and syncs the seal of the newest segment, and then closes the
+// segment's file.
 func (g *Segments) seal(followed uint32) (err error) {
 	if g.file == nil {
 		return nil
@@ -150,7 +162,7 @@ func (g *Segments) seal(followed uint32) (err error) {
 	return err
 }
 
-// Close ends the use of the log.
+// Close seals the newest segment, deletes the spare files and closes the log.
 func (g *Segments) Close() error {
 	if g.next != nil {
 		g.next()
@@ -163,8 +175,9 @@ func (g *Segments) Close() error {
 	return g.seal(0)
 }
 
-// flush writes and syncs whole groups at the end of the segment, and then
-// writes the head and the seal that prove the flush.
+// flush writes b, which consists of whole groups, at the end of the newest
+// segment, and syncs the file. It then writes the end mark and the seal, which
+// prove that the groups were flushed.
 func (g *Segments) flush(b []byte) error {
 	_, err := g.file.WriteAt(b, int64(g.end))
 	if err == nil {
@@ -183,7 +196,9 @@ func (g *Segments) flush(b []byte) error {
 	return err
 }
 
-// add appends a group, whose head is still to be filled in.
+// add appends the group b to the log, flushes it and updates the in-memory
+// index. b must begin with headSize unused bytes, into which add writes the
+// group's head.
 func (g *Segments) add(b []byte) error {
 	if len(b) > maxGroupSize {
 		return fmt.Errorf("%d bytes do not fit into a segment", len(b))
@@ -206,15 +221,16 @@ func (g *Segments) add(b []byte) error {
 	return g.replay(body, g.newest, g.end, 0)
 }
 
-// advance seals the newest segment, and makes a blank one the newest. If it has
-// to create that first, it leaves room for so many bytes.
+// advance seals the newest segment and switches to the next one. If the next
+// segment has not been prepared in the background, advance creates it now, with
+// at least room bytes for groups.
 func (g *Segments) advance(room int) error {
 	s, err := blankSegment{}, errNotFound
 	if g.next != nil {
 		s, err = g.next()
 		g.next = nil
 	}
-	if err != nil { // there may be room on the disk by now
+	if err != nil { // not prepared, or failed: the disk may have free space again by now
 		s, err = g.prepare(room)()
 	}
 	if err == nil {
@@ -231,8 +247,8 @@ func (g *Segments) advance(room int) error {
 // StoreLog appends one entry.
 func (g *Segments) StoreLog(l *raft.Log) error { return g.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries. A crash may leave only the first few of them
-// stored.
+// StoreLogs appends entries. After a crash during the call, only a prefix of
+// them may be stored.
 func (g *Segments) StoreLogs(logs []*raft.Log) error {
 	last, _ := g.LastIndex()
 	for _, l := range logs {
@@ -257,7 +273,8 @@ func (g *Segments) StoreLogs(logs []*raft.Log) error {
 	return nil
 }
 
-// DeleteRange deletes entries at the log's beginning or its end.
+// DeleteRange deletes the entries in the range from..to, inclusive. The range
+// must be at the beginning or at the end of the log.
 func (g *Segments) DeleteRange(from, to uint64) error {
 	if last, _ := g.LastIndex(); from <= g.first && to >= last {
 		from, to = 0, maxIndex
@@ -268,8 +285,9 @@ func (g *Segments) DeleteRange(from, to uint64) error {
 	return g.reap()
 }
 
-// reap removes the segments that the log does not need. It does not sync the
-// folder, so a power loss may bring any of them back: see load.
+// reap removes the segments that no longer contain any entry of the log. It
+// does not sync the directory, so any of them may reappear after a power loss.
+// Segments.load tolerates that.
 func (g *Segments) reap() (err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -283,22 +301,25 @@ func (g *Segments) reap() (err error) {
 	for g.oldest < keep && g.retire(g.oldest, limit) {
 		g.oldest++
 	}
-	// Windows does not remove a file that another program has open. Older releases
-	// refuse a gap, so the segments behind that one stay until it is gone. They
-	// give up their space all the same: each becomes a deletion of all before it.
+	// The oldest obsolete segment may still exist, because Windows does not
+	// remove a file that another program has open. Older releases reject a gap
+	// in the segment numbers, so the obsolete segments after it must keep their
+	// names until it has been removed. To free their space anyway, replace each
+	// of them with a tiny segment that only records the deletion of all earlier
+	// entries.
 	deletion := appendDeletion(nil, 0, maxIndex)
 	began := time.Now()
 	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {
 		s, head := newBlankSegment(n, 8*headSize)
 		head = appendGroup(appendGroup(head, s.key[:], deletion), s.key[:], nil)
-		if g.create(n, head, s.size) == nil { // if this fails, the segment is in use too, and stays as it is
+		if g.create(n, head, s.size) == nil { // if this fails, the segment is in use too, and is left as it is
 			g.emptied = n
 		}
 	}
 	return err
 }
 
-// FirstIndex returns the index of the oldest entry, 0 if there is none.
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (g *Segments) FirstIndex() (uint64, error) {
 	if len(g.locations) == 0 {
 		return 0, nil
@@ -306,7 +327,7 @@ func (g *Segments) FirstIndex() (uint64, error) {
 	return g.first, nil
 }
 
-// LastIndex returns the index of the newest entry, 0 if there is none.
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (g *Segments) LastIndex() (uint64, error) {
 	if len(g.locations) == 0 {
 		return 0, nil
@@ -314,7 +335,8 @@ func (g *Segments) LastIndex() (uint64, error) {
 	return g.first + uint64(len(g.locations)) - 1, nil
 }
 
-// GetLog reads an entry, as it was stored.
+// GetLog reads the entry at index exactly as it was stored, without verifying
+// its checksum.
 func (g *Segments) GetLog(index uint64, l *raft.Log) error {
 	logs, err := g.readRun(index, 1)
 	if err == nil {
@@ -323,8 +345,8 @@ func (g *Segments) GetLog(index uint64, l *raft.Log) error {
 	return err
 }
 
-// readRun reads up to count entries from index on, with one call of the disk. It
-// returns at least one.
+// readRun reads up to count consecutive entries, starting at index, with a
+// single disk read. Unless it fails, it returns at least one entry.
 func (g *Segments) readRun(index uint64, count int) (logs []raft.Log, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -13,23 +13,24 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// A snapshot's file is written from its beginning to its end, so what is known
-// only then comes last:
+// A snapshot file is written sequentially, so the parts that are known only at
+// the end come last:
 //
 //	data    what the state machine wrote
-//	meta    its index, term and configuration
+//	meta    the snapshot's index, term and configuration
 //	tail    length of meta, CRC-32C of meta, CRC-32C of all before, "zksnap" and the format's version
 //
-// Meta has a checksum of its own because it is read without the data. A later
-// version keeps the tail, and lets that checksum cover its number too: what is
-// newer is not taken for damaged.
+// The meta part has a checksum of its own, because it is often read without the
+// data. A future version of the format must keep the tail, and must include its
+// version number in the checksum of meta. This lets a release distinguish a
+// snapshot in a newer format from a damaged one.
 const (
 	tailMagic = "zksnap\x00\x01"
 	tailSize  = 4 + 4 + 4 + len(tailMagic)
 )
 
-// appendMeta encodes m without its ID, which is the file's name, and without
-// the deprecated Peers.
+// appendMeta appends the encoding of m to b. It omits the ID, which is the
+// file's name, and the deprecated Peers field.
 func appendMeta(b []byte, m *raft.SnapshotMeta) []byte {
 	b = codec.AppendVarint(b, int64(m.Version))
 	b = codec.AppendUvarint(b, m.Index)
@@ -48,11 +49,13 @@ func readMeta(b []byte) (m raft.SnapshotMeta, err error) {
 	if err := r.Done(); err != nil {
 		return m, err
 	}
-	// raft's decoder panics.
+	// Protect is needed because raft panics if it cannot decode a
+	// configuration.
 	return m, Protect(func() error { m.Configuration = raft.DecodeConfiguration(configuration); return nil })
 }
 
-// appendTail appends the tail of a file whose data has the checksum sum.
+// appendTail appends the tail of a snapshot file to b. sum is the checksum of
+// the snapshot's data, and meta is its encoded metadata.
 func appendTail(b []byte, sum uint32, meta []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(meta)))
 	b = binary.BigEndian.AppendUint32(b, checksum(0, meta))
@@ -61,8 +64,10 @@ func appendTail(b []byte, sum uint32, meta []byte) []byte {
 	return append(b, tailMagic...)
 }
 
-// readTail reads and checks everything but the data. It returns the checksum
-// of the file up to covered.
+// readTail reads and verifies the tail and the metadata of a snapshot file, but
+// not its data. It also returns what the caller needs to verify the data: sum
+// is the expected checksum of the file from its beginning up to the offset
+// covered.
 func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, sum uint32, err error) {
 	var tail [tailSize]byte
 	at := size - int64(tailSize)
@@ -80,7 +85,8 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 	if n > at {
 		return m, 0, 0, errors.New("its metadata is too long")
 	}
-	// The length may be damaged, so nothing is allocated before the checksum fits.
+	// The length n may be damaged, so verify the checksum before allocating a
+	// buffer of that size.
 	metaSum, err := checksumAt(r, at-n, n)
 	if err != nil {
 		return m, 0, 0, err
@@ -108,7 +114,8 @@ func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, su
 	return m, at + 8, binary.BigEndian.Uint32(tail[8:]), nil
 }
 
-// readWhole is readTail, and checks the data too.
+// readWhole verifies a whole snapshot file, including its data, and returns the
+// metadata.
 func readWhole(r io.ReaderAt, size int64) (raft.SnapshotMeta, error) {
 	m, covered, want, err := readTail(r, size)
 	if err != nil {
@@ -121,7 +128,7 @@ func readWhole(r io.ReaderAt, size int64) (raft.SnapshotMeta, error) {
 	return m, err
 }
 
-// checksumAt returns the checksum of n bytes of a file.
+// checksumAt returns the checksum of the n bytes of r that begin at offset at.
 func checksumAt(r io.ReaderAt, at, n int64) (uint32, error) {
 	sum := crc32.New(castagnoli)
 	_, err := io.CopyN(sum, io.NewSectionReader(r, at, n), n)

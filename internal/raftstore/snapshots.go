@@ -14,23 +14,29 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshots wraps a raft.SnapshotStore. An error fails the store and is also
-// returned, which raft tolerates here. An older snapshot replaces a damaged one
-// only if the log covers the difference.
+// snapshots wraps a raft.SnapshotStore for a Store. An error from the wrapped
+// store marks the Store as failed. Unlike an error from the log, it is also
+// returned to raft, which tolerates errors from a snapshot store.
+//
+// If a snapshot is damaged, raft may fall back to an older one only if the log
+// contains all entries between the two.
 type snapshots struct {
 	store *Store
 	under raft.SnapshotStore
 
 	mu      sync.Mutex // guards the fields below
-	damaged []string   // ids
-	usage   Usage      // without Log
-	known   bool       // usage.Free is known
+	damaged []string   // the IDs of the snapshots that were found to be damaged
+	usage   Usage      // its Log field is not maintained here
+	known   bool       // whether usage.Free is known
 }
 
-// GuardSnapshots returns a store of snapshots for the same raft, on top of
-// under, after it has checked that the log continues the newest one. A log that
-// conflicts with it, or ends before it, is deleted: a crash has come between the
-// installation of the snapshot and the deletion of the log.
+// GuardSnapshots wraps the snapshot store under, and returns the wrapper, which
+// must be passed to the same raft as s. It first checks that the log continues
+// where the newest snapshot ends.
+//
+// If the log conflicts with the newest snapshot, or ends before it,
+// GuardSnapshots deletes the log. Such a log is left behind if the member
+// crashes after installing a snapshot but before deleting its old log.
 func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, error) {
 	if f, ok := under.(*Files); ok {
 		s.files = f.folder
@@ -53,9 +59,9 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 			s.term, metas[0].Term)}
 	case len(metas) == 0 && last == 0 && s.term == 1 && !s.voted:
 		// raft.BootstrapCluster stores term 1 and then the first entry. After a
-		// crash in between, raft would neither bootstrap again nor make
-		// progress. Term 1 has no leader, vote or acknowledgement, so it is
-		// safe to forget.
+		// crash between the two steps, raft would neither bootstrap again nor
+		// make progress. Pretend that no term is stored, which is safe because
+		// term 1 has no leader, vote or acknowledgement.
 		s.term = 0
 	}
 	if len(metas) > 0 {
@@ -74,8 +80,9 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	return s.snapshots, nil
 }
 
-// dropStaleLog deletes a log that begins before the end of the newest snapshot,
-// and does not have its last entry. Such entries may never have been committed.
+// dropStaleLog deletes the whole log if it begins at or before the newest
+// snapshot's last entry, but does not contain that entry with the same term.
+// The entries of such a log may never have been committed.
 func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
 	newest := metas[0]
 	if first, last := s.bounds(); last == 0 || first > newest.Index {
@@ -85,10 +92,11 @@ func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMet
 	if err := s.ReadLog(newest.Index, &l); err != nil && err != raft.ErrLogNotFound || l.Term == newest.Term {
 		return err
 	}
-	// Beside a damaged snapshot the log may be all that is left to recover from.
+	// Delete the log only if the snapshot can be opened. If the snapshot is
+	// damaged, the log may be the only data left to recover from.
 	var err error
 	for _, m := range metas {
-		if m.Index != newest.Index || m.Term != newest.Term { // it may have been sent twice
+		if m.Index != newest.Index || m.Term != newest.Term { // the leader may have sent the same snapshot twice
 			break
 		}
 		if err = s.direct("", func() error {
@@ -104,8 +112,9 @@ func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMet
 	return fmt.Errorf("opening snapshot %s: %w", newest.ID, err)
 }
 
-// recordSnapshot records a complete snapshot. It ignores an older one, which
-// raft may finish after it has installed a newer one.
+// recordSnapshot records that a snapshot that ends at end is complete. It
+// ignores a snapshot that is not newer than the recorded one, because raft may
+// finish writing an older snapshot after it has installed a newer one.
 func (s *Store) recordSnapshot(end position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -118,7 +127,8 @@ func (s *Store) recordSnapshot(end position) {
 	}
 }
 
-// list lists all snapshots, and notes their sizes.
+// list returns all snapshots of the wrapped store, including damaged ones, and
+// updates the sizes in s.usage.
 func (s *snapshots) list() (metas []*raft.SnapshotMeta, err error) {
 	err = s.store.callOrFail("listing the snapshots", unlimited, func() (err error) {
 		metas, err = s.under.List()
@@ -136,8 +146,10 @@ func (s *snapshots) isDamaged(id string) bool {
 	return slices.Contains(s.damaged, id)
 }
 
-// List omits damaged snapshots, and older ones that the log does not connect to
-// the newer, because raft restores the first that it can open.
+// List returns the snapshots that raft may safely restore, newest first. Raft
+// restores the first one that it can open, so List omits the snapshots that are
+// known to be damaged. It also omits an older snapshot unless the log contains
+// all entries between that snapshot and the newer ones.
 func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	metas, err := s.list()
 	if err != nil {
@@ -155,8 +167,10 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 	return usable, nil
 }
 
-// covers reports whether the log leads from an older snapshot to a newer one.
-// It keeps only a few entries from before the newest.
+// covers reports whether replaying the log on top of the older snapshot would
+// reach the state of the newer snapshot. The log may be too short for this,
+// because compaction keeps only a few of the entries that precede the newest
+// snapshot.
 func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 	if newer.Index == older.Index {
 		return newer.Term == older.Term
@@ -168,15 +182,17 @@ func (s *Store) covers(newer, older *raft.SnapshotMeta) bool {
 	return s.has(position{newer.Index, newer.Term})
 }
 
-// has reports whether an entry is in the log.
+// has reports whether the log contains an entry with the index and term of p.
 func (s *Store) has(p position) bool {
 	var l raft.Log
 	return s.ReadLog(p.index, &l) == nil && l.Term == p.term
 }
 
-// Open opens a snapshot. If it is damaged and an older one can replace it, the
-// error does not fail the store, so raft tries that one. A snapshot in a newer
-// format is intact, and is never replaced.
+// Open opens a snapshot. If the snapshot is damaged, but an older snapshot and
+// the log can replace it, Open returns the error without marking the store as
+// failed, and raft goes on to try the older snapshot. There is no such fallback
+// for a snapshot in the format of a newer release, because that snapshot is
+// intact.
 func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
 	err = s.store.call("opening a snapshot", unlimited, func() (err error) {
 		meta, data, err = s.under.Open(id)
@@ -206,7 +222,7 @@ func (s *snapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadCloser
 	return nil, nil, err
 }
 
-// Create begins a snapshot.
+// Create starts writing a new snapshot.
 func (s *snapshots) Create(
 	v raft.SnapshotVersion, index, term uint64, c raft.Configuration, cIndex uint64, t raft.Transport,
 ) (raft.SnapshotSink, error) {
@@ -221,16 +237,17 @@ func (s *snapshots) Create(
 	return &guardedSink{store: s.store, of: s, under: k, end: position{index, term}}, nil
 }
 
-// guardedSink is a sink whose errors are fatal. Raft closes or cancels a sink more
-// than once, and only the first of those calls is passed on.
+// guardedSink wraps a raft.SnapshotSink, so that any error from it marks the
+// store as failed. Raft may call Close or Cancel on the same sink more than
+// once, and only the first of those calls is passed on.
 type guardedSink struct {
 	store *Store
 	under raft.SnapshotSink
 	end   position
 	of    *snapshots
-	bytes int64 // that count as Usage.Partial
+	bytes int64 // written so far, and counted in Usage.Partial
 	ended bool
-	err   error // of the call that has ended it
+	err   error // the result of the first call to Close or Cancel
 }
 
 func (k *guardedSink) ID() string { return k.under.ID() }
@@ -239,7 +256,9 @@ func (k *guardedSink) callOrFail(op string, f func() error) error {
 	return k.store.callOrFail(op, timesOut, f)
 }
 
-// Write appends a copy of p: a call that is given up on may still read it.
+// Write appends p to the snapshot. It passes a copy of p to the wrapped sink,
+// because a call that times out keeps running, and may read its buffer after
+// Write has returned.
 func (k *guardedSink) Write(p []byte) (n int, err error) {
 	p = bytes.Clone(p)
 	if err := k.callOrFail("writing a snapshot", func() error { _, err := k.under.Write(p); return err }); err != nil {
@@ -266,7 +285,7 @@ func (k *guardedSink) Close() error {
 	return k.err
 }
 
-// Cancel drops the snapshot.
+// Cancel discards the unfinished snapshot.
 func (k *guardedSink) Cancel() error {
 	if !k.ended {
 		k.of.endPartial(k.bytes, false)

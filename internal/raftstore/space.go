@@ -4,7 +4,8 @@ package raftstore
 
 import "github.com/hashicorp/raft"
 
-// Usage is what a member takes of its volume, and what is left, in bytes.
+// Usage reports how many bytes a member's log and snapshots occupy, and how
+// many bytes are still free on the volume.
 type Usage struct {
 	Free    int64
 	Log     int64
@@ -13,8 +14,9 @@ type Usage struct {
 	Partial int64 // snapshots that are being written or received
 }
 
-// Usage measures the volume of the snapshots. It is false if their store does
-// not tell its free space.
+// Usage returns the member's disk usage, and the free space on the volume that
+// holds its snapshots. ok is false if the snapshot store does not report its
+// free space.
 func (s *Store) Usage() (u Usage, ok bool) {
 	k := s.snapshots
 	volume, is := k.under.(interface{ Free() (int64, bool) })
@@ -36,20 +38,23 @@ func (s *Store) Usage() (u Usage, ok bool) {
 	return u, err == nil && k.known
 }
 
-// MakeRoom has the log give up the files that it keeps for reuse, if its volume
-// has fewer free bytes than need.
+// MakeRoom deletes the spare files that the log keeps for reuse, if the log's
+// volume has fewer than need bytes free.
 func (s *Store) MakeRoom(need int64) {
 	if log, ok := s.log.(interface{ MakeRoom(need int64) }); ok {
-		// The spares are only an economy, and a broken disk fails the next write.
+		// The error is ignored. The spare files are only an optimization, and
+		// if the disk is broken, the next write will fail anyway.
 		s.call("removing spare files", givesUp, func() error { log.MakeRoom(need); return nil })
 	}
 }
 
-// pruner is a store of snapshots that can remove all but the newest.
+// pruner is implemented by snapshot stores that can remove all snapshots except
+// the newest.
 type pruner interface{ Prune() error }
 
-// Prune removes all snapshots but the newest, unless an older one stands in
-// for a damaged one.
+// Prune removes all snapshots except the newest. It removes nothing if the
+// newest snapshot is known to be damaged, because an older one is then being
+// used in its place.
 func (s *Store) Prune() error {
 	k := s.snapshots
 	p, ok := k.under.(pruner)
@@ -67,7 +72,8 @@ func (s *Store) Prune() error {
 	return err
 }
 
-// noteSizes remembers what the listed snapshots take.
+// noteSizes updates s.usage with the sizes of the given snapshots, which are
+// ordered newest first.
 func (s *snapshots) noteSizes(metas []*raft.SnapshotMeta) {
 	_, prunes := s.under.(pruner)
 	s.mu.Lock()
@@ -88,7 +94,8 @@ func (s *snapshots) addPartial(bytes int64) {
 	s.usage.Partial += bytes
 }
 
-// endPartial notes that a snapshot of so many bytes is complete, or dropped.
+// endPartial updates s.usage when a snapshot, of which the given number of
+// bytes had been written, is completed or discarded.
 func (s *snapshots) endPartial(bytes int64, complete bool) {
 	_, prunes := s.under.(pruner)
 	s.mu.Lock()
@@ -103,11 +110,13 @@ func (s *snapshots) endPartial(bytes int64, complete bool) {
 	s.usage.Newest = bytes
 }
 
-// Covered returns the index at which the newest snapshot ends, 0 without one.
+// Covered returns the index of the last entry that the newest snapshot
+// includes, or 0 if there is no snapshot.
 func (s *Store) Covered() uint64 { return s.currentStatus().covered.index }
 
-// AppendedAt returns what AppendedBytes was when the log ended at index. It is
-// negative for an entry that was there before Open.
+// AppendedAt returns the value that [Store.AppendedBytes] had when index was
+// the last index of the log. The result is negative if some of the entries
+// after index were already in the log when the store was opened.
 func (s *Store) AppendedAt(index uint64) int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -118,13 +127,14 @@ func (s *Store) AppendedAt(index uint64) int64 {
 	return bytes
 }
 
-// Appends returns a channel that has a value after the log has grown. It is for
-// one receiver.
+// Appends returns a channel that is signaled whenever the log has grown. Only
+// one goroutine may receive from it.
 func (s *Store) Appends() <-chan struct{} { return s.appends }
 
-// Trim deletes the entries that the newest snapshot covers, except the newest
-// of them that fit into keep bytes. Raft keeps a number of entries, whatever
-// their size.
+// Trim compacts the log by size. It deletes the entries that the newest
+// snapshot covers, but retains the newest of those entries, up to keep bytes of
+// payload. Raft's own compaction retains a fixed number of entries, regardless
+// of their size.
 func (s *Store) Trim(keep int64) error {
 	s.mu.RLock()
 	to := min(s.covered.index, s.last)

@@ -8,26 +8,29 @@ import (
 	"fmt"
 )
 
-// The keys of raft, and ours.
+// These are keys of the stable store. Raft defines the first three. keyVote is
+// our own, and combines raft's two keys for a vote into one record.
 var (
 	keyTerm     = []byte("CurrentTerm")
 	keyVoteTerm = []byte("LastVoteTerm") // stored as a part of keyVote
 	keyVoteCand = []byte("LastVoteCand") // stored as a part of keyVote
-	keyVote     = []byte("Vote")         // the term and then the candidate
+	keyVote     = []byte("Vote")         // the vote's term, followed by the candidate
 )
 
-// callFunc is how a read reaches the underlying store: Store.guarded or
-// Store.direct.
+// callFunc runs f, which reads from the underlying stable store. It is either
+// Store.guarded, which applies the timeout, or Store.direct, which does not.
 type callFunc func(op string, f func() error) error
 
 func (s *Store) guarded(op string, f func() error) error { return s.call(op, stalls, f) }
 
-// direct runs f without a time limit. It is for the time before raft starts,
-// when errors are simply returned.
+// direct runs f without a time limit, and without marking the store as failed
+// on an error. It is for use before raft has started, when errors can simply be
+// returned to the caller.
 func (s *Store) direct(_ string, f func() error) error { return <-spawn(f) }
 
-// Get returns the value of a key, or an error that reads "not found". Where
-// another error is fatal it does not return.
+// Get returns the value of key, or an error with the text "not found" if there
+// is none. On a fatal error, it ends the calling goroutine instead of
+// returning.
 func (s *Store) Get(key []byte) (val []byte, err error) {
 	if bytes.Equal(key, keyVoteCand) {
 		_, val, err = s.vote(s.guarded)
@@ -37,8 +40,9 @@ func (s *Store) Get(key []byte) (val []byte, err error) {
 	return val, s.exitOnReadError(key, err)
 }
 
-// GetUint64 returns the number of a key, or an error that reads "not found".
-// Where another error is fatal it does not return.
+// GetUint64 returns the number that is stored under key, or an error with the
+// text "not found" if there is none. On a fatal error, it ends the calling
+// goroutine instead of returning.
 func (s *Store) GetUint64(key []byte) (v uint64, err error) {
 	if bytes.Equal(key, keyVoteTerm) {
 		v, _, err = s.vote(s.guarded)
@@ -46,12 +50,13 @@ func (s *Store) GetUint64(key []byte) (v uint64, err error) {
 		v, err = s.getUint64(key, s.guarded)
 	}
 	if err == nil && bytes.Equal(key, keyTerm) && s.currentStatus().term == 0 {
-		v, err = 0, errNotFound // an interrupted bootstrap: see GuardSnapshots
+		v, err = 0, errNotFound // hide the term of an interrupted bootstrap (see GuardSnapshots)
 	}
 	return v, s.exitOnReadError(key, err)
 }
 
-// exitOnReadError is exitOnError for a read of key.
+// exitOnReadError is like exitOnError, for the result of reading key. It also
+// lets errNotFound through.
 func (s *Store) exitOnReadError(key []byte, err error) error {
 	if err == nil || err == errNotFound || err == ErrClosed {
 		return err
@@ -59,8 +64,11 @@ func (s *Store) exitOnReadError(key []byte, err error) error {
 	return s.exitOnError(fmt.Errorf("reading %s: %w", key, err))
 }
 
-// Set stores a value. The candidate of a vote is stored with the term that came
-// before it, in one record: no crash leaves the one without the other.
+// Set stores val under key.
+//
+// Raft stores a vote in two calls: first the term with SetUint64, and then the
+// candidate with Set. Set writes both as one record, so that a crash cannot
+// leave one without the other.
 func (s *Store) Set(key, val []byte) error {
 	if !bytes.Equal(key, keyVoteCand) {
 		return s.exitOnError(s.set(key, val, func() {}))
@@ -73,7 +81,8 @@ func (s *Store) Set(key, val []byte) error {
 	return s.exitOnError(s.set(keyVote, append(vote, val...), func() { s.voting, s.voted = false, true }))
 }
 
-// SetUint64 stores a number. The term of a vote waits in memory for its candidate.
+// SetUint64 stores v under key. The term of a vote is only kept in memory,
+// until raft passes the vote's candidate to [Store.Set].
 func (s *Store) SetUint64(key []byte, v uint64) error {
 	after := func() {}
 	switch {
@@ -85,13 +94,14 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	case bytes.Equal(key, keyTerm):
 		have := s.currentStatus().term
 		if v == have {
-			return nil // raft stores at its start what it has read
+			return nil // when raft starts, it stores the term that it has just read
 		}
 		if v < have {
 			return s.exitOnError(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
-		// In the new term this member may be a follower, and acknowledge the
-		// entries that it has.
+		// Flush the log before storing a new term. In that term this member may
+		// be a follower, and acknowledge entries that it has appended, so they
+		// must be on disk by then.
 		if err := s.Flushed(wholeLog); err != nil {
 			return s.exitOnError(err)
 		}
@@ -100,7 +110,8 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	return s.exitOnError(s.set(key, binary.BigEndian.AppendUint64(nil, v), after))
 }
 
-// set writes a value and then runs after, which may change what mu guards.
+// set writes val under key, with a checksum. If the write succeeds, set calls
+// after with s.mu held, so that after can update the store's fields.
 func (s *Store) set(key, val []byte, after func()) error {
 	key, summed := bytes.Clone(key), checksumValue(key, val)
 	return s.write("storing "+string(key), func() error {
@@ -114,10 +125,11 @@ func (s *Store) set(key, val []byte, after func()) error {
 	})
 }
 
-// CheckDisk stores the term again, and so shows that the disk takes writes now.
+// CheckDisk tests whether the disk currently accepts writes, by storing the
+// current term again.
 func (s *Store) CheckDisk() error {
 	return s.write("checking the disk", func() error {
-		term := s.Term() // it changes only under the write lock
+		term := s.Term() // stable here, because the term changes only under the write lock
 		if term == 0 {
 			return nil
 		}
@@ -125,11 +137,12 @@ func (s *Store) CheckDisk() error {
 	})
 }
 
-// Voted reports whether there is a vote.
+// Voted reports whether the store contains a vote, from any term.
 func (s *Store) Voted() bool { return s.currentStatus().voted }
 
-// get reads and verifies a value. StableStores report a missing key in
-// different ways, which all become errNotFound.
+// get reads the value of key and verifies its checksum. Implementations of
+// raft.StableStore report a missing key in different ways, and get returns
+// errNotFound for all of them.
 func (s *Store) get(key []byte, via callFunc) ([]byte, error) {
 	key = bytes.Clone(key)
 	var b []byte
@@ -157,7 +170,7 @@ func (s *Store) getUint64(key []byte, via callFunc) (uint64, error) {
 	return binary.BigEndian.Uint64(b), nil
 }
 
-// vote reads the last vote.
+// vote returns the term and the candidate of this member's last vote.
 func (s *Store) vote(via callFunc) (term uint64, candidate []byte, err error) {
 	b, err := s.get(keyVote, via)
 	if err != nil {

@@ -8,43 +8,61 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// A cloud volume may stand still for many seconds, often on all members at
-// once, and then go on. So a call that hangs first makes the store stalled,
-// which ends with that call. Only after Config.Timeout does the store fail.
+// This file handles disk calls that hang. A cloud volume may freeze for many
+// seconds, often on all members at the same time, and then recover. A call that
+// hangs therefore first puts the store into a temporary stalled state, which
+// ends when the call returns. The store fails permanently only if the call
+// exceeds Config.Timeout.
 
 const (
-	// defaultStall is far above what a healthy disk takes and below what
-	// people take for an outage.
+	// defaultStall is how long a call may run before it counts as stalled. It
+	// is far longer than a healthy disk needs, but shorter than what people
+	// perceive as an outage.
 	defaultStall = 5 * time.Second
 
-	// DefaultTimeout outlasts the stalls of cloud volumes.
+	// DefaultTimeout is the default for Config.Timeout. It is longer than the
+	// stalls of cloud volumes, so that a member survives them.
 	DefaultTimeout = 2 * time.Minute
 
-	// stallTicks is how many times a call is seen running before it counts as
-	// stalled. Many, because a process that was stopped for an hour finds all
-	// its timers due: that is one tick, and no reason to blame the disk.
+	// stallTicks is how many times a ticker must fire during a call before the
+	// call counts as stalled. Counting several ticks instead of using one timer
+	// avoids blaming the disk when the process itself was paused. A process
+	// that resumes after an hour finds all its timers expired, but sees only
+	// one tick.
 	stallTicks = 5
 )
 
-// A patience says what happens when a call hangs.
+// A patience selects what happens if a call to an underlying store hangs.
 type patience uint8
 
 const (
-	stalls    patience = iota // raft needs the call: the store is stalled, and the call times out later
-	timesOut                  // it writes a snapshot, which can wait: it only times out
-	givesUp                   // its result is optional: it times out when another call would stall
-	unlimited                 // it may take any time
+	// stalls is for calls that raft needs in order to make progress. The store
+	// first counts as stalled, and the call times out after Config.Timeout.
+	stalls patience = iota
+
+	// timesOut is for writing a snapshot, which is not urgent. The call times
+	// out after Config.Timeout, but Store.Stalled does not report it.
+	timesOut
+
+	// givesUp is for calls whose result is optional. The call times out as
+	// early as other calls would count as stalled.
+	givesUp
+
+	// unlimited is for calls that may take any amount of time.
+	unlimited
 )
 
-// AllowFor keeps the store from blaming its disk for a busy host, where each system call
-// may end with a wait for a processor.
+// AllowFor makes the store subtract the delay that m attributes to CPU load
+// before it judges a call to be slow or stalled. On a busy host, every system
+// call may end with a wait for a CPU, which is not the disk's fault.
 func (s *Store) AllowFor(m *load.Meter) { s.writes.load.Store(m) }
 
-// tick returns how often a running call is looked at.
+// tick returns the interval at which a running call is checked for a stall.
 func (s *Store) tick() time.Duration { return max(min(s.timeout, defaultStall)/stallTicks, 1) }
 
-// await returns what comes out of done, or a StallError. The call has run for so
-// many ticks already.
+// await waits for the result of a call on done. It returns a *StallError if the
+// call runs for longer than p allows. ticks is the number of ticks for which
+// the call has already been running.
 func (s *Store) await(done <-chan error, op string, p patience, ticks int) error {
 	if p == unlimited || s.timeout < 0 {
 		return <-done
@@ -85,22 +103,24 @@ func (s *Store) logStall(op string, p patience) {
 	}
 }
 
-// paused reports whether the log stands for a process that a test has stopped.
-// A process that is really stopped sees no ticks, and blames no disk.
+// paused reports whether a test is using the log store to simulate a paused
+// process. Ticks are not counted in that state, because a process that is
+// really paused sees no ticks either, and so does not blame its disk.
 func (s *Store) paused() bool {
 	log, ok := s.log.(interface{ Paused() bool })
 	return ok && log.Paused()
 }
 
-// Stalled reports whether a call of the log or the stable store has been running
-// for 5 s.
+// Stalled reports whether a call to the log or the stable store has been
+// running for 5 s or more.
 func (s *Store) Stalled() bool { return s.overdue[stalls].Load() > 0 }
 
-// SnapshotStalled reports whether a write to a snapshot has been running for 5 s.
+// SnapshotStalled reports whether a write to a snapshot has been running for
+// 5 s or more.
 func (s *Store) SnapshotStalled() bool { return s.overdue[timesOut].Load() > 0 }
 
-// Writing returns for how long the present write to the log or the stable store
-// has been running, or 0.
+// Writing returns how long the current write to the log or the stable store has
+// been running, or 0 if no write is in progress.
 func (s *Store) Writing() time.Duration {
 	if s.paused() {
 		return 0
@@ -108,8 +128,10 @@ func (s *Store) Writing() time.Duration {
 	return s.writes.running()
 }
 
-// BeginClose makes every call time out once it stalls, so that a hung disk holds
-// up the member's end for no longer.
+// BeginClose tells the store that the member is shutting down. From now on, a
+// call times out as soon as it counts as stalled, so that a hung disk does not
+// delay the shutdown for the whole of Config.Timeout. Calls also stop waiting
+// for file descriptors.
 func (s *Store) BeginClose() {
 	s.closing.Store(true)
 	endService(s.dir)

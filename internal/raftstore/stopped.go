@@ -14,17 +14,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stopped has the stores of a member that has stopped, as its next start would find
-// them. Nothing that is done to them reaches the disk.
+// Stopped gives access to the stores of a member that is not running, in the
+// state in which the member's next start would find them. Changes to these
+// stores never reach the disk.
 type Stopped struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots *Files
-	Segments  *Segments // nil if Log is that in the file of votes
+	Segments  *Segments // nil if the log is stored inside the votes file
 }
 
-// ReadStopped opens the stores with these names in dir. It returns a *LockedError if
-// they are in use.
+// ReadStopped opens the votes file, the log and the snapshots with the given
+// names in dir, without modifying them. It returns a *LockedError if they are
+// in use.
 func ReadStopped(dir, votesName, logName, snapshotsName string, logger *slog.Logger) (*Stopped, error) {
 	if lock := filepath.Join(dir, lockName); InUse(dir) {
 		return nil, &LockedError{Path: lock, PID: readPID(lock)}
@@ -43,7 +45,9 @@ func ReadStopped(dir, votesName, logName, snapshotsName string, logger *slog.Log
 	if s.Snapshots, err = openFiles(snapshots, logger); err != nil {
 		return nil, err
 	}
-	if inFile != nil { // it may be a store of the user's, which takes no lock of ours
+	// The file may be one that the user has opened as a custom store, without
+	// locking the directory, so check bbolt's lock on the file too.
+	if inFile != nil {
 		return s, cmp.Or(probeBolt(filepath.Join(dir, votesName)), checkNotAhead(log, top, votesName))
 	}
 	s.Segments, err = openSegments(log, segmentSize, false)
@@ -59,16 +63,17 @@ func (s *Stopped) Close() error {
 	return s.Segments.Close()
 }
 
-// dryRun is a directory that stays as it is. It renames and removes files only in
-// memory, and discards what is written.
+// dryRun is a folder that reads a directory on disk, but never modifies it.
+// Renames and removals take effect only in memory, and written data is
+// discarded.
 type dryRun struct {
 	disk directory
 
 	mu    sync.Mutex
-	names map[string]string // to those on the disk
+	names map[string]string // maps each file's current name to its real name on disk
 }
 
-// newDryRun takes a missing directory for an empty one.
+// newDryRun returns a dryRun for dir. A missing directory is treated as empty.
 func newDryRun(dir string) (*dryRun, error) {
 	d := &dryRun{disk: directory{dir: dir}, names: map[string]string{}}
 	names, err := d.disk.list()

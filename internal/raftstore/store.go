@@ -19,12 +19,14 @@ import (
 )
 
 const (
-	// defaultCache holds every entry that replication and apply still read
-	// while members keep up: 128 entries of the largest common size.
+	// defaultCache is the default size of the entry cache. It has room for 128
+	// entries of the largest common size. While all members keep up, that is
+	// enough to replicate and apply every entry without reading it from disk.
 	defaultCache = 32 << 20
 
-	// deleteChunk is how many entries compaction deletes at once. In between,
-	// appends can go ahead.
+	// deleteChunk is how many entries a compaction deletes with one call to the
+	// log. The write lock is released between the calls, so that appends can
+	// proceed.
 	deleteChunk = 4096
 )
 
@@ -32,17 +34,19 @@ const (
 type Config struct {
 	Log    raft.LogStore
 	Stable raft.StableStore
-	Dir    string // the member's directory, or ""
-	Rename bool   // Boot may replace a generated id
+	Dir    string // the member's directory, or "" if it has none
+	Rename bool   // whether Boot may replace a generated member ID with a given one
 
-	// CustomLog is for a Log of the user's. It may not keep all fields, so the first entry
-	// of each type counts as stored only once it has been read back. And it may get lost
-	// apart from Dir: see HadEntries.
+	// CustomLog says that Log is supplied by the user, which enables two
+	// checks. First, such a log may not preserve all fields of an entry, so the
+	// first entry of each type is read back and verified before it counts as
+	// stored. Second, the log may be lost while Dir survives, so a marker in
+	// Dir records whether the log has entries (see [HadEntries]).
 	CustomLog bool
 
-	// Fail is called once, with the first error after Open, from whatever
-	// goroutine finds it. It must not block. It may be called before the code
-	// that starts raft has gone on.
+	// Fail is called once, with the first fatal error after Open, on the
+	// goroutine that encountered the error. It must not block. It may be called
+	// while the code that starts raft is still running.
 	Fail func(error)
 
 	// Wrote, if not nil, is called with the duration of each successful write
@@ -50,107 +54,114 @@ type Config struct {
 	Wrote func(time.Duration)
 
 	// Read, if not nil, is called with each entry that Open finds in the log,
-	// in order. It must not keep the entry.
+	// in order. It must not retain the entry.
 	Read func(*raft.Log)
 
-	// Timeout is how long one call of Log or Stable, or of a snapshot's sink, may
-	// take; longer is an error. Zero means DefaultTimeout, less than zero no limit.
+	// Timeout limits how long one call to Log, to Stable or to a snapshot's
+	// sink may take. A call that takes longer is an error. Zero means
+	// [DefaultTimeout], and a negative value means no limit.
 	Timeout time.Duration
 
-	// Release is called once, after Close, when nothing uses Log and Stable any
-	// more. Nil means that there is nothing to release.
+	// Release, if not nil, is called once after Close, when no call to Log or
+	// Stable is running any more.
 	Release func() error
 
-	// CacheBytes bounds the recent entries kept in memory. Zero means 32 MiB,
-	// less than zero none.
+	// CacheBytes limits the size of the recent entries that are kept in memory.
+	// Zero means 32 MiB, and a negative value disables the cache.
 	CacheBytes int
 
 	Logger *slog.Logger
 }
 
-// Store is a raft.LogStore and raft.StableStore whose answers can be trusted.
-// See the package comment for how it fails.
+// Store is a raft.LogStore and raft.StableStore that wraps the stores in a
+// [Config], and verifies that everything it reads from them is what was
+// written. The package comment explains what happens when a Store fails.
 type Store struct {
-	// Rounds groups the entries that this member appends as the leader.
+	// Rounds groups the entries that this member appends as the leader, so that
+	// they are flushed and replicated together.
 	Rounds Rounds
 
 	log     raft.LogStore
 	stable  raft.StableStore
 	dir     *directory // nil without Config.Dir
-	files   folder     // of the snapshots, if GuardSnapshots got Files
+	files   folder     // the snapshots' folder, if GuardSnapshots was given a *Files
 	renames bool
 	onFail  func(error)
 	timeout time.Duration
 	logger  *slog.Logger
 	release func() error
 	writes  writeLock
-	dead    chan struct{}              // closed by the first failure
-	idle    chan struct{}              // closed after Close, once no call runs
-	applied atomic.Uint64              // index up to which the state machine has the log
-	overdue [timesOut + 1]atomic.Int32 // calls that have run for 5 s and not returned, by patience
-	closing atomic.Bool                // see BeginClose
-	ended   chan struct{}              // closed when Close has closeErr
-	appends chan struct{}              // capacity 1: the log has grown
-	grown   chan struct{}              // the same, by growthStep
+	dead    chan struct{}              // closed when the store fails
+	idle    chan struct{}              // closed after Close, once no call is running
+	applied atomic.Uint64              // the last index that the state machine has applied
+	overdue [timesOut + 1]atomic.Int32 // the number of calls that have been running for 5 s, by patience
+	closing atomic.Bool                // set by BeginClose
+	ended   chan struct{}              // closed once Close has set closeErr
+	appends chan struct{}              // capacity 1; signaled when the log has grown
+	grown   chan struct{}              // likewise, but only once per growthStep bytes
 
 	snapshots *snapshots // set by GuardSnapshots
 	keepsLog  bool       // set by KeepLog
 	closeErr  error
 
-	marksEntries bool   // see HadEntries
-	marked       bool   // the marker is known to be set; guarded by writes
-	unproven     uint64 // a bit for each type of entry that is yet to be read back; guarded by writes
+	marksEntries bool   // whether to maintain the marker that HadEntries reads
+	marked       bool   // that marker is known to say true; guarded by writes
+	unproven     uint64 // one bit for each entry type that put has yet to read back; guarded by writes
 
-	ahead atomic.Pointer[storedRun] // what readStored has read last
+	ahead atomic.Pointer[storedRun] // the entries that readStored has read last
 
-	mu          sync.RWMutex // guards the fields below; never held across a call of log or stable
-	progress    sync.Cond    // on mu: signals a flush, a failure or Close
-	storeStatus              // read it with currentStatus
+	mu          sync.RWMutex // guards the fields below; never held during a call to log or stable
+	progress    sync.Cond    // uses mu; signaled by a flush, a failure or Close
+	storeStatus              // use currentStatus to get a consistent copy
 	async       asyncAppend
 	closed      bool
-	calls       int         // running in log, stable and snapshots
-	metas       []entryMeta // one per entry
+	calls       int         // the number of running calls to log, stable and snapshots
+	metas       []entryMeta // one for each entry, starting at first
 	cache       cache
 
-	watched map[<-chan struct{}]bool // the contexts whose end signals progress
+	watched map[<-chan struct{}]bool // the Done channels of the contexts that watchLocked watches
 }
 
-// SetLogger replaces Config.Logger, once the member's id is known. Call it before
-// raft starts.
+// SetLogger replaces Config.Logger. It exists because the member's ID, which
+// the logger should include, is known only after the store has been opened.
+// Call it before raft starts.
 func (s *Store) SetLogger(logger *slog.Logger) { s.logger, s.writes.logger = logger, logger }
 
 // storeStatus summarizes a Store's state and contents.
 type storeStatus struct {
-	err      error  // the first failure
-	first    uint64 // of the log; 0 if it is empty
+	err      error  // the error with which the store first failed
+	first    uint64 // the first index of the log, or 0 if the log is empty
 	last     uint64
-	bytes    int64  // payload in the log
-	appended int64  // payload stored since Open
-	deletes  int    // from the log so far
-	term     uint64 // as stored; 0 if there is none
-	voted    bool   // there is a vote
+	bytes    int64  // the total payload of the entries in the log
+	appended int64  // the total payload appended since Open
+	deletes  int    // the number of deletions from the log so far
+	term     uint64 // the stored current term, or 0 if there is none
+	voted    bool   // whether a vote is stored
 	voteTerm uint64 // the term of a vote whose candidate raft has yet to set
 	voting   bool
-	covered  position // where the newest complete snapshot ends
-	before   position // the entry just before the log, if known
-	ensemble string   // "" if not known
+	covered  position // the last entry that the newest complete snapshot includes
+	before   position // the entry just before the first entry of the log, if known
+	ensemble string   // the ensemble's ID, or "" if unknown
 }
 
-// currentStatus returns what the store knows now.
+// currentStatus returns a consistent copy of the store's status.
 func (s *Store) currentStatus() storeStatus {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.storeStatus
 }
 
-// Term returns the newest term that raft knows of, or is about to.
+// Term returns the stored current term. Raft stores a term before it uses it,
+// so this may be a term that raft is just about to enter.
 func (s *Store) Term() uint64 { return s.currentStatus().term }
 
-// position is an entry's place in the log, which no two entries share.
+// position identifies a log entry by its index and term. Raft guarantees that
+// no two different entries have the same position.
 type position struct{ index, term uint64 }
 
-// entryMeta is the size of an entry's payload, and a bit that is set unless it
-// is a command.
+// entryMeta is what the store remembers in memory about every entry in the log:
+// the size of the entry's payload, combined with the notCommand bit, which is
+// set if the entry's type is not raft.LogCommand.
 type entryMeta uint32
 
 const notCommand entryMeta = 1 << 31
@@ -171,8 +182,8 @@ var (
 	_ raft.MonotonicLogStore = (*Store)(nil)
 )
 
-// Open reads the whole log and the votes and checks them. What it finds wrong
-// with them is a *CorruptError.
+// Open returns a Store on top of the stores in cfg. It reads and verifies the
+// whole log, the term and the vote, and reports damage as a *CorruptError.
 func Open(cfg Config) (*Store, error) {
 	s := &Store{
 		log:     cfg.Log,
@@ -256,8 +267,10 @@ func (s *Store) scan(read func(*raft.Log)) error {
 	return s.scanStable(term)
 }
 
-// scanStable checks the term and the vote. Raft stores a term before anything
-// of that term, so one that is behind means that an older state is back.
+// scanStable loads and verifies the current term and the vote. lastTerm is the
+// term of the last log entry. Raft stores a term before any entry or vote of
+// that term, so a current term that is older than either means that the stable
+// store has been rolled back to an older state.
 func (s *Store) scanStable(lastTerm uint64) error {
 	term, err := s.getUint64(keyTerm, s.direct)
 	if err != nil && err != errNotFound {
@@ -275,7 +288,8 @@ func (s *Store) scanStable(lastTerm uint64) error {
 	return nil
 }
 
-// extend notes one more entry at the end of the log.
+// extend updates the store's in-memory state for an entry that has been
+// appended to the log.
 func (s *Store) extend(l *raft.Log) {
 	m := metaOf(l)
 	if s.first == 0 {
@@ -292,15 +306,16 @@ func (s *Store) extend(l *raft.Log) {
 	}
 }
 
-// FirstIndex returns the index of the oldest entry, 0 if there is none.
+// FirstIndex returns the index of the oldest entry, or 0 if the log is empty.
 func (s *Store) FirstIndex() (uint64, error) { return s.currentStatus().first, nil }
 
-// LastIndex returns the index of the newest entry, 0 if there is none.
+// LastIndex returns the index of the newest entry, or 0 if the log is empty.
 func (s *Store) LastIndex() (uint64, error) { return s.currentStatus().last, nil }
 
-// Last returns the index and term of the newest entry, or of the newest
-// snapshot's end if the log is empty. Both are 0 if there is neither, or if the
-// entry cannot be read.
+// Last returns the index and term of the newest entry. If the log is empty, it
+// returns those of the last entry that the newest snapshot includes. Both
+// results are 0 if there is neither an entry nor a snapshot, or if the entry
+// cannot be read.
 func (s *Store) Last() (index, term uint64) {
 	now := s.currentStatus()
 	if now.last == 0 {
@@ -313,8 +328,10 @@ func (s *Store) Last() (index, term uint64) {
 	return l.Index, l.Term
 }
 
-// Oldest returns the index and term of the oldest entry that GetLog knows. A snapshot covers
-// all entries before it. Both are 0 if there are none of those, or if the entry cannot be read.
+// Oldest returns the index and term of the oldest entry that [Store.GetLog] can
+// return, which may be the stand-in for the entry just before the log. All
+// earlier entries are available only in a snapshot. Both results are 0 if there
+// are no such earlier entries, or if the entry cannot be read.
 func (s *Store) Oldest() (index, term uint64) {
 	now := s.currentStatus()
 	if now.hasStandIn() {
@@ -327,19 +344,25 @@ func (s *Store) Oldest() (index, term uint64) {
 	return l.Index, l.Term
 }
 
-// IsMonotonic makes raft delete the whole log when it has installed a snapshot,
-// instead of leaving entries below a gap. Those may never have been committed,
-// and raft would send them to followers. DeleteRange keeps those that follow
-// the snapshot.
+// IsMonotonic returns true, which makes raft delete the whole log after
+// installing a snapshot, instead of leaving old entries followed by a gap.
+// Those old entries may never have been committed, and raft would send them to
+// followers. [Store.DeleteRange] still keeps the entries that come after the
+// snapshot.
 func (s *Store) IsMonotonic() bool { return true }
 
-// GetLog reads an entry for raft. Where an error is fatal it does not return.
+// GetLog reads the entry at index for raft. On a fatal error, it ends the
+// calling goroutine instead of returning.
 //
-// For the index just before the log, it returns a stand-in with only the index
-// and term. Raft asks for that when a leader resends the entries after a
-// snapshot, and would otherwise reject them. The stand-in is never replicated:
-// a leader also reads the entry before the first that it sends, and that one is
-// missing. Index 1 has no entry before it, so it gets no stand-in.
+// For the index just before the first entry of the log, GetLog returns a
+// stand-in entry that has only the index and the term. A follower's raft looks
+// up that entry when the leader resends the entries after a snapshot, and would
+// reject those entries if the lookup failed.
+//
+// A leader never replicates the stand-in, because it must also read the entry
+// before the first one that it sends, and that read fails. This protection does
+// not work for index 1, which has no predecessor, so index 1 never gets a
+// stand-in.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	now := s.currentStatus()
 	if index == now.before.index && now.hasStandIn() {
@@ -354,13 +377,15 @@ func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// hasStandIn reports whether the term of the entry just before the log is known.
+// hasStandIn reports whether GetLog can return a stand-in for the entry just
+// before the log, which requires that entry's term to be known.
 func (s storeStatus) hasStandIn() bool {
 	return (s.last == 0 || s.first == s.before.index+1) && s.before.index > 1
 }
 
-// ReadLog reads an entry and returns every error. A fatal one is reported to
-// Config.Fail as well.
+// ReadLog reads the entry at index. Unlike [Store.GetLog], it returns all
+// errors to the caller, and never returns a stand-in. A fatal error also marks
+// the store as failed, and is reported to Config.Fail.
 func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 	for {
 		s.mu.RLock()
@@ -391,7 +416,7 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 		}
 		if errors.Is(err, raft.ErrLogNotFound) {
 			if s.currentStatus().deletes != deletes {
-				continue // a concurrent deletion: check the bounds again
+				continue // entries were deleted during the read, so check the bounds again
 			}
 			err = &CorruptError{index, "missing"}
 		}
@@ -402,15 +427,18 @@ func (s *Store) ReadLog(index uint64, out *raft.Log) error {
 	}
 }
 
-// StoreLog is StoreLogs for one entry.
+// StoreLog appends a single entry, like [Store.StoreLogs].
 func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs appends entries. It returns once they are on disk, unless Lead has
-// made appends asynchronous. The data of the entries is kept in memory and must
-// not be changed afterwards.
+// StoreLogs appends entries to the log. It returns once they are on disk,
+// unless [Store.Lead] has enabled asynchronous appends. The store keeps
+// references to the entries' data, so the caller must not modify the data
+// afterwards.
 //
-// The last entry of the newest snapshot is not stored: it makes the log begin
-// anew after the snapshot. That way raft can be told where its log ends.
+// As a special case, if the first entry is the last entry that the newest
+// snapshot includes, it is not stored. Instead, the existing log is deleted,
+// and begins again right after the snapshot. This gives the member a way to
+// tell raft where its log ends.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -458,7 +486,7 @@ func (s *Store) append(logs []*raft.Log) error {
 		case last == 0 || from == last+1:
 		case from <= last:
 			return fmt.Errorf("entry %d already exists", from)
-		default: // a snapshot covers the gap, and all that is before it
+		default: // the new entries leave a gap, so a snapshot covers the gap and the whole old log
 			if err := s.delete(first, last, s.currentStatus().covered); err != nil {
 				return err
 			}
@@ -475,7 +503,9 @@ func (s *Store) append(logs []*raft.Log) error {
 	})
 }
 
-// put writes entries that have their checksums. The caller holds the write lock.
+// put writes entries, which already have their checksums, to the underlying
+// log. For a custom log, it reads back the first entry of each type to check
+// that the log preserves all fields. The caller must hold the write lock.
 func (s *Store) put(stored []*raft.Log) error {
 	var samples []uint64
 	for _, l := range stored {
@@ -505,25 +535,27 @@ func (s *Store) bounds() (first, last uint64) {
 }
 
 // Applied records that the state machine has applied the log up to index.
-// Applied entries are committed, so if raft ever truncates them, this member
-// has diverged from the others.
+// Applied entries are committed, so if raft later asks to truncate one of them,
+// this member has diverged from the others, and the store fails.
 func (s *Store) Applied(index uint64) {
 	s.applied.Store(index)
 	s.Rounds.applied(index)
 }
 
-// DeleteRange deletes entries at the beginning or at the end of the log.
-// Truncating an applied entry is fatal.
+// DeleteRange deletes the entries in the range from..to, inclusive, which must
+// be at the beginning of the log (a compaction) or at its end (a truncation).
+// Truncating an entry that has been applied is a fatal error.
 //
-// After it has installed a snapshot, raft asks to delete the whole log. The
-// entries after the snapshot stay, because this member may have acknowledged
-// them if its log has the snapshot's last entry. A conflicting entry at that
-// index stays too: raft still believes in its old last index, and must find
-// that log until StoreLogs resets it.
+// After installing a snapshot, raft asks to delete the whole log, but
+// DeleteRange keeps the entries that come after the snapshot. If the log
+// contains the snapshot's last entry, this member may already have acknowledged
+// those later entries. If the log has a conflicting entry at the snapshot's
+// last index, that entry is kept too. Raft still remembers its old last index,
+// and must be able to read that log until [Store.StoreLogs] resets it.
 //
-// A failed compaction is returned as an error, because raft passes it to the
-// caller that asked for the snapshot, which would otherwise wait for ever. It
-// is still fatal for the member.
+// If a compaction fails, DeleteRange returns the error instead of ending the
+// goroutine. Raft passes the error to the caller that requested the snapshot,
+// which would otherwise wait forever. The error is still fatal for the member.
 func (s *Store) DeleteRange(from, to uint64) error {
 	now := s.currentStatus()
 	first, last, end, before := now.first, now.last, now.covered, now.before
@@ -568,9 +600,10 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	return s.exitOnError(err)
 }
 
-// delete deletes what is left of a range, and never leaves a hole. If the range
-// is at the log's beginning, before becomes the entry before the log. The
-// caller holds the write lock.
+// delete deletes those entries in the range from..to that are still in the log.
+// It fails if that would leave a hole in the middle of the log. If the range is
+// at the beginning of the log, before is recorded as the entry that now
+// precedes the log. The caller must hold the write lock.
 func (s *Store) delete(from, to uint64, before position) error {
 	first, last := s.bounds()
 	from, to = max(from, first), min(to, last)
@@ -589,8 +622,10 @@ func (s *Store) delete(from, to uint64, before position) error {
 	return s.log.DeleteRange(from, to)
 }
 
-// evict drops entries from memory before they are deleted on disk. It counts
-// the deletion, so a reader that misses an entry knows to retry.
+// evict removes entries from the store's in-memory state, before they are
+// deleted on disk. It also increments s.deletes, so that a concurrent reader
+// that fails to find one of the entries knows to retry instead of reporting
+// corruption.
 func (s *Store) evict(from, to uint64, before position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -614,9 +649,11 @@ func (s *Store) evict(from, to uint64, before position) {
 	}
 }
 
-// LastCommand returns the index of the last command in the log at or before
-// index, 0 if there is none: a snapshot covers what is no longer in the log, so
-// the state has had it ever since it was restored.
+// LastCommand returns the index of the last entry of type raft.LogCommand at or
+// before index, or 0 if the log has no such entry. A caller that waits for
+// commands to be applied has nothing to wait for in that case: commands that
+// are no longer in the log are covered by a snapshot, which the state machine
+// already reflects.
 func (s *Store) LastCommand(index uint64) uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -628,8 +665,9 @@ func (s *Store) LastCommand(index uint64) uint64 {
 	return 0
 }
 
-// LogBytes returns the payload in the log.
+// LogBytes returns the total payload of the entries in the log, in bytes.
 func (s *Store) LogBytes() int64 { return s.currentStatus().bytes }
 
-// AppendedBytes returns the payload that was appended since Open.
+// AppendedBytes returns the total payload, in bytes, of the entries that have
+// been appended since Open.
 func (s *Store) AppendedBytes() int64 { return s.currentStatus().appended }

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// syncData makes a file's data durable, but not its modification time, which
-// would take as long again.
+// syncData makes a file's data durable with fdatasync. It skips the file's
+// modification time, because syncing that too would take twice as long.
 func syncData(f *os.File) error {
 	for {
 		if err := syscall.Fdatasync(int(f.Fd())); err != syscall.EINTR {

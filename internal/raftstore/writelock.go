@@ -11,28 +11,30 @@ import (
 )
 
 const (
-	slowWrite = time.Second // is worth a warning
+	slowWrite = time.Second // a write that takes this long causes a warning
 	warnEvery = 10 * time.Second
 )
 
-// writeLock serializes the changes of log and stable, and times them.
+// writeLock serializes the writes to the underlying log and stable store, and
+// measures how long they take.
 //
 // Invariant: no write starts after the store has failed.
 type writeLock struct {
-	dead    <-chan struct{} // closed once failure returns an error
+	dead    <-chan struct{} // closed when the store has failed, so that failure returns an error
 	failure func() error
 	wrote   func(time.Duration)
 	logger  *slog.Logger
 	load    atomic.Pointer[load.Meter] // see Store.AllowFor
 
 	opened time.Time
-	began  atomic.Int64 // of the running write, in nanoseconds since opened, plus 1; 0 if none runs
+	began  atomic.Int64 // when the running write began, in nanoseconds since opened, plus 1; 0 if none runs
 
-	token  chan struct{} // its holder may write
-	warned time.Time     // of a slow write; guarded by token
+	token  chan struct{} // capacity 1; a writer holds the lock while its value is in the channel
+	warned time.Time     // when a slow write last caused a warning; guarded by token
 }
 
-// do runs write once no other one runs.
+// do waits until no other write is running, and then calls write. If the store
+// has failed, do returns that failure without calling write.
 func (w *writeLock) do(op string, write func() error) error {
 	select {
 	case w.token <- struct{}{}:
@@ -53,14 +55,16 @@ func (w *writeLock) do(op string, write func() error) error {
 		}
 	}
 	if err == nil || err == ErrClosed {
-		// After a failure the token is never returned, because the write that
-		// timed out may still be running.
+		// Release the lock only if the write has not failed. After a failure it
+		// stays locked forever, because a write that has timed out may still be
+		// running.
 		<-w.token
 	}
 	return err
 }
 
-// running returns for how long the present write has been running, or 0.
+// running returns how long the current write has been running, or 0 if no write
+// is in progress.
 func (w *writeLock) running() time.Duration {
 	began := w.began.Load()
 	if began == 0 {

@@ -12,21 +12,23 @@ import (
 	"github.com/zk/zk/internal/subject"
 )
 
-// Caller is the session that has asked for a change.
+// Caller describes the session that has requested a change.
 type Caller struct {
 	Session    state.SessionID
 	Identities []state.Identity
-	Name       string // of the user for whom the program acts, or ""
+	Name       string // the user on whose behalf the program acts, or ""
 }
 
 type nameKey struct{}
 
-// WithName returns a context that names the user for whom the program acts.
+// WithName returns a copy of ctx that carries the name of the user on whose
+// behalf the program acts.
 func WithName(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, nameKey{}, name)
 }
 
-// NameOf returns the name of WithName, or "". ctx may be nil.
+// NameOf returns the name that [WithName] has stored in ctx, or "" if there is
+// none. ctx may be nil.
 func NameOf(ctx context.Context) (name string) {
 	if ctx != nil {
 		name, _ = ctx.Value(nameKey{}).(string)
@@ -34,8 +36,10 @@ func NameOf(ctx context.Context) (name string) {
 	return name
 }
 
-// attrs lists IP addresses apart from the other identities, as ZooKeeper's
-// audit log does. It names a certificate once.
+// attrs returns the attributes that identify the caller in an audit record. IP
+// addresses are listed separately from the other identities, as in ZooKeeper's
+// audit log. A certificate is listed only once, even if the session has
+// identities for several spellings of its subject.
 func (c Caller) attrs() []slog.Attr {
 	var users, ips []string
 	for _, id := range c.Identities {
@@ -89,9 +93,10 @@ func formatACL(list []state.ACL) string {
 	return strings.Join(parts, ",")
 }
 
-// formatID formats an identity for a comma-separated list. A digest keeps its
-// hash, because any client can claim the name alice. Its commas are escaped, so
-// that one name cannot pass for two.
+// formatID formats an identity for a comma-separated list. A digest identity is
+// shown with its hash, because the user name alone proves nothing: any client
+// can call itself alice. Commas in a digest identity are escaped, so that one
+// name cannot appear to be two.
 func formatID(scheme, id string) string {
 	if scheme == state.SchemeDigest {
 		return strings.ReplaceAll(id, ",", `\,`)

@@ -13,8 +13,9 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// maxQueued is how many records may wait for a handler that is stuck. New writes wait
-// meanwhile, so only those under way and expired znodes add to them.
+// maxQueued is how many records may be queued while the slog handler is stuck.
+// New writes block in AwaitQueue during that time, so the queue grows only
+// through writes that are already in flight and through znodes that expire.
 const maxQueued = 100_000
 
 // Log writes audit records. A nil Log writes none.
@@ -24,8 +25,9 @@ type Log struct {
 	queued *Log
 }
 
-// New returns a Log that writes to log, or nil if log is nil. spawn runs a
-// function on a goroutine, unless the member is stopping.
+// New returns a Log that writes to log, or nil if log is nil. spawn must run a
+// function on a new goroutine and return true, or return false if the member is
+// stopping.
 func New(log *slog.Logger, spawn func(func()) bool) *Log {
 	if log == nil {
 		return nil
@@ -33,11 +35,16 @@ func New(log *slog.Logger, spawn func(func()) bool) *Log {
 	return &Log{log, spawn, &Log{log: logging.Queued(log, maxQueued)}}
 }
 
-// Queued returns the Log for Raft's goroutines, which must not wait for the handler.
+// Queued returns a Log that puts its records in a queue, so that it does not
+// block if the slog handler does. It is for use on raft's goroutines, which
+// must not be held up by the handler.
 func (a *Log) Queued() *Log { return a.queued }
 
-// AwaitQueue precedes a write whose record will be queued. It waits while the handler
-// is behind, unless ctx or the session ends.
+// AwaitQueue applies backpressure, and is called before a write whose audit
+// record will be queued. If the slog handler has fallen behind, AwaitQueue
+// blocks until the handler has processed the records that are queued now. It
+// returns early if ctx is done, or if ended is closed because the session has
+// ended.
 func (a *Log) AwaitQueue(ctx context.Context, ended <-chan struct{}) {
 	if a == nil || ctx == nil {
 		return
@@ -51,14 +58,16 @@ func (a *Log) AwaitQueue(ctx context.Context, ended <-chan struct{}) {
 	}
 }
 
-// Drain is logging.Drain for the queued records.
+// Drain waits until the queued records have been handled, the handler is stuck,
+// or ctx is done (see [logging.Drain]).
 func (a *Log) Drain(ctx context.Context) {
 	if a != nil {
 		logging.Drain(ctx, a.queued.log)
 	}
 }
 
-// write writes one record. who is nil if no caller is known.
+// write writes one audit record. who holds the attributes that identify the
+// caller, and is nil if no caller is known.
 func (a *Log) write(who []slog.Attr, op string, out state.Outcome, err error, attrs ...slog.Attr) {
 	code := cmp.Or(state.CodeOf(err), out.Code)
 	result := "success"
@@ -79,23 +88,23 @@ func (a *Log) write(who []slog.Attr, op string, out state.Outcome, err error, at
 	a.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", all...)
 }
 
-// Admin records a call on the member itself, such as a change of membership. name is as
-// in Caller.
+// Admin records an administrative call on the member itself, such as a change
+// of membership. name is the user on whose behalf the program acts, or "".
 func (a *Log) Admin(name, op string, err error, attrs ...slog.Attr) {
 	if a != nil {
 		a.write(nameAttrs(name), op, state.Outcome{}, err, attrs...)
 	}
 }
 
-// Call records a session's call that is not a transaction.
+// Call records a call that a session has made, other than a transaction.
 func (a *Log) Call(c Caller, op string, out state.Outcome, err error, attrs ...slog.Attr) {
 	if a != nil {
 		a.write(c.attrs(), op, out, err, attrs...)
 	}
 }
 
-// Txn records the outcome of a transaction, unless it has only checks. The
-// paths of steps are absolute.
+// Txn records the outcome of a transaction, unless the transaction consists
+// only of checks. The paths in steps must be absolute.
 func (a *Log) Txn(c Caller, op string, steps []state.Op, out state.Outcome, err error) {
 	switch {
 	case a == nil || state.OnlyChecks(steps):
@@ -116,9 +125,10 @@ func (a *Log) Txn(c Caller, op string, steps []state.Op, out state.Outcome, err 
 	}
 }
 
-// Ephemerals records the ephemerals that were deleted with their session. Only
-// the member whose request ended the session calls it, so each is recorded
-// once, even if the leader changes.
+// Ephemerals records the deletion of the ephemeral znodes at the paths in gone,
+// which were deleted because session id ended. Only the member whose request
+// ended the session calls Ephemerals, so each deletion is recorded once, even
+// if the leader changes.
 func (a *Log) Ephemerals(id state.SessionID, gone []string, out state.Outcome) {
 	if a == nil {
 		return
@@ -129,9 +139,10 @@ func (a *Log) Ephemerals(id state.SessionID, gone []string, out state.Outcome) {
 	}
 }
 
-// Sweep records what the leader has expired or reaped. It runs on Raft's
-// goroutine, so it spawns another for a session's ephemerals, which may be
-// many.
+// Sweep records the znodes that were deleted by one of the leader's own
+// requests, which expire sessions or remove expired znodes. Sweep runs on
+// raft's goroutine. An expired session may have had many ephemeral znodes, so
+// their records are written on a separate goroutine.
 func (a *Log) Sweep(q *state.Request, gone []string, out state.Outcome) {
 	switch {
 	case a == nil:
@@ -147,8 +158,9 @@ func (a *Log) Sweep(q *state.Request, gone []string, out state.Outcome) {
 	}
 }
 
-// Auth records the identities that were added to a session. Rejected
-// credentials prove no identity, so it records only their schemes.
+// Auth records an attempt to add identities to a session. If the attempt
+// failed, the credentials have not proven any identity, so only their schemes
+// are recorded.
 func (a *Log) Auth(c Caller, schemes string, ids []state.Identity, out state.Outcome, err error) {
 	if a == nil {
 		return

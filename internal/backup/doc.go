@@ -1,10 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package backup reads and writes the files that hold copies of znodes, for
-// members and for zkctl alike.
+// Package backup reads and writes the files that hold copies of znodes. Both
+// members and zkctl use it. There are three kinds of file:
 //
-// There are two kinds of backup. A member writes a snapshot of its state. zkctl
-// writes one JSON record a line, between a header and a checksum. Read takes
-// both, also compressed with gzip. An export is the records alone, which people
-// edit, so ParseRecords refuses whatever it would have to guess.
+//   - A member's backup is a binary snapshot of the member's state.
+//     [WriteSnapshot] creates one from a list of records.
+//   - A zkctl backup has one JSON record per line for each znode, between a
+//     header line and a footer line with a checksum. [Write] creates one.
+//   - An export has only the JSON records, and is meant to be edited by people.
+//     [Export] creates one.
+//
+// [Read] reads both kinds of backup, and [ParseRecords] reads exports. Both
+// also accept files that are compressed with gzip. Because exports are edited
+// by hand, ParseRecords rejects any input whose meaning it would have to guess.
 package backup

@@ -10,12 +10,16 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Limits judge a backup while it is read, so that a large one is refused before it fills the memory.
+// Limits checks the size of a backup repeatedly while the backup is being read,
+// so that a backup that is too large is rejected before it fills the memory.
+// Reading stops as soon as a method returns an error.
 type Limits interface {
-	// Tree is asked about the znodes of a member's backup, as far as they are read.
+	// Tree is called while a member's backup is read, with the cost of the
+	// znodes that have been read so far.
 	Tree(state.Cost) error
 
-	// Text is asked about the memory that it takes to turn zkctl's backup into a state.
+	// Text is called while a zkctl backup is read, with an estimate of how many
+	// bytes of memory are needed to turn the text read so far into a state.
 	Text(memory int64) error
 }
 
@@ -24,12 +28,16 @@ type noLimits struct{}
 func (noLimits) Tree(state.Cost) error { return nil }
 func (noLimits) Text(int64) error      { return nil }
 
-// recordMemory is about what a line takes besides its path and data: as a Record,
-// as a state.Record and as a znode.
+// recordMemory is roughly how many bytes one line of a zkctl backup needs in
+// memory in addition to its path and data. It includes the line's Record, its
+// state.Record and its znode.
 const recordMemory = 400
 
-// meteredText reads zkctl's backup until limits refuse it. Paths and data are in memory
-// twice: first in the text and the records, then in the records and the state.
+// meteredText is a reader for a zkctl backup that estimates how much memory
+// restoring the backup will need, and fails as soon as limits rejects the
+// estimate. Each byte is counted twice, because paths and data exist in two
+// copies at a time: first in the text and the records, and later in the records
+// and the state.
 type meteredText struct {
 	r       io.Reader
 	limits  Limits

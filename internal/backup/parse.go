@@ -17,9 +17,11 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ParseRecords reads JSON objects, one after the other or in an array, and
-// returns them in the order of zkpath.Compare. It skips the header and footer of
-// a backup, so that an edited backup can be imported. Errors name the line.
+// ParseRecords reads an export, which is either a sequence of JSON objects or a
+// JSON array of them, and returns its records sorted by zkpath.Compare. It
+// skips the header and the footer of a zkctl backup, so that a backup can be
+// imported even after it has been edited. Syntax errors and invalid records are
+// reported with their line number.
 func ParseRecords(r io.Reader) ([]*Record, error) {
 	in, err := decompress(r)
 	if err != nil {
@@ -38,12 +40,12 @@ func ParseRecords(r io.Reader) ([]*Record, error) {
 	return parseText(b)
 }
 
-// parser reads the records of a text.
+// parser parses the JSON records of an export or a zkctl backup.
 type parser struct {
 	text []byte
-	at   int // the offset of what is still to be read
+	at   int // the offset in text of the next byte to read
 	list []*Record
-	seen map[string]int // where the record of each path begins
+	seen map[string]int // by path, the offset at which each record begins
 }
 
 func parseText(text []byte) ([]*Record, error) {
@@ -64,14 +66,16 @@ func (p *parser) errorAt(offset int, format string, args ...any) error {
 	return fmt.Errorf("line %d: %w", lineAt(p.text, offset), fmt.Errorf(format, args...))
 }
 
-// more skips white space, and reports whether anything follows. Concatenated
-// files have byte-order marks between their records.
+// more skips white space, and reports whether any text follows. It skips
+// byte-order marks too, because they appear between records if several files
+// have been concatenated.
 func (p *parser) more() bool {
 	p.at = len(p.text) - len(bytes.TrimLeft(p.text[p.at:], " \t\n"+byteOrderMark))
 	return p.at < len(p.text)
 }
 
-// accept skips c if it comes next.
+// accept consumes the next byte after any white space if that byte is c, and
+// reports whether it did.
 func (p *parser) accept(c byte) bool {
 	if !p.more() || p.text[p.at] != c {
 		return false
@@ -110,14 +114,14 @@ func (p *parser) parseArray() error {
 	return nil
 }
 
-// field is a member of a JSON object.
+// field is one name and value of a JSON object.
 type field struct {
 	name  string
 	value json.RawMessage
-	at    int // where its name ends
+	at    int // the offset in the text at which the name ends
 }
 
-// readFields reads the object that comes next.
+// readFields reads the next JSON object and returns its fields in order.
 func (p *parser) readFields() (fields []field, err error) {
 	begin := p.at
 	if !p.accept('{') {
@@ -130,7 +134,9 @@ func (p *parser) readFields() (fields []field, err error) {
 		if !ok {
 			return nil, p.errorAt(begin, "the object is not closed")
 		}
-		// If a line is cut short, the decoder only notices in the next one.
+		// If a line is truncated, the decoder only notices at the brace that
+		// begins the next line. Report the error for the truncated line
+		// instead.
 		at := begin + int(syntax.Offset) - 1
 		if p.text[at] == '{' && p.text[at-1] == '\n' {
 			return nil, p.errorAt(begin, "the object is not closed")
@@ -150,7 +156,8 @@ func (p *parser) readFields() (fields []field, err error) {
 	return fields, err
 }
 
-// parseObject reads a record, or the header or footer of a backup.
+// parseObject reads the next JSON object. A record is added to p.list, whereas
+// the header or footer of a backup is checked and skipped.
 func (p *parser) parseObject() error {
 	p.more()
 	begin := p.at
@@ -206,15 +213,17 @@ func (p *parser) parseObject() error {
 	return nil
 }
 
-// slot is a field that an object may have.
+// slot describes a field that a JSON object may have, and the variable into
+// which the field is decoded.
 type slot struct {
 	name string
 	to   any
-	kind string // for errors
+	kind string // describes the expected type in error messages
 }
 
-// decodeFields puts each field into its slot, and returns where each one was.
-// Names match in any case, as PowerShell's users write them.
+// decodeFields decodes each field into the slot with the same name, and returns
+// the fields' offsets in the text, by name. Names are matched
+// case-insensitively, because PowerShell users tend to capitalize them.
 func (p *parser) decodeFields(fields []field, slots []slot) (where map[string]int, err error) {
 	where = map[string]int{}
 	for _, f := range fields {
@@ -244,7 +253,8 @@ func (p *parser) decodeFields(fields []field, slots []slot) (where map[string]in
 // maxTTL is the longest time to live that servers accept.
 const maxTTL = (1<<40 - 1) * time.Millisecond
 
-// decodeRecord checks the values. With an error it returns the field's name.
+// decodeRecord validates j and converts it to a Record. If it fails, it also
+// returns the name of the invalid field.
 func decodeRecord(j jsonRecord) (r *Record, name string, err error) {
 	r = &Record{Path: j.Path, Container: j.Container, Creates: j.Creates}
 	if why := state.Wide.BadPath(j.Path); why != "" {

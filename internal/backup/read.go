@@ -20,20 +20,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Reserved is the subtree that belongs to the servers. zkctl never copies it.
+// Reserved is the path of the subtree that the servers maintain themselves.
+// zkctl never copies it.
 const Reserved = "/zookeeper"
 
-// Backup is a backup of either kind that was read and checked.
+// Backup is a member's backup or a zkctl backup that has been read and
+// verified.
 type Backup struct {
-	Root string // it has the znodes at this path and below
+	Root string // the backup contains the znodes at and below this path
 	Zxid state.Zxid
 	Time time.Time
 
-	// Format is the version of zkctl's format. It is 0 for a member's backup.
+	// Format is the format version of a zkctl backup. It is 0 for a member's
+	// backup.
 	Format int
 
-	snapshot *state.State // of a member's backup
-	records  []*Record    // of zkctl's
+	snapshot *state.State // the contents of a member's backup
+	records  []*Record    // the contents of a zkctl backup
 	chroot   string
 }
 
@@ -45,7 +48,8 @@ func newerFormat(n int) error {
 	return fmt.Errorf("this backup was written by a newer zkctl: its format is %d", n)
 }
 
-// decompress undoes gzip, if r is compressed with it.
+// decompress returns a buffered reader for r, which decompresses the data if r
+// is compressed with gzip.
 func decompress(r io.Reader) (*bufio.Reader, error) {
 	in := bufio.NewReader(r)
 	if head, _ := in.Peek(2); string(head) != "\x1f\x8b" {
@@ -58,8 +62,9 @@ func decompress(r io.Reader) (*bufio.Reader, error) {
 	return bufio.NewReader(&limited{z, state.RestoreMax}), nil
 }
 
-// limited fails where io.LimitReader would end. An export has no footer, so one
-// that is cut between two records would pass for a whole one.
+// limited is like io.LimitReader, but returns an error instead of io.EOF when
+// the limit is exceeded. An export has no footer, so an export that was
+// silently cut off between two records would appear to be complete.
 type limited struct {
 	r    io.Reader
 	left int64
@@ -81,24 +86,28 @@ func isSnapshot(in *bufio.Reader) bool {
 
 func isJSON(in *bufio.Reader) bool {
 	head, _ := in.Peek(32)
-	if bytes.Contains(head, []byte{0, 0, 0}) { // a segment of the log begins with random bytes, and then has these
+	// Rule out a log segment. It begins with random bytes, which may look like
+	// the start of JSON, but they are followed by zero bytes.
+	if bytes.Contains(head, []byte{0, 0, 0}) {
 		return false
 	}
 	text := bytes.TrimPrefix(head, []byte(byteOrderMark))
 	return utf16Order(head) != nil || len(text) > 0 && (text[0] == '{' || text[0] == '[')
 }
 
-// IsZkctl reports whether r begins as zkctl's kind of backup does.
+// IsZkctl reports whether the first bytes of r look like a zkctl backup, that
+// is, like JSON.
 func IsZkctl(r io.Reader) bool {
 	in, err := decompress(r)
 	return err == nil && isJSON(in)
 }
 
-// Read reads a backup of either kind to its end, and checks it. Its errors are
-// of the type *state.Fault.
+// Read reads a whole member's backup or zkctl backup from r, and verifies it.
+// The errors that it returns have the type *state.Fault.
 func Read(r io.Reader) (*Backup, error) { return ReadWithin(r, noLimits{}) }
 
-// ReadWithin is Read, but stops with the first error of limits.
+// ReadWithin is like [Read], but checks the backup's size against limits while
+// reading, and stops at the first error that limits returns.
 func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
 	in, err := decompress(r)
 	if err != nil {
@@ -109,7 +118,10 @@ func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
 		if err != nil {
 			return nil, err
 		}
-		if st.Oversize() { // members of earlier releases can restore it without them
+		// The snapshot is too large for earlier releases. Drop its records of
+		// the old ensemble's members, which a restore does not need, so that
+		// members of those releases can restore it.
+		if st.Oversize() {
 			st.ForgetMembers()
 		}
 		return &Backup{Root: "/", Zxid: st.Zxid, Time: time.UnixMilli(st.Now), snapshot: st}, nil
@@ -131,10 +143,12 @@ func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
 	return parseBackup(bytes.TrimRight(text, " \t\n"))
 }
 
-// ErrForeign is the cause of the error for a file of an unknown kind.
+// ErrForeign is wrapped by the error that [Read] returns for a file of an
+// unknown kind.
 var ErrForeign = errors.New("this is not a backup written by zkctl or a member")
 
-// describeForeign says what a file is that begins like no backup.
+// describeForeign returns the error for a file that does not begin like either
+// kind of backup. If possible, the error says what the file is instead.
 func describeForeign(in *bufio.Reader) error {
 	switch head, err := in.Peek(4); {
 	case err != nil && err != io.EOF:
@@ -147,7 +161,7 @@ func describeForeign(in *bufio.Reader) error {
 	return damaged("%w", ErrForeign)
 }
 
-// parseBackup reads zkctl's kind of backup.
+// parseBackup parses and verifies the text of a zkctl backup.
 func parseBackup(text []byte) (*Backup, error) {
 	var h Header
 	first, _, _ := bytes.Cut(text, []byte("\n"))
@@ -184,8 +198,8 @@ func parseBackup(text []byte) (*Backup, error) {
 	}, nil
 }
 
-// Records returns the znodes in the order of zkpath.Compare, without ephemerals
-// and the servers' own.
+// Records returns the backup's znodes, sorted by zkpath.Compare. Ephemeral
+// znodes and the [Reserved] subtree are not included.
 func (b *Backup) Records() (list []*Record) {
 	if b.snapshot == nil {
 		return slices.Clone(b.records)
@@ -201,7 +215,8 @@ func (b *Backup) Records() (list []*Record) {
 	return list
 }
 
-// ReadState reads a backup of either kind as the state of a new ensemble.
+// ReadState reads either kind of backup, and returns it as the initial state
+// for a new ensemble.
 func ReadState(r io.Reader) (*state.State, error) {
 	b, err := Read(r)
 	if err != nil {
@@ -210,11 +225,13 @@ func ReadState(r io.Reader) (*state.State, error) {
 	return b.buildState(nil, time.Now().UnixMilli())
 }
 
-// Replacement returns the state that is to replace all of a running ensemble's.
-// zkctl's backups know nothing of the subtree Reserved, so it keeps reserved,
-// the records that the ensemble has there. now is the ensemble's time.
+// Replacement converts the backup to a state that can replace the whole state
+// of a running ensemble. now is the ensemble's time. A zkctl backup does not
+// contain the [Reserved] subtree, so the caller passes the ensemble's current
+// records of that subtree in reserved, and they are kept.
 //
-// It refuses a backup that leaves out znodes or ACLs, which would be lost.
+// Replacement rejects a backup that covers only a subtree, or that lacks ACLs,
+// because the omitted znodes or ACLs would be lost.
 func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, error) {
 	var lacks string
 	switch {
@@ -229,8 +246,10 @@ func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, 
 		"the backup " + lacks + ", so it cannot replace the whole tree: use zkctl restore")}
 }
 
-// buildState returns the backup as a state. The clock of zkctl's machine may be
-// wrong, and must not take the ensemble's time beyond now.
+// buildState converts the backup to a state. For a zkctl backup, the state's
+// time is the time of the backup, but no later than now. The clock of the
+// machine that ran zkctl may have been wrong, and must not move the ensemble's
+// time into the future.
 func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, error) {
 	if b.Zxid > maxCounter {
 		return nil, &state.Fault{Code: state.ErrBadArguments, Err: errors.New(

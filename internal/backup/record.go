@@ -14,47 +14,58 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ACL is an entry of an access control list. It converts to zk.ACL.
+// ACL is one entry of an access control list. It can be converted to zk.ACL.
 type ACL = state.ACL
 
 // Record is a znode in a backup or an export.
 type Record struct {
 	Path     string
-	Data     []byte // nil is null, which is not the same as empty
-	KeepData bool   // the file gives no data, so existing data stays
-	ACL      []ACL  // if nil, an existing ACL stays
+	Data     []byte // nil stands for null data, which differs from empty data
+	KeepData bool   // the file gives no data, so an existing znode keeps its data
+	ACL      []ACL  // if nil, an existing znode keeps its ACL
 
-	// These apply when the znode is created. Servers do not report them.
+	// Container and TTL take effect only if the znode has to be created.
+	// Servers do not report them to clients.
 	Container bool
 	TTL       time.Duration
 
-	// Creates counts the children that were ever created, and so is the number
-	// of the next sequential one. It is 0 if the file does not say.
+	// Creates is the number of children that have ever been created under the
+	// znode, which is also the sequence number of its next sequential child. It
+	// is 0 if the file does not specify it.
 	Creates int64
 
-	// Past is known only from ZooKeeper's files, and only WriteSnapshot keeps it.
+	// Past holds the znode's zxids, times and versions. It is set only for
+	// records that were read from ZooKeeper's data files, and only
+	// [WriteSnapshot] writes it.
 	Past *Past
 }
 
-// Past has the zxids, times and versions of a znode.
+// Past holds the zxids, times and versions of a znode.
 type Past = state.Past
 
-// maxCounter is the highest zxid or count of children that a file may set. It leaves
-// a million years of writes.
+// maxCounter is the highest zxid, and the highest value of Record.Creates, that
+// a file may specify. It leaves room for a million years of writes before the
+// counter overflows.
 const maxCounter = 1 << 62
 
-// maxGuess is the highest number that a name alone passes off as a sequence
-// number. Dates and Unix times of ten digits are all higher.
+// maxGuess is the limit below which the digits at the end of a znode's name are
+// assumed to be a sequence number, if nothing else is known. Ten-digit dates
+// and Unix times are all higher, so they are not mistaken for sequence numbers.
 const maxGuess = 1_000_000
 
-// NextSequences returns, by parent, the number that follows the highest
-// sequence number among the records' names.
+// NextSequences works out where each parent's sequence counter must continue
+// after the records have been restored. next maps a parent's path to the number
+// after the highest sequence number in the names of its children.
 //
-// A name such as build-20261224093000 only looks sequential. The server has
-// given out no number beyond the parent's Creates, which tells the two apart.
-// If that is unknown, numbers up to maxGuess count, and doubtful lists the
-// paths that have a higher one. The name of a queue's job leaves no doubt. That
-// matters for backups of earlier releases, whose Creates is modulo 2^31.
+// A name such as build-20261224093000 ends in digits without being sequential.
+// NextSequences tells the two cases apart as follows:
+//
+//   - The name of a queue's job always counts as sequential. This matters for
+//     backups from earlier releases, in which Creates is stored modulo 2^31.
+//   - If the parent's Creates is known, a number counts only if it is lower,
+//     because the server has not assigned any higher number.
+//   - Otherwise a number counts if it is below maxGuess. The paths with a
+//     higher number are returned in doubtful.
 func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	creates := map[string]int64{}
 	for _, r := range list {
@@ -64,7 +75,8 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	}
 	next = map[string]int64{}
 	for _, r := range list {
-		// The prefix may end in digits too, so only the last ten count.
+		// Look only at the last ten digits, because the prefix of the name may
+		// end in digits too.
 		n, ok := zkpath.Sequence(r.Path[max(len(r.Path)-10, 0):])
 		parent := zkpath.Parent(r.Path)
 		job, isJob := layout.ParseEntry(zkpath.Base(r.Path))
@@ -72,7 +84,9 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 		case !ok:
 		case isJob && job.Seq < state.MaxAdvance:
 			next[parent] = max(next[parent], job.Seq+1)
-		case creates[parent] > state.ElevenDigits: // the name does not tell where its number begins
+		// With more than ten digits, the name does not show where the sequence
+		// number begins, so rely on the parent's counter.
+		case creates[parent] > state.ElevenDigits:
 			next[parent] = max(next[parent], creates[parent])
 		case n < cmp.Or(creates[parent], maxGuess):
 			next[parent] = max(next[parent], n+1)
@@ -83,7 +97,8 @@ func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	return next, doubtful
 }
 
-// FormatACL returns the entries as scheme:id:perms, which ParseACLEntry reads.
+// FormatACL formats each entry of acl as scheme:id:perms, which is the form
+// that [ParseACLEntry] reads.
 func FormatACL(acl []ACL) (list []string) {
 	for _, e := range acl {
 		list = append(list, e.Scheme+":"+e.ID+":"+e.Perm.String())
@@ -95,7 +110,8 @@ var permsByLetter = map[rune]state.Perm{
 	'c': state.PermCreate, 'd': state.PermDelete, 'r': state.PermRead, 'w': state.PermWrite, 'a': state.PermAdmin,
 }
 
-// ParseACLEntry reads one scheme:id:perms. The id may have colons in it.
+// ParseACLEntry parses one ACL entry of the form scheme:id:perms. The ID may
+// contain colons.
 func ParseACLEntry(text string) (e ACL, err error) {
 	scheme, rest, _ := strings.Cut(text, ":")
 	colon := strings.LastIndexByte(rest, ':')
@@ -113,8 +129,9 @@ func ParseACLEntry(text string) (e ACL, err error) {
 	return e, nil
 }
 
-// IsStandardACL reports whether every server accepts the ACL from every
-// session. Apache ZooKeeper may know more schemes, through plugins.
+// IsStandardACL reports whether every server accepts acl, no matter which
+// session sets it. An Apache ZooKeeper server may accept other ACLs too,
+// because plugins can add schemes.
 func IsStandardACL(acl []ACL) bool { return acceptsACL(acl, state.Usual) }
 
 func acceptsACL(acl []ACL, bounds state.Bounds) bool {
@@ -124,8 +141,9 @@ func acceptsACL(acl []ACL, bounds state.Bounds) bool {
 	return code == 0 && count <= most && size <= mostBytes
 }
 
-// ParseTTL reads a duration, or milliseconds, as ZooKeeper's own command line
-// tool has them.
+// ParseTTL parses a time to live. It accepts a Go duration such as "90s", or a
+// plain number of milliseconds, which is the form that ZooKeeper's command-line
+// tool uses.
 func ParseTTL(text string) (time.Duration, error) {
 	if ms, err := strconv.ParseInt(text, 10, 32); err == nil {
 		return time.Duration(ms) * time.Millisecond, nil

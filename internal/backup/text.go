@@ -13,7 +13,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// utf16Order returns the byte order that b's mark announces, or nil.
+// utf16Order returns the byte order that the UTF-16 byte-order mark at the
+// beginning of b indicates, or nil if b has no such mark.
 func utf16Order(b []byte) binary.ByteOrder {
 	switch {
 	case bytes.HasPrefix(b, []byte{0xff, 0xfe}):
@@ -24,10 +25,13 @@ func utf16Order(b []byte) binary.ByteOrder {
 	return nil
 }
 
-// decodeText converts UTF-8, or UTF-16 with a byte-order mark, to UTF-8 without
-// one. It refuses what is neither, because encoding/json would put U+FFFD in
-// its place. JSON escapes the line ends in strings, so unifying the others
-// alters no value.
+// decodeText converts a file's contents to UTF-8 without a byte-order mark. The
+// input must be UTF-8, or UTF-16 with a byte-order mark. Anything else is
+// rejected, because encoding/json would silently replace the invalid bytes with
+// U+FFFD.
+//
+// decodeText also converts all line endings to "\n". This does not change any
+// value, because line breaks inside JSON strings are escaped.
 func decodeText(b []byte) ([]byte, error) {
 	if order := utf16Order(b); order != nil {
 		b = decodeUTF16(b, order)
@@ -47,8 +51,9 @@ func decodeText(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// decodeUTF16 converts to UTF-8. It ends the text with an invalid byte where
-// the input is invalid.
+// decodeUTF16 converts UTF-16 to UTF-8. If the input is invalid, the result
+// ends at that point with an invalid byte, so that decodeText reports the error
+// with the right line number.
 func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte) {
 	for ; len(b) >= 2; b = b[2:] {
 		r := rune(order.Uint16(b))
@@ -70,11 +75,13 @@ func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte) {
 	return text
 }
 
-// lineAt returns the number of the line that has b[offset].
+// lineAt returns the number of the line that contains b[offset], counting from
+// 1.
 func lineAt(b []byte, offset int) int { return 1 + bytes.Count(b[:offset], []byte("\n")) }
 
-// findLoneSurrogate returns the first escape in a valid JSON value that is half
-// a character, or "". encoding/json would put U+FFFD in its place.
+// findLoneSurrogate returns the first \u escape in a valid JSON value that is
+// an unpaired UTF-16 surrogate, or "" if there is none. encoding/json would
+// silently replace such an escape with U+FFFD.
 func findLoneSurrogate(value []byte) string {
 	escaped := func(b []byte) rune {
 		if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {

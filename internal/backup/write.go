@@ -15,28 +15,29 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// format is the version of zkctl's backups. Earlier releases skip the fields
-// that they do not know, so adding an optional one does not raise it.
+// format is the current format version of zkctl backups. Adding an optional
+// field does not require a new version, because earlier releases skip the
+// fields that they do not know.
 const format = 1
 
-// Header is the first line of zkctl's backup.
+// Header is the first line of a zkctl backup.
 type Header struct {
 	Format int       `json:"backup"`
 	Root   string    `json:"root"`
 	Zxid   string    `json:"zxid"`
 	Time   time.Time `json:"time"`
-	Chroot string    `json:"chroot,omitempty"` // of the session that read the znodes
+	Chroot string    `json:"chroot,omitempty"` // the chroot of the session that read the znodes
 }
 
-// footer is the last line of zkctl's backup. Its checksum covers all lines
-// before it, so a truncated or edited file is rejected.
+// footer is the last line of a zkctl backup. Its checksum covers all lines
+// before it, so that a truncated or edited file is rejected.
 type footer struct {
 	Znodes int    `json:"znodes"`
 	Sum    string `json:"sha256"`
 }
 
-// jsonRecord is a Record as files have it. JSON holds nothing but UTF-8, so
-// other bytes are written in base64.
+// jsonRecord is the JSON form of a Record. JSON strings can hold only UTF-8, so
+// data and ACLs that contain other bytes are encoded in base64.
 type jsonRecord struct {
 	Path        string   `json:"path"`
 	Data        *string  `json:"data"`
@@ -61,8 +62,8 @@ func encodeRecord(r *Record) jsonRecord {
 	return j
 }
 
-// encodeTexts turns all texts into base64 if any is not UTF-8, and returns the
-// name of the encoding.
+// encodeTexts replaces all texts with their base64 encoding if any of them is
+// not valid UTF-8. It returns "base64" in that case, and "" otherwise.
 func encodeTexts(texts []string) (encoding string) {
 	for _, text := range texts {
 		if !utf8.ValidString(text) {
@@ -81,7 +82,8 @@ func newEncoder(w io.Writer) *json.Encoder {
 	return e
 }
 
-// Write writes zkctl's kind of backup. It fills in the header's Format.
+// Write writes list to w as a zkctl backup with the header h. It sets the
+// header's Format itself.
 func Write(w io.Writer, h Header, list []*Record) error {
 	sum := sha256.New()
 	out := bufio.NewWriter(w)
@@ -101,11 +103,12 @@ func Write(w io.Writer, h Header, list []*Record) error {
 	return out.Flush()
 }
 
-// ReservedRecord is a znode within Reserved.
+// ReservedRecord is a znode in the [Reserved] subtree.
 type ReservedRecord = state.Record
 
-// WriteSnapshot writes a whole tree as a member's kind of backup. In both lists
-// parents come first. Znodes without a Past get the given zxid and time.
+// WriteSnapshot writes a whole tree to w in the format of a member's backup. In
+// both list and reserved, parents must come before their children. Znodes whose
+// record has no Past get the given zxid and time.
 func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid state.Zxid, at time.Time) error {
 	st, err := (&Backup{Root: "/", Zxid: zxid, Time: at, records: list}).buildState(reserved, at.UnixMilli())
 	if err == nil {
@@ -114,8 +117,10 @@ func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid 
 	return err
 }
 
-// Export writes the records alone. People compare exports, so it leaves out the
-// counters of children, unless an import could not do without one.
+// Export writes list to w as an export, which has no header or footer. People
+// compare exports with each other, so Export omits each znode's counter of
+// created children, unless an import could not infer the counter from the
+// children's names (see [NextSequences]).
 func Export(w io.Writer, list []*Record) error {
 	out := bufio.NewWriter(w)
 	e := newEncoder(out)

@@ -10,24 +10,26 @@ import (
 	"time"
 )
 
-// maxWait is how long a call is retried. It is short of the 5 s after which a
-// member's disk counts as stalled.
+// maxWait is how long a call is retried while its file is in use. It is less
+// than the 5 s after which a member's disk counts as stalled.
 const maxWait = 3 * time.Second
 
-// pause is short, so that a call finds the gap between one reader and the next.
+// pause is the delay between retries. It is short, so that a retry can succeed
+// in the brief gap between one program closing the file and the next one
+// opening it.
 const pause = time.Millisecond
 
-// Windows' errors for a file that is in use.
+// These are the errors that Windows returns for a file that is in use.
 const (
-	accessDenied     syscall.Errno = 5 // it is the target of a rename, or its removal is pending
+	accessDenied     syscall.Errno = 5 // the file is the target of a rename, or its removal is pending
 	sharingViolation syscall.Errno = 32
 	lockViolation    syscall.Errno = 33
 	dirNotEmpty      syscall.Errno = 145 // the removal of a file in the directory is pending
 	userMappedFile   syscall.Errno = 1224
 )
 
-// Retry repeats call while its file is in use, for up to 3 s, and returns the
-// last result.
+// Retry runs call and returns its result. On Windows, if call fails because a
+// file is in use, Retry repeats it for up to 3 s and returns the last result.
 func Retry[T any](call func() (T, error)) (result T, err error) {
 	err = retry(runtime.GOOS, func() (err error) {
 		result, err = call()

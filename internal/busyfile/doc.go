@@ -1,9 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package busyfile waits for files that another program has open, or for which
-// the process has no descriptor, and names them independently of its directory.
+// Package busyfile makes file operations robust against interference from other
+// programs, and from the rest of the host process.
 //
-// Windows refuses to rename or remove an open file, and often to open it. Virus
-// scanners, indexers and backups look at every new file for a moment. On other
-// systems Retry makes each call once.
+// Windows does not allow a file to be renamed or removed, and often not even to
+// be opened, while another program has it open. Virus scanners, indexers and
+// backup tools briefly open every new file, so [Retry] and the wrappers of
+// package os, such as [Rename], retry these operations. On other systems they
+// make each call only once.
+//
+// [AwaitDescriptor] retries an operation while the process has run out of file
+// descriptors, and [Abs] makes a path independent of the working directory,
+// which the host may change.
 package busyfile

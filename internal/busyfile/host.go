@@ -11,8 +11,10 @@ import (
 	"time"
 )
 
-// AwaitDescriptor repeats call for as long as the process or the system has no file
-// descriptor left, and wanted is true. To its caller that looks like a disk that hangs.
+// AwaitDescriptor runs call, and repeats it for as long as it fails because the
+// process or the system has run out of file descriptors. It gives up and
+// returns that error once wanted returns false. To the caller, a shortage of
+// descriptors therefore looks like a disk that hangs.
 func AwaitDescriptor(wanted func() bool, call func() error) error {
 	for {
 		err := call()
@@ -26,8 +28,9 @@ func AwaitDescriptor(wanted func() bool, call func() error) error {
 	}
 }
 
-// Abs returns a name for path that stays valid after os.Chdir. It returns path itself
-// if that is "", or if the working directory has no name that the process may use.
+// Abs returns an absolute form of path, which remains valid after os.Chdir. It
+// returns path unchanged if path is "", or if the process cannot determine a
+// usable path for its working directory.
 func Abs(path string) string {
 	if path == "" || filepath.IsAbs(path) {
 		return path
@@ -38,7 +41,9 @@ func Abs(path string) string {
 		}
 		return path
 	}
-	// filepath.Abs trusts $PWD. If that has a symbolic link, ".." would lead elsewhere.
+	// Avoid filepath.Abs, which trusts $PWD. If $PWD contains a symbolic link,
+	// joining it with a path that begins with ".." would lead to the wrong
+	// directory.
 	dir, err := os.Getwd()
 	if err == nil {
 		dir, err = filepath.EvalSymlinks(dir)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package hostaddr finds the address at which other hosts reach this one, be it
-// one of IPv4 or of IPv6. It only asks the kernel, and sends nothing.
+// Package hostaddr finds the IPv4 or IPv6 address at which other machines can
+// reach this one. It only queries the kernel, and sends no packets.
 package hostaddr

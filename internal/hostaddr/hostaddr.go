@@ -8,20 +8,26 @@ import (
 )
 
 var (
-	// These are reserved for documentation, so only a default route leads there.
+	// These addresses are used to look up the default routes. They are reserved
+	// for documentation, so no more specific route leads to them.
 	beyond4 = netip.MustParseAddr("192.0.2.1")
 	beyond6 = netip.MustParseAddr("2001:db8::1")
 
-	// A host without IPv4 may translate it to IPv6 (RFC 7335). All such hosts
-	// have the same few addresses.
+	// translated is the range that an IPv6-only machine uses if it translates
+	// IPv4 traffic to IPv6 (RFC 7335). All such machines have the same few
+	// addresses, so others cannot reach a machine at one of them.
 	translated = netip.MustParsePrefix("192.0.0.0/29")
 )
 
-// Find returns the address to announce for a listener that is bound to the
-// given one. Only a listener on "::", or on the zero Addr, has both families.
+// Find returns the address that a listener should announce to other machines,
+// given the address that it is bound to. The result has the same IP family as
+// bound. If bound is "::" or the zero Addr, the listener accepts both families,
+// and the result may have either.
 //
-// Find prefers the source of a default route, then an address of an interface,
-// and at each step IPv4. A host that has neither is reached on loopback alone.
+// Find first tries the source address of a default route, and then the
+// addresses of the network interfaces. In each step it prefers IPv4. If neither
+// step finds an address, Find returns the loopback address, because the machine
+// can only be reached there.
 func Find(bound netip.Addr) netip.Addr { return find(bound, Source, interfaceAddrs) }
 
 func find(bound netip.Addr, source func(netip.Addr) netip.Addr, interfaces func() []netip.Addr) netip.Addr {
@@ -52,8 +58,9 @@ func find(bound netip.Addr, source func(netip.Addr) netip.Addr, interfaces func(
 	return netip.IPv6Loopback()
 }
 
-// Source returns the address from which this host would reach another, or the
-// zero Addr if it has no route there. To connect a UDP socket sends no packet.
+// Source returns the local address that this machine would use to reach the
+// address to, or the zero Addr if there is no route. It finds out by connecting
+// a UDP socket, which sends no packet.
 func Source(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
 	if err != nil {
@@ -63,10 +70,11 @@ func Source(to netip.Addr) netip.Addr {
 	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
-// interfaceAddrs lists the addresses of the interfaces that are connected. That
-// leaves out the bridge of a container runtime while nothing is attached to it.
+// interfaceAddrs returns the addresses of the network interfaces that are
+// connected. This excludes the bridge of a container runtime as long as no
+// container is attached to it.
 func interfaceAddrs() (list []netip.Addr) {
-	interfaces, _ := net.Interfaces() // none, if the host does not tell
+	interfaces, _ := net.Interfaces() // on an error, behave as if there were no interfaces
 	for _, i := range interfaces {
 		if i.Flags&net.FlagRunning == 0 {
 			continue

@@ -7,18 +7,21 @@ import (
 	"time"
 )
 
-// Clock compares the wall clock with the monotonic one. Call Start first; after
-// that it is safe for concurrent use.
+// Clock detects forward jumps of the wall clock by comparing it with the
+// monotonic clock. Call [Clock.Start] first. After that, a Clock is safe for
+// concurrent use.
 type Clock struct {
-	// Slept returns how long the host has been suspended in all, and whether the
-	// system knows. Nil asks the kernel.
+	// Slept returns the total time for which the machine has been suspended,
+	// and whether that time is known. If Slept is nil, Start sets it to a
+	// function that asks the kernel.
 	Slept func() (time.Duration, bool)
 
 	wall func() time.Time
 	mark atomic.Pointer[Instant]
 }
 
-// Start sets the source of wall time, and marks the present.
+// Start sets the function that returns the wall time, and marks the current
+// instant as the reference for [Clock.Jump].
 func (c *Clock) Start(wall func() time.Time) {
 	c.wall = wall
 	if c.Slept == nil {
@@ -27,7 +30,7 @@ func (c *Clock) Start(wall func() time.Time) {
 	c.Mark(c.Now())
 }
 
-// Instant is one moment on all of the host's clocks.
+// Instant holds the readings of all the machine's clocks at one moment.
 type Instant struct {
 	wall, mono time.Time
 	slept      time.Duration
@@ -41,20 +44,22 @@ func (c *Clock) Now() Instant {
 	return now
 }
 
-// Mark sets the instant that Jump compares with.
+// Mark sets the reference instant from which [Clock.Jump] measures.
 func (c *Clock) Mark(now Instant) { c.mark.Store(&now) }
 
-// Jump is the reason why the wall clock has run ahead of the monotonic one.
+// Jump says whether the wall clock has run ahead of the monotonic clock, and if
+// so, why.
 type Jump uint8
 
 const (
-	None  Jump = iota // it has not
-	Slept             // the host slept, so leases are older than they seem
-	Set               // the clock was set, or this virtual machine was paused
+	None  Jump = iota // the wall clock has not jumped
+	Slept             // the machine was suspended, so leases are older than they appear
+	Set               // the wall clock was set, or this virtual machine was paused
 )
 
-// Jump reports whether the wall clock has gained more than margin on the
-// monotonic one since the last Mark, and why.
+// Jump compares how far the wall clock and the monotonic clock have advanced
+// since the instant of the last [Clock.Mark]. If the wall clock is ahead by
+// more than margin, Jump returns the reason, and otherwise it returns None.
 func (c *Clock) Jump(margin time.Duration) Jump {
 	last, wall, mono := c.mark.Load(), c.wall().Round(0), time.Now()
 	if wall.Sub(last.wall)-mono.Sub(last.mono) <= margin {

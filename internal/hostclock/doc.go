@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package hostclock notices that the host was suspended, or that its wall clock
-// was set ahead. Go's monotonic clock stands still while a host sleeps, so a
-// lease that is measured on it alone would outlast its session.
+// Package hostclock detects that the machine has been suspended, or that its
+// wall clock has been set forward. Go's monotonic clock stops while a machine
+// is suspended. A session's lease that was measured on that clock alone could
+// therefore still appear valid after the session has expired.
 package hostclock

@@ -8,9 +8,10 @@ import (
 	"unsafe"
 )
 
-// slept returns for how long the host has been suspended since it was started:
-// one of the kernel's clocks counts that, and the monotonic one, which is Go's,
-// does not. It is false where the kernel does not say.
+// slept returns how long the machine has been suspended since it booted. This
+// is the difference between CLOCK_BOOTTIME, which includes suspended time, and
+// CLOCK_MONOTONIC, which Go uses and which does not. The second result is false
+// if the kernel does not provide these clocks.
 func slept() (time.Duration, bool) {
 	const monotonic, boottime = 1, 7
 	var awake, all syscall.Timespec

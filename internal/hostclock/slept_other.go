@@ -6,5 +6,6 @@ package hostclock
 
 import "time"
 
-// slept is false: this system does not say for how long it was suspended.
+// slept always returns false, because this operating system does not report how
+// long the machine has been suspended.
 func slept() (time.Duration, bool) { return 0, false }

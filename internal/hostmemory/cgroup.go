@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// limitFiles returns the files that may hold a memory limit of this process: those of its
-// cgroup, and of each ancestor that it can see.
+// limitFiles returns the paths, relative to root, of the files that may contain
+// a memory limit for this process. They belong to the process's cgroup, and to
+// each ancestor of that cgroup that is visible to the process.
 func limitFiles(root fs.FS) (files []string) {
 	group, v1 := memoryGroup(text(root, "proc/self/cgroup"))
 	top, dir := findGroup(text(root, "proc/self/mountinfo"), group, v1)
@@ -20,7 +21,8 @@ func limitFiles(root fs.FS) (files []string) {
 	}
 	name := "memory.max"
 	if v1 {
-		// A container sees no ancestors, such as its task on ECS. Only memory.stat has their limit.
+		// A container cannot see its ancestor cgroups, such as that of its task
+		// on ECS. In cgroup v1, their limit is visible only in memory.stat.
 		name, files = "memory.limit_in_bytes", []string{path.Join(dir, "memory.stat")[1:]}
 	}
 	for ; ; dir = path.Dir(dir) {
@@ -31,11 +33,13 @@ func limitFiles(root fs.FS) (files []string) {
 	}
 }
 
-// memoryGroup returns the cgroup that accounts for the process's memory. A host may have
-// both versions, and then v2 has only the controllers that v1 lacks.
+// memoryGroup parses the contents of /proc/self/cgroup, and returns the cgroup
+// that accounts for the process's memory, and whether that is a v1 cgroup. A
+// machine may use both cgroup versions. A v1 memory controller takes precedence
+// then, because v2 has only the controllers that v1 does not use.
 func memoryGroup(cgroups string) (group string, v1 bool) {
 	for line := range strings.SplitSeq(cgroups, "\n") {
-		switch f := strings.SplitN(line, ":", 3); { // the hierarchy, its controllers, and the group
+		switch f := strings.SplitN(line, ":", 3); { // the fields are hierarchy, controllers and group
 		case len(f) < 3:
 		case listsMemory(f[1]):
 			return f[2], true
@@ -46,10 +50,12 @@ func memoryGroup(cgroups string) (group string, v1 bool) {
 	return group, false
 }
 
-// findGroup returns the directory of a group, and the mount point at or above it. Both are
-// absolute, or empty if no mount shows the group.
+// findGroup parses the contents of /proc/self/mountinfo, and returns the
+// directory dir of the given cgroup, and the mount point top that contains dir.
+// Both paths are absolute. They are empty if the cgroup is not visible through
+// any mount.
 func findGroup(mounts, group string, v1 bool) (top, dir string) {
-	if !path.IsAbs(group) || path.Clean(group) != group { // it is outside the process's cgroup namespace
+	if !path.IsAbs(group) || path.Clean(group) != group { // the group is outside the process's cgroup namespace
 		return "", ""
 	}
 	for line := range strings.SplitSeq(mounts, "\n") {
@@ -68,13 +74,15 @@ func findGroup(mounts, group string, v1 bool) (top, dir string) {
 	return top, dir
 }
 
-// unescape decodes a path in mountinfo. systemd's names of groups have backslashes.
+// unescape decodes the escaped spaces and backslashes in a path from mountinfo.
+// Backslashes occur in the cgroup names that systemd generates.
 var unescape = strings.NewReplacer(`\040`, " ", `\134`, `\`).Replace
 
 func listsMemory(list string) bool { return slices.Contains(strings.Split(list, ","), "memory") }
 
-// cgroupLimit returns the smallest limit in the files, or maxLimit. It skips all that is
-// no limit, such as the word "max" and the other lines of memory.stat.
+// cgroupLimit returns the smallest memory limit in the given files, or maxLimit
+// if they contain none. It skips lines that are not a limit, such as the word
+// "max" and the statistics in memory.stat.
 func cgroupLimit(root fs.FS, files []string) int64 {
 	limit := int64(maxLimit)
 	for _, file := range files {
@@ -88,7 +96,8 @@ func cgroupLimit(root fs.FS, files []string) int64 {
 	return limit
 }
 
-// text returns a file's content. One that cannot be read sets no limit, so it counts as empty.
+// text returns the contents of a file, or "" if the file cannot be read. An
+// unreadable file is thus treated as setting no limit.
 func text(root fs.FS, file string) string {
 	data, err := fs.ReadFile(root, file)
 	if err != nil {

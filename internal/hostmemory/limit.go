@@ -14,29 +14,34 @@ import (
 // Limit is how much memory the process may use. The zero value means that no limit is known.
 type Limit struct {
 	Bytes  int64
-	Source string // what sets it, for people
+	Source string // a description of where the limit comes from, for messages
 	Kind   Kind
 
-	// Garbage is by how many percent Go lets the heap outgrow what is in use, up to 100.
-	// It is 0 with GOMEMLIMIT, and with GOGC=off, where the program collects by itself.
+	// Garbage is the percentage by which Go lets the heap grow beyond the live
+	// data before it collects garbage. It is the value of GOGC, capped at 100.
+	// It is 0 if GOMEMLIMIT is set, and also with GOGC=off, where the program
+	// triggers collections itself.
 	Garbage int64
 
-	MachineBytes int64 // behind a Soft limit; 0 if unknown
+	MachineBytes int64 // if Kind is Soft, the machine's memory and swap; 0 if unknown
 }
 
-// Kind is what sets a limit.
+// Kind says where a memory limit comes from.
 type Kind int
 
-// The process is only slowed down at a Soft limit. At the others it is killed.
+// A process that reaches a Soft limit is only slowed down, whereas a process
+// that reaches one of the other limits is killed.
 const (
 	Soft Kind = iota // GOMEMLIMIT
 	Cgroup
-	Machine // its memory and swap
+	Machine // the machine's memory and swap
 )
 
 const machineSource = "its machine's memory with swap"
 
-// Hard returns the limit at which the process is killed. Its Bytes are 0 if that is unknown.
+// Hard returns the limit at which the process is killed. That is l itself, or
+// the machine's memory and swap if l is a Soft limit. The result's Bytes is 0
+// if the limit is unknown.
 func (l Limit) Hard() Limit {
 	if l.Kind == Soft {
 		return Limit{Bytes: l.MachineBytes, Source: machineSource, Kind: Machine}
@@ -44,15 +49,20 @@ func (l Limit) Hard() Limit {
 	return l
 }
 
-// Live returns how much of a heap of so many bytes can be in use.
+// Live returns how many bytes of live data fit into a heap of the given size,
+// after leaving room for garbage.
 func (l Limit) Live(heap int64) int64 { return heap * 100 / (100 + l.Garbage) }
 
-// maxLimit is above every real limit. Go and cgroup v1 write "no limit" as a number near 2^63.
+// maxLimit is larger than any real memory limit, so values from here on mean
+// that there is no limit. Go and cgroup v1 both represent "no limit" as a
+// number near 2^63.
 const maxLimit = 1 << 50
 
 var root = os.DirFS("/")
 
-// ownLimitFiles looks only once: a process stays in its cgroup, and a host may have thousands of mounts.
+// ownLimitFiles returns the files that may contain this process's memory limit.
+// The result is computed only once, because a process stays in its cgroup, and
+// the search may have to scan thousands of mounts.
 var ownLimitFiles = sync.OnceValue(func() []string {
 	if runtime.GOOS != "linux" {
 		return nil
@@ -60,9 +70,11 @@ var ownLimitFiles = sync.OnceValue(func() []string {
 	return limitFiles(root)
 })
 
-// Read returns the present limit of the process's cgroup, or else GOMEMLIMIT, or else on
-// Linux the machine's memory and swap. The cgroup comes first, because the process is
-// killed at that limit, and only slowed down at GOMEMLIMIT.
+// Read returns the process's current memory limit. It uses the first of these
+// that is set: the limit of the process's cgroup, GOMEMLIMIT, and on Linux the
+// machine's memory and swap. The cgroup's limit takes precedence because the
+// process is killed when it reaches that limit, whereas GOMEMLIMIT only slows
+// it down.
 func Read() Limit {
 	gogc := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 	metrics.Read(gogc)
@@ -70,11 +82,12 @@ func Read() Limit {
 	return read(root, ownLimitFiles(), s)
 }
 
-// settings are what counts besides the cgroup.
+// settings holds the inputs, other than the cgroup's files, from which a Limit
+// is computed.
 type settings struct {
 	goLimit int64
-	gogc    int64 // negative for off
-	machine int64 // 0 if unknown
+	gogc    int64 // negative for GOGC=off
+	machine int64 // the machine's memory and swap, or 0 if unknown
 }
 
 func read(root fs.FS, files []string, s settings) Limit {
@@ -82,7 +95,9 @@ func read(root fs.FS, files []string, s settings) Limit {
 	switch bytes := cgroupLimit(root, files); {
 	case bytes < maxLimit && s.goLimit < maxLimit:
 		return Limit{bytes, "its cgroup's limit", Cgroup, 0, 0}
-	case bytes < maxLimit: // the operator must learn that garbage can double the heap
+	// Source mentions GOMEMLIMIT, because the operator needs to know that
+	// without it, garbage can double the size of the heap.
+	case bytes < maxLimit:
 		return Limit{bytes, "GOMEMLIMIT is not set, and its cgroup's limit", Cgroup, garbage, 0}
 	case s.goLimit < maxLimit:
 		return Limit{s.goLimit, "GOMEMLIMIT", Soft, 0, s.machine}

@@ -4,8 +4,9 @@ package hostmemory
 
 import "syscall"
 
-// machineMemory returns the bytes of memory and swap, or 0. It does not read
-// /proc/meminfo, which systemd can hide from a service.
+// machineMemory returns the total bytes of the machine's memory and swap, or 0
+// if that is unknown. It uses a system call instead of /proc/meminfo, because
+// systemd can hide that file from a service.
 func machineMemory() int64 {
 	var info syscall.Sysinfo_t
 	if syscall.Sysinfo(&info) != nil {

@@ -4,5 +4,6 @@
 
 package hostmemory
 
-// machineMemory returns 0 for unknown. Windows and macOS add swap as they need it.
+// machineMemory returns 0, which means unknown. Windows and macOS have no fixed
+// total, because they add swap space as they need it.
 func machineMemory() int64 { return 0 }

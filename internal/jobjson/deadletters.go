@@ -15,15 +15,18 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// DeadLetters says how many dead letters of one queue another queue holds.
+// DeadLetters says that the queue at Path holds Count dead letters from the
+// queue that was passed to [DeadLettersOf].
 type DeadLetters struct {
 	Path  string `json:"path"`
 	Count int    `json:"count"`
 }
 
-// DeadLettersOf looks among znodes for the dead letters that came from a queue,
-// and returns where they are, sorted by path. A queue does not store where its
-// workers send them, but the error of each names its source.
+// DeadLettersOf searches znodes for dead letters that came from the queue at
+// the given path. It returns the queues that hold them, sorted by path. The
+// search is necessary because a queue does not record where its workers send
+// dead letters. Only the error znode of each dead letter names the queue that
+// it came from.
 func DeadLettersOf(queue string, znodes iter.Seq2[zk.Znode, error]) ([]DeadLetters, error) {
 	counts := map[string]int{}
 	for z, err := range znodes {
@@ -31,11 +34,13 @@ func DeadLettersOf(queue string, znodes iter.Seq2[zk.Znode, error]) ([]DeadLette
 			return nil, err
 		}
 		dir := zkpath.Parent(z.Path)
-		holder, ok := strings.CutSuffix(dir, "-"+layout.QueueErrors) // in Curator's layouts
+		// In Curator's layouts, the directory of errors is a sibling of the
+		// queue. Otherwise it is a child.
+		holder, ok := strings.CutSuffix(dir, "-"+layout.QueueErrors)
 		if zkpath.Base(dir) == layout.QueueErrors {
 			holder, ok = zkpath.Parent(dir), true
 		}
-		var failure struct{ Source string } // relative to holder
+		var failure struct{ Source string } // Source is relative to holder
 		if ok && json.Unmarshal([]byte(z.Data), &failure) == nil && failure.Source != "" &&
 			path.Join(holder, failure.Source) == queue {
 			counts[holder]++

@@ -11,8 +11,13 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Delete deletes the named jobs, and returns how many. Workers go on while an operator
-// chooses, so a job that is gone, renamed or running is reported only at the end.
+// Delete deletes the jobs with the given names from q, and returns how many it
+// has deleted.
+//
+// Workers keep running while an operator chooses the jobs, so a job may have
+// been deleted, renamed or claimed in the meantime. Delete skips such a job,
+// and returns the error for the first of them after it has tried all the names.
+// Any other error stops Delete immediately.
 func Delete(ctx context.Context, q *recipes.Queue[[]byte], names []string) (deleted int, missed error) {
 	for _, name := range names {
 		switch err := q.Delete(ctx, name); {

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobjson is a queue's job and a schedule as the REST API and zkctl show
-// them, and what else they both say about a queue.
+// Package jobjson defines the JSON in which the REST API and zkctl show queue
+// jobs and cron schedules. It also has the other code for inspecting and
+// managing queues that the two share.
 package jobjson
 
 import (
@@ -11,7 +12,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Job is a job. One that has ended has no name, data or times.
+// Job is the JSON form of a queue's job. A job that has ended has no name, data
+// or times.
 type Job struct {
 	Name     string            `json:"name,omitempty"`
 	ID       string            `json:"id,omitempty"`
@@ -35,8 +37,9 @@ type Job struct {
 	ResultEncoding string  `json:"resultEncoding,omitempty"`
 }
 
-// Of converts a job. show returns the text of its data or result, and the name
-// of that text's encoding.
+// Of converts job to its JSON form. It calls show to turn the job's data and
+// its result into text. show returns the text, and the name of the encoding
+// that it has used.
 func Of(job recipes.Job[[]byte], show func(data string) (text *string, encoding string)) Job {
 	j := Job{
 		Name: job.Name, ID: job.ID, Status: job.Status, OrderKey: job.OrderKey, Priority: job.Priority,
@@ -53,8 +56,8 @@ func Of(job recipes.Job[[]byte], show func(data string) (text *string, encoding 
 	return j
 }
 
-// Kind returns the kind of a job whose data is {"kind": NAME, ...}, and
-// otherwise "".
+// Kind returns NAME if data is a JSON object of the form {"kind": NAME, ...},
+// and "" otherwise.
 func Kind(data []byte) (kind string) {
 	fields, err := recipes.JSON[map[string]json.RawMessage]{}.Decode(data)
 	if err != nil || json.Unmarshal(fields["kind"], &kind) != nil {

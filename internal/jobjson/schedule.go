@@ -7,18 +7,19 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Schedule is the status of a scheduled job. Its own fields hide those of
-// CronStatus, whose JSON is the form that the ensemble stores.
+// Schedule is the JSON form in which the status of a cron job is shown to
+// users. Its fields shadow those of the embedded CronStatus, because the JSON
+// encoding of CronStatus is the form that the ensemble stores.
 type Schedule struct {
 	recipes.CronStatus
-	Token     string   `json:"token,omitempty"`        // as a zxid, in hex
-	Fencing   zk.Token `json:"fencingToken,omitempty"` // the same in decimal, like $ZK_TOKEN
+	Token     string   `json:"token,omitempty"`        // the fencing token as a zxid, in hex
+	Fencing   zk.Token `json:"fencingToken,omitempty"` // the same token in decimal, like $ZK_TOKEN
 	Running   bool     `json:"running"`
 	Paused    bool     `json:"paused"`
 	Requested bool     `json:"requested"`
 }
 
-// ScheduleOf converts the status of a scheduled job.
+// ScheduleOf converts the status of a cron job to its JSON form.
 func ScheduleOf(st recipes.CronStatus) Schedule {
 	s := Schedule{CronStatus: st, Fencing: st.Token, Running: st.Running, Paused: st.Paused, Requested: st.Requested}
 	if st.Token != 0 {

@@ -11,18 +11,25 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// UnusedWarning is for an operator who has acted on an Unused queue.
+// UnusedWarning is the warning to show to an operator who has acted on a queue
+// for which [Unused] returns true.
 const UnusedWarning = "no job or worker is at this path: check that it is spelled right"
 
-// Unused reports whether q has no sign of jobs or workers, so that its path may be
-// mistyped. That cannot be an error, because such a queue has no znodes, and may
-// be paused before it is first used. It is false if the znodes cannot be read.
+// Unused reports whether the tree has no trace of jobs or workers for q, which
+// suggests that the operator has mistyped the queue's path. It returns false if
+// the znodes cannot be read.
+//
+// Callers should only warn about such a queue, and not fail. A valid queue also
+// has no znodes before its first use, and an operator may want to pause it at
+// that stage.
 func Unused(ctx context.Context, q *recipes.Queue[[]byte]) bool {
 	s, err := q.Session.Session(ctx)
 	if err != nil {
 		return false
 	}
-	if q.Layout != recipes.Kazoo { // Curator's entries are right below the path, which stays.
+	// In Curator's layouts, the entries are direct children of the queue's
+	// path, and that znode remains once it has been created.
+	if q.Layout != recipes.Kazoo {
 		_, found, err := s.Exists(ctx, q.Path, zk.Linearizable)
 		return !found && err == nil
 	}

@@ -9,9 +9,13 @@ import (
 	"slices"
 )
 
-// Config returns the exported fields of a struct that are set, without the values
-// of those named secret. A field that refers to an object shows only its type: the
-// object may have credentials too, and other goroutines may be changing it.
+// Config formats a configuration struct for logging. The result is a group of
+// the exported fields that are not zero. The values of the fields that are
+// named in secret are replaced with "REDACTED".
+//
+// For an interface, pointer or function field, only the type is shown. The
+// object that the field refers to may contain credentials too, and other
+// goroutines may be modifying it.
 func Config(config any, secret ...string) slog.Value {
 	var attrs []slog.Attr
 	for field, v := range reflect.ValueOf(config).Fields() {

@@ -11,8 +11,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Quiet is the logger of a member: the user's, or slog.Default for warnings and errors alone.
-// It is Queued.
+// Quiet returns the logger that a member uses, given the logger l that the user
+// has configured. If l is nil, the result passes only warnings and errors to
+// slog.Default. In both cases, the result is wrapped with [Queued].
 func Quiet(l *slog.Logger) *slog.Logger {
 	if l == nil {
 		l = slog.New(&warnings{})
@@ -20,7 +21,9 @@ func Quiet(l *slog.Logger) *slog.Logger {
 	return Queued(l, MaxRecords)
 }
 
-// warnings hands warnings and errors to whatever is the default logger at that time.
+// warnings is a slog.Handler that drops records below warning level, and passes
+// the others to slog.Default. It looks up the default logger for each record,
+// so it follows later calls of slog.SetDefault.
 type warnings struct {
 	with func(slog.Handler) slog.Handler
 }
@@ -50,7 +53,8 @@ func (w *warnings) wrap(h slog.Handler) slog.Handler {
 	return h
 }
 
-// Every is how often a member warns of the same kind of trouble.
+// Every is the minimum interval between two warnings about the same kind of
+// problem.
 const Every = 10 * time.Second
 
 // Limit rate-limits a warning. The zero value is ready to use.
@@ -60,8 +64,9 @@ type Limit struct {
 	quiet int
 }
 
-// Allow reports true at most once per Every. quiet counts the calls that were
-// suppressed since the last time.
+// Allow reports whether the warning should be logged now, which is the case at
+// most once per [Every]. If so, quiet is the number of calls that were
+// suppressed since the warning was last allowed.
 func (s *Limit) Allow() (quiet int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,18 +78,19 @@ func (s *Limit) Allow() (quiet int, ok bool) {
 	return quiet, true
 }
 
-// raftLog lets raft write to slog. What raft calls a warning or an error
-// happens in every election and at every restart of a peer, so it is a debug
-// record here; the engine reports what matters in its own words.
+// raftLog adapts a slog.Logger to the logger interface that raft uses. It logs
+// raft's warnings and errors at debug level, because they occur in every normal
+// election and whenever a peer restarts. zk logs messages of its own for the
+// events that matter.
 type raftLog struct {
-	hclog.Logger // A null logger has the methods that raft does not call.
+	hclog.Logger // a null logger, which supplies the methods that raft does not call
 
 	log *slog.Logger
 }
 
 var _ hclog.Logger = (*raftLog)(nil)
 
-// ForRaft is the logger that raft writes to.
+// ForRaft returns a logger for raft that writes to l, at debug level or below.
 func ForRaft(l *slog.Logger) hclog.Logger {
 	return &raftLog{hclog.NewNullLogger(), l.With("component", "raft")}
 }

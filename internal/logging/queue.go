@@ -10,18 +10,29 @@ import (
 )
 
 const (
-	maxWait    = 100 * time.Millisecond // once a call of the handler has taken this long, callers go on
-	stuckAfter = time.Second            // in one call of the handler
-	maxFlush   = 2 * time.Second
+	// maxWait is how long one call of the handler may take before the
+	// goroutines that log stop waiting for their records to be handled.
+	maxWait = 100 * time.Millisecond
 
-	// MaxRecords is how many records of a log may wait for its handler.
+	// stuckAfter is how long one call of the handler may take before the
+	// handler counts as stuck.
+	stuckAfter = time.Second
+
+	maxFlush = 2 * time.Second
+
+	// MaxRecords is how many records of a member's logger may be queued for the
+	// handler.
 	MaxRecords = 10_000
 )
 
-// Queued returns a logger that does not block when l's handler does (D75). The handler
-// gets the records in order, and as a rule before the call that logs returns. Only if
-// it is stuck while limit records wait are further ones dropped, and counted.
-// A logger that is nil, or queued already, is returned as it is.
+// Queued returns a logger that passes records to l's handler through a queue,
+// so that a blocked handler does not block the goroutines that log (D75). If l
+// is nil or already has a queue, Queued returns l unchanged.
+//
+// The handler receives the records in order, and normally before the call that
+// logs a record returns. Records are dropped only if the handler is stuck and
+// limit records are already queued. The number of dropped records is logged
+// once the handler recovers.
 func Queued(l *slog.Logger, limit int) *slog.Logger {
 	if l == nil || queueOf(l) != nil {
 		return l
@@ -29,9 +40,13 @@ func Queued(l *slog.Logger, limit int) *slog.Logger {
 	return slog.New(queued{l.Handler(), &queue{root: l.Handler(), limit: limit}})
 }
 
-// Direct returns a logger that calls l's handler on the caller's goroutine, even if l is
-// Queued. It is for workers, whose many records would hold up each other and the member
-// in a queue. It blocks when the handler does, so nothing else may wait for its caller.
+// Direct returns a logger that calls l's handler on the caller's goroutine,
+// bypassing the queue if l was returned by [Queued]. It is meant for workers,
+// which may log so many records that in a shared queue they would delay each
+// other and the member.
+//
+// The returned logger blocks whenever the handler blocks, so use it only on
+// goroutines that nothing else waits for.
 func Direct(l *slog.Logger) *slog.Logger {
 	h := l.Handler()
 	if q, ok := h.(queued); ok {
@@ -40,14 +55,16 @@ func Direct(l *slog.Logger) *slog.Logger {
 	return slog.New(queued{Handler: h})
 }
 
-// Flush waits a little for the records that a Queued logger still has.
+// Flush is like [Drain], but waits for at most 2 s.
 func Flush(l *slog.Logger) {
 	ctx, cancel := context.WithTimeout(context.Background(), maxFlush)
 	defer cancel()
 	Drain(ctx, l)
 }
 
-// Drain waits for them until the handler is stuck, or ctx is done.
+// Drain waits until the records that are now in l's queue have been handled. It
+// returns early if the handler is stuck or ctx is done. If l was not returned
+// by [Queued], Drain does nothing.
 func Drain(ctx context.Context, l *slog.Logger) {
 	if q := queueOf(l); q != nil {
 		if _, last := q.ends(); last != nil {
@@ -56,8 +73,10 @@ func Drain(ctx context.Context, l *slog.Logger) {
 	}
 }
 
-// Backlog returns nil if the handler of a Queued logger keeps up. Otherwise the
-// channel is closed once it has got the records so far.
+// Backlog reports whether the handler of l, which must have been returned by
+// [Queued], has fallen behind. It returns nil if the handler is keeping up.
+// Otherwise it returns a channel that is closed once the records that are now
+// in the queue have been handled.
 func Backlog(l *slog.Logger) <-chan struct{} {
 	first, last := queueOf(l).ends()
 	if first == nil || time.Since(first.added) < maxWait {
@@ -77,7 +96,7 @@ func queueOf(l *slog.Logger) *queue {
 type queued struct {
 	slog.Handler
 
-	queue *queue // nil in a Direct logger
+	queue *queue // nil in a logger that Direct has returned
 }
 
 func (h queued) WithAttrs(a []slog.Attr) slog.Handler { return queued{h.Handler.WithAttrs(a), h.queue} }
@@ -103,7 +122,9 @@ func (h queued) Handle(ctx context.Context, r slog.Record) error {
 	return nil
 }
 
-// handle keeps a handler's panic from the host. There is no other log to report it to.
+// handle passes r to h, and recovers from any panic, so that a faulty handler
+// does not crash the host. The panic is discarded, because there is no other
+// log to report it to.
 func handle(ctx context.Context, h slog.Handler, r slog.Record) error {
 	defer func() { _ = recover() }()
 	return h.Handle(ctx, r)
@@ -114,7 +135,7 @@ type entry struct {
 	handler slog.Handler
 	added   time.Time
 	done    chan struct{}
-	err     error // of the handler, once done is closed
+	err     error // the handler's result, valid once done is closed
 
 	mu     sync.Mutex // guards record
 	record slog.Record
@@ -124,14 +145,16 @@ func newEntry(ctx context.Context, h slog.Handler, r slog.Record) *entry {
 	return &entry{ctx: ctx, handler: h, record: r, added: time.Now(), done: make(chan struct{})}
 }
 
-// queue has a goroutine only while it has entries, so nobody needs to close it.
+// queue holds the records that are waiting for a handler, and passes them to
+// the handler one at a time. It runs a goroutine only while it has entries, so
+// it does not need to be closed.
 type queue struct {
 	root  slog.Handler
 	limit int
 
 	mu      sync.Mutex // guards the fields below
-	entries []*entry   // the handler has the first
-	began   time.Time  // when it got that
+	entries []*entry   // the first entry is the one that is being handled
+	began   time.Time  // when the handler was called with the first entry
 	dropped int
 }
 
@@ -144,7 +167,8 @@ func (q *queue) ends() (first, last *entry) {
 	return q.entries[0], q.entries[len(q.entries)-1]
 }
 
-// add returns false if it has dropped e.
+// add appends e to the queue, and waits for room if the queue is full. If the
+// queue is full and the handler is stuck, add drops e and returns false.
 func (q *queue) add(e *entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -165,8 +189,9 @@ func (q *queue) add(e *entry) bool {
 	return true
 }
 
-// await reports whether the handler has returned from e. It gives up once a single call of the
-// handler has taken longer than patience, or stop is closed.
+// await waits until the handler has finished with e, and then returns true. It
+// gives up and returns false if stop is closed, or if any single call of the
+// handler, for e or for an earlier entry, takes longer than patience.
 func (q *queue) await(e *entry, patience time.Duration, stop <-chan struct{}) bool {
 	for {
 		q.mu.Lock()

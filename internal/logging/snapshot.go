@@ -10,8 +10,10 @@ import (
 	"log/slog"
 )
 
-// snapshot copies a record that outlives the call which logged it. The caller may
-// then change a map or a struct that the record refers to.
+// snapshot returns a copy of r whose attribute values are captured as they are
+// now. It is needed for a record that is still queued when the call that logged
+// it returns, because the caller may then modify a map or a struct that the
+// record refers to.
 func snapshot(r slog.Record) slog.Record {
 	c := slog.NewRecord(r.Time, r.Level, r.Message, r.PC)
 	for a := range r.Attrs {
@@ -21,7 +23,10 @@ func snapshot(r slog.Record) slog.Record {
 }
 
 func snapshotAttr(a slog.Attr) (c slog.Attr) {
-	defer func() { // slog's handlers also survive the methods of a nil pointer
+	// Formatting may panic, for example in a method of a nil pointer. slog's
+	// own handlers recover from that, so do the same, and keep the attribute as
+	// it is.
+	defer func() {
 		if recover() != nil {
 			c = a
 		}
@@ -52,7 +57,8 @@ func snapshotAttr(a slog.Attr) (c slog.Attr) {
 	return slog.Any(a.Key, f)
 }
 
-// formatted is a value as slog's two handlers would print it.
+// formatted holds a value that has already been formatted, both as slog's text
+// handler and as its JSON handler would print it.
 type formatted struct {
 	text string
 	json []byte

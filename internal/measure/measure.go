@@ -7,28 +7,30 @@ import (
 	"sync/atomic"
 )
 
-// Summary sums up measurements of one quantity: how long something took, how
-// large it was, how many there were. Quantiles may be up to 25% too low.
-// Without a measurement, all fields are 0.
+// Summary holds statistics about the measurements of one quantity, such as a
+// duration, a size or a count. The quantiles are approximate, and may be up to
+// 25% too low. If there are no measurements, all fields are 0.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T
 	P50, P95, P99, P999 T
 }
 
-// Recorder collects measurements for a Summary. The zero value is ready for
-// use, and takes 2 KiB. It is safe for concurrent use, and takes no lock.
+// Recorder collects measurements for a [Summary] or a [Histogram]. The zero
+// value is ready to use, and occupies 2 KiB. A Recorder is safe for concurrent
+// use, and takes no lock.
 type Recorder[T ~int64] struct {
 	buckets  [recorderBuckets]atomic.Int64
 	sum, max atomic.Int64
-	min      atomic.Int64 // the minimum plus one; 0 while there is none
+	min      atomic.Int64 // the minimum plus one, or 0 before the first measurement
 	last     atomic.Int64
 }
 
-// recorderBuckets is enough for every int64: four for each power of two.
+// recorderBuckets is the number of buckets in a Recorder. There are four for
+// each power of two, which covers every positive int64.
 const recorderBuckets = 4 * 63
 
-// Add counts one measurement; one below 0 counts as 0.
+// Add records one measurement. A negative measurement is recorded as 0.
 func (r *Recorder[T]) Add(measured T) {
 	v := max(int64(measured), 0)
 	if sum := r.sum.Add(v); sum < 0 && sum-v >= 0 {
@@ -42,9 +44,13 @@ func (r *Recorder[T]) Add(measured T) {
 	}
 }
 
-// restart forgets the measurements before v, which has made the sum overflow. A
-// thousand callers that always wait get there in about a hundred days. The count
-// goes with the sum, so means stay right, and Prometheus sees a usual reset.
+// restart handles an overflow of the sum by discarding the counts and the sum
+// of all measurements before v. Overflows do occur: with a thousand callers
+// that are always waiting, the sum of their wait times overflows in about a
+// hundred days.
+//
+// The counts are reset together with the sum, so that averages remain correct,
+// and Prometheus sees an ordinary counter reset.
 func (r *Recorder[T]) restart(v int64) {
 	for i := range r.buckets {
 		r.buckets[i].Store(0)
@@ -52,7 +58,7 @@ func (r *Recorder[T]) restart(v int64) {
 	r.sum.Store(v)
 }
 
-// Last returns the measurement added last, -1 while there is none.
+// Last returns the most recent measurement, or -1 if there has been none.
 func (r *Recorder[T]) Last() T {
 	if r.min.Load() == 0 {
 		return -1
@@ -60,8 +66,8 @@ func (r *Recorder[T]) Last() T {
 	return T(r.last.Load())
 }
 
-// Summary sums up what was added. A measurement that comes meanwhile may be in
-// one field and not yet in another.
+// Summary returns statistics about the measurements so far. A measurement that
+// is added concurrently may be reflected in some fields but not yet in others.
 func (r *Recorder[T]) Summary() Summary[T] {
 	var n [recorderBuckets]int64
 	s := Summary[T]{Sum: T(max(r.sum.Load(), 0)), Min: T(max(r.min.Load()-1, 0)), Max: T(r.max.Load())}
@@ -83,14 +89,15 @@ func (r *Recorder[T]) Summary() Summary[T] {
 	return s
 }
 
-// Histogram counts measurements by powers of two, as zk.Histogram describes.
+// Histogram counts measurements in buckets whose bounds are powers of two. See
+// zk.Histogram for the details.
 type Histogram[T ~int64] struct {
 	Counts [recorderBuckets / 4]int64
 	Sum    T
 }
 
-// Histogram counts what was added. A measurement that comes meanwhile may be in
-// one field and not yet in the other.
+// Histogram returns a histogram of the measurements so far. A measurement that
+// is added concurrently may be reflected in only one of Counts and Sum.
 func (r *Recorder[T]) Histogram() Histogram[T] {
 	h := Histogram[T]{Sum: T(max(r.sum.Load(), 0))}
 	for i := range r.buckets {
@@ -99,7 +106,8 @@ func (r *Recorder[T]) Histogram() Histogram[T] {
 	return h
 }
 
-// bucketOf steps by a quarter of a power of two.
+// bucketOf returns the index of the bucket for v. The range between two
+// consecutive powers of two is divided into four buckets of equal width.
 func bucketOf(v int64) int {
 	u := uint64(max(v, 1))
 	n := bits.Len64(u) - 1
@@ -110,7 +118,7 @@ func bucketOf(v int64) int {
 	return i
 }
 
-// bucketFloor is the least value of a bucket.
+// bucketFloor returns the lower bound of bucket i.
 func bucketFloor(i int) int64 {
 	n := i / 4
 	if n < 2 {

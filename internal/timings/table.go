@@ -15,19 +15,21 @@ import (
 	"github.com/zk/zk"
 )
 
-// Recipe says what is measured. The constants are in the order of their names.
+// Recipe says which kind of activity is measured. The constants are in the
+// alphabetical order of their strings.
 type Recipe int
 
 const (
 	Cron Recipe = iota // the runs of a schedule
 	Job                // the runs of a queue's jobs
-	Lock               // the waits for the locks of a directory
+	Lock               // the waits for the locks in one directory
 	recipes
 )
 
 func (r Recipe) String() string { return [...]string{"cron", "job", "lock"}[r] }
 
-// Outcome says how a run has ended. The constants are in the order of their names.
+// Outcome says how a run has ended. The constants are in the alphabetical order
+// of their strings.
 type Outcome int
 
 const (
@@ -39,28 +41,29 @@ const (
 
 func (o Outcome) String() string { return [...]string{"canceled", "error", "ok"}[o] }
 
-// These bound the cardinality of the labels. Further paths and kinds count as other.
+// These constants limit the cardinality of the metrics' labels. Paths and job
+// kinds beyond the limits are counted together under the label "other".
 const (
-	maxPaths = 64  // of one Recipe
-	maxKinds = 200 // of all queues together
+	maxPaths = 64  // for each Recipe
+	maxKinds = 200 // for all queues together
 	other    = "other"
 )
 
-// Place is a queue, a schedule or a directory of locks.
+// Place identifies a queue, a schedule or a directory of locks.
 type Place struct {
 	Recipe Recipe
 	Path   string
 }
 
-// Table has the measurements of one member.
+// Table holds the measurements of one member.
 type Table struct {
-	mu     sync.Mutex // guards the fields below, and all that they point to
+	mu     sync.Mutex // guards the fields below, and everything that they point to
 	byPath [recipes]map[string]*series
-	kinds  int           // those with a name, of all series
-	inUse  map[Place]int // by so many running calls
+	kinds  int           // the number of kinds that count toward maxKinds, in all series
+	inUse  map[Place]int // the number of running calls that use each place
 	stuck  map[Queue]int
 
-	inSession [recipes]map[string]*durations // the same runs, by the paths that the program has given
+	inSession [recipes]map[string]*durations // the same runs as in byPath, keyed by the path in the session
 }
 
 type durations [Outcomes]zk.Recorder[time.Duration]
@@ -72,12 +75,12 @@ func (d *durations) read() (all [Outcomes]zk.Summary[time.Duration]) {
 	return all
 }
 
-// series has the measurements of one Place.
+// series holds the measurements of one Place.
 type series struct {
 	byOutcome durations
 	byKind    map[string]*kindSeries
-	begun     bool // whether any run has
-	running   Run  // the head of a ring of the unfinished runs, oldest first
+	begun     bool // whether any run has begun
+	running   Run  // the sentinel of a circular list of the unfinished runs, oldest first
 }
 
 type kindSeries struct {
@@ -85,11 +88,12 @@ type kindSeries struct {
 	runs      [Outcomes]int64
 }
 
-// tables maps a weak.Pointer[zk.Member] to its *Table. An entry goes when its member is
-// garbage collected.
+// tables maps a weak.Pointer[zk.Member] to the member's *Table. An entry is
+// deleted when its member is garbage collected.
 var tables sync.Map
 
-// Of returns a member's table. A nil m stands for all clients of the process.
+// Of returns the table of member m, and creates it on first use. If m is nil,
+// Of returns a table that all clients in the process share.
 func Of(m *zk.Member) *Table {
 	key := weak.Make(m)
 	t, found := tables.Load(key)
@@ -109,9 +113,13 @@ func newTable() *Table {
 	}
 }
 
-// Use notes that the program uses a place, until done is called. The counts of those
-// kinds begin at 0, because Prometheus sees no increase in a series' first value. The
-// kind "" is for runs that have none.
+// Use records that the program is using the queue, schedule or lock directory
+// at path, until the returned function is called.
+//
+// Use also creates counters at 0 for the given job kinds. Without them, the
+// first runs would be invisible, because Prometheus does not count the first
+// value of a series as an increase. The kind "" stands for runs that have no
+// kind.
 func (t *Table) Use(r Recipe, path string, kinds ...string) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,7 +129,9 @@ func (t *Table) Use(r Recipe, path string, kinds ...string) (done func()) {
 	return countWhile(&t.mu, t.inUse, Place{r, path})
 }
 
-// countWhile counts a key until done is called. The caller holds mu, which guards counts.
+// countWhile increments counts[key], and returns a function that decrements it
+// again. The caller must hold mu, which guards counts. The returned function
+// locks mu itself.
 func countWhile[K comparable](mu *sync.Mutex, counts map[K]int, key K) (done func()) {
 	counts[key]++
 	return func() {
@@ -134,7 +144,8 @@ func countWhile[K comparable](mu *sync.Mutex, counts map[K]int, key K) (done fun
 	}
 }
 
-// Paths returns the paths that are in use or have measurements, some of them twice.
+// Paths returns the paths of recipe r that are in use or have measurements. The
+// result may contain duplicates.
 func (t *Table) Paths(r Recipe) (paths []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,7 +162,8 @@ func (t *Table) Paths(r Recipe) (paths []string) {
 	return paths
 }
 
-// fits reports whether a path has a series of its own, or can get one.
+// fits reports whether path already has a series of its own, or can get one
+// without exceeding maxPaths.
 func (t *Table) fits(r Recipe, path string) bool {
 	all := t.byPath[r]
 	return len(all) < maxPaths || all[path] != nil || len(all) == maxPaths && all[other] != nil
@@ -170,8 +182,9 @@ func (t *Table) seriesOf(r Recipe, path string) *series {
 	return s
 }
 
-// evictIdle deletes one series that has never had a run. Otherwise idle queues could
-// take all the labels from the busy ones.
+// evictIdle deletes one series of recipe r in which no run has ever begun, if
+// there is such a series. Otherwise idle queues could use up all of the
+// maxPaths labels, and leave none for the busy queues.
 func (t *Table) evictIdle(r Recipe) {
 	for path, s := range t.byPath[r] {
 		if !s.begun && path != other {
@@ -188,7 +201,9 @@ func (t *Table) kindOf(s *series, kind string) *kindSeries {
 	if k := s.byKind[kind]; k != nil {
 		return k
 	}
-	// A label is UTF-8, and Prometheus refuses two series with the same labels.
+	// Label values must be valid UTF-8. Sanitize the kind before using it as a
+	// key, because two different kinds may yield the same label, and Prometheus
+	// rejects two series with the same labels.
 	kind = strings.ToValidUTF8(kind, "\uFFFD")
 	switch {
 	case kind == "" || kind == other || s.byKind[kind] != nil:
@@ -198,7 +213,7 @@ func (t *Table) kindOf(s *series, kind string) *kindSeries {
 		kind = other
 	}
 	if s.byKind[kind] == nil {
-		s.byKind[strings.Clone(kind)] = new(kindSeries) // kind may be a part of a large job
+		s.byKind[strings.Clone(kind)] = new(kindSeries) // cloned, because kind may be a substring of a large job
 	}
 	return s.byKind[kind]
 }
@@ -214,7 +229,8 @@ func (t *Table) durationsOf(r Recipe, inSession string) *durations {
 	return all[inSession]
 }
 
-// Run is a wait or a run that has begun. Call End once.
+// Run is a measurement in progress, of either a lock wait or a run of a job.
+// Call [Run.End] exactly once.
 type Run struct {
 	table      *Table
 	series     *series
@@ -224,7 +240,9 @@ type Run struct {
 	prev, next *Run
 }
 
-// Begin starts a measurement. Read has it under path, and ReadInSession under inSession.
+// Begin starts a measurement. [Table.Read] reports it under path, which is the
+// full path in the tree, and [Table.ReadInSession] reports it under inSession.
+// kind is the job's kind, or "" if it has none.
 func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	run := &Run{table: t, began: time.Now()}
 	t.mu.Lock()
@@ -240,7 +258,7 @@ func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	return run
 }
 
-// End records the run's duration.
+// End finishes the measurement, and records its duration under the outcome o.
 func (r *Run) End(o Outcome) {
 	took := time.Since(r.began)
 	r.table.mu.Lock()
@@ -252,7 +270,7 @@ func (r *Run) End(o Outcome) {
 	r.kind.runs[o]++
 }
 
-// Reading has the measurements of one place.
+// Reading holds a copy of the measurements of one [Place].
 type Reading struct {
 	Place
 	ByOutcome [Outcomes]zk.Summary[time.Duration]
@@ -260,7 +278,7 @@ type Reading struct {
 	Oldest    time.Duration // the age of the oldest unfinished run, or 0
 }
 
-// KindReading has the measurements of one kind of job.
+// KindReading holds a copy of the measurements of one kind of job.
 type KindReading struct {
 	Kind      string
 	Durations zk.Histogram[time.Duration]
@@ -282,7 +300,9 @@ func (t *Table) Read() (list []Reading) {
 	return list
 }
 
-// ReadInSession is like Read, by the paths that the program has given. It has only ByOutcome.
+// ReadInSession is like [Table.Read], but groups the measurements by the paths
+// that the program passed to the recipes, without any prefix that was set with
+// Session.Sub. Only Place and ByOutcome are set in each Reading.
 func (t *Table) ReadInSession() (list []Reading) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -306,17 +326,20 @@ func (s *series) read(p Place) Reading {
 	return r
 }
 
-// Queue has a queue's path in the whole tree, and in the session of its worker.
+// Queue identifies a queue both by its full path in the tree, and by the path
+// that the worker's session uses for it.
 type Queue struct{ Path, InSession string }
 
-// AddStuck counts a stuck job until done is called.
+// AddStuck counts one job of q as stuck until the returned function is called.
+// A job is stuck if its handler keeps running although its context has been
+// canceled.
 func (t *Table) AddStuck(q Queue) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return countWhile(&t.mu, t.stuck, q)
 }
 
-// Stuck returns the numbers of stuck jobs that are not 0.
+// Stuck returns the number of stuck jobs for each queue that has any.
 func (t *Table) Stuck() map[Queue]int {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -15,27 +15,30 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// credentials say whose a session is.
+// credentials identify a session and its owner. ids are the identities that
+// ACLs are checked against.
 type credentials struct {
 	id       state.SessionID
 	password string
 	ids      []state.Identity
 }
 
-// randomPassword is what proves a session's owner when it is attached (SS-2).
+// randomPassword generates the password of a new session. A caller that later
+// attaches the session proves with this password that it is the owner (SS-2).
 func randomPassword() string {
 	b := make([]byte, 16)
 	cryptorand.Read(b)
 	return string(b)
 }
 
-// wrongPassword is the error of an Attach with another password than the
-// session's.
+// wrongPassword returns the error for an Attach whose password does not match
+// the session's.
 func wrongPassword() error {
 	return zkerr.Reject("attach", "", state.ErrAuthFailed, "wrong session password")
 }
 
-// identities turns credentials into what ACLs are compared with.
+// identities converts a caller's credentials to the identities that ACLs are
+// checked against.
 func (m *Manager) identities(auth []session.Auth) ([]state.Identity, error) {
 	ids := make([]state.Identity, 0, len(auth))
 	for _, a := range auth {
@@ -59,8 +62,9 @@ func (m *Manager) identities(auth []session.Auth) ([]state.Identity, error) {
 	return ids, nil
 }
 
-// checkIdentities rejects more identities than a session may have. The state
-// would reject them too, but only after every member has logged them.
+// checkIdentities returns an error if ids exceed the limits on a session's
+// identities. The state machine would reject them too, but only after every
+// member has written them to its log.
 func checkIdentities(op string, ids []state.Identity, bounds state.Bounds) error {
 	if bounds.Fit(ids) {
 		return nil

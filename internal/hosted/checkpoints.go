@@ -9,33 +9,42 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Members compare their states, to notice when one diverges (P18). Each entry
-// carries the leader's digest as of the last batch that it had applied by then,
-// so a member that differs stops at the next entry or the one after. The digest
-// is updated with every change, and a batch costs a comparison of two numbers.
+// Members compare digests of their states in order to detect a member whose
+// state has diverged (P18). Each log entry carries a checkpoint, which is the
+// leader's digest after the last batch that the leader had applied when it
+// created the entry. A member whose own digest differs stops at the next entry
+// or the one after.
+//
+// The check is cheap. The digest is updated incrementally with every change, so
+// each batch only costs a comparison of two numbers.
 
 const (
-	// recentChecks is how many batches the leader's digest may lag behind the
-	// entry that carries it. It covers 128 members that write at once.
+	// recentChecks is how many recent digests a member remembers, and therefore
+	// by how many batches the leader's digest may lag behind the log entry that
+	// carries it. It is enough for 128 members that write concurrently.
 	recentChecks = 128 * proposer.MaxInflight
 
-	// checkpointEvery is how many requests lie between two digests that are kept
-	// for operators, and keptChecks how many of those there are, as in ZooKeeper
-	// (OP-77).
+	// Like ZooKeeper, a member also keeps a history of digests for operators
+	// (OP-77). It records one digest every checkpointEvery requests, and
+	// reports the last keptChecks of them.
 	checkpointEvery = 128
 	keptChecks      = 1024
 )
 
-// checkpoints are the digests that a member remembers. The zero value is ready to use.
+// checkpoints holds the digests of its own state that a member remembers. The
+// zero value is ready to use.
 type checkpoints struct {
-	recent [recentChecks]state.Checkpoint // after each of the last batches, a ring
-	last   int                            // the newest in it
+	recent [recentChecks]state.Checkpoint // ring buffer with the digest after each recent batch
+	last   int                            // index of the newest digest in recent
 	kept   []state.Checkpoint             // one per checkpointEvery requests, oldest first; up to 2*keptChecks
 }
 
-// add remembers the digest after a batch that took a zxid. A batch without
-// requests must leave none: a configuration changes the sum without a zxid, and
-// a member that began with a snapshot since then has nothing else at that zxid.
+// add records the digest after a batch that used a zxid.
+//
+// It must not be called for a batch without requests. A configuration change
+// alters the digest without using a zxid, so two digests would exist for the
+// same zxid, and a member that started from a snapshot taken after the change
+// would know only the second.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
 	c.recent[c.last] = now
@@ -52,15 +61,20 @@ func (c *checkpoints) add(now state.Checkpoint) {
 	c.kept = append(c.kept, now)
 }
 
-// list returns those kept for operators.
+// list returns the digests that are kept for operators, oldest first.
 func (c *checkpoints) list() []state.Checkpoint { return c.kept[max(0, len(c.kept)-keptChecks):] }
 
 func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 
-// compare compares the leader's digest with this member's as of the same zxid,
-// if it remembers that. The leader had applied no more than what lies before
-// the entry that it goes with. So a member whose state is not that far, or that
-// has no batch which ends there, has another log: it cannot hide by lagging.
+// compare checks the leader's digest against the digest that this member had at
+// the same zxid, and returns ErrInconsistent if they differ. It returns nil if
+// the leader's zxid is older than any that this member remembers.
+//
+// The leader's digest only covers entries before the log entry that carries it,
+// and this member has applied all of those entries. If this member nevertheless
+// has not reached the leader's zxid, or has no batch that ends at that zxid,
+// its log must differ from the leader's. compare returns an error in these
+// cases too, so that a diverged member cannot escape the check by lagging.
 func (c *checkpoints) compare(leader state.Checkpoint, applied state.Zxid) error {
 	if applied < leader.Zxid {
 		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v",

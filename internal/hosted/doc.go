@@ -1,16 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package hosted has the sessions that live on a member, and the member's copy
-// of the state, which they read.
+// Package hosted implements the sessions that a member hosts, and holds the
+// member's copy of the replicated state. A hosted session reads from that local
+// copy, and submits its writes to the ensemble.
 //
-//	Replica      the state, its lock, and the live sessions   replica.go, checkpoints.go
-//	Manager      opens, attaches and ends sessions            manager.go, local.go, auth.go
-//	heartbeater  renews their leases                          heartbeat.go
-//	Session      the session.Backend of one of them           session.go, read.go, write.go, ...
-//	View         a pinned state                               view.go
+// The main parts are:
 //
-// Only the state machine in package zk changes the state, through
-// [Replica.Update]. Errors are of type zkerr.Error.
+//   - [Replica] owns the state, the lock that guards it, and the table of live
+//     sessions (replica.go, checkpoints.go).
+//   - [Manager] opens, attaches and ends sessions (manager.go, local.go,
+//     auth.go).
+//   - heartbeater renews the sessions' leases with the leader (heartbeat.go).
+//   - [Session] implements session.Backend for one session (session.go,
+//     read.go, write.go and others).
+//   - [View] is a consistent snapshot of the state, for reads that take several
+//     steps (view.go).
 //
-// The tests of the queues in package recipes cover turns.go.
+// A session belongs either to the host program or to a client that has
+// connected through a listener, such as the server in package wire. A client's
+// session is called external, after the External field of its configuration.
+//
+// Only the state machine in package zk changes the state, and it does so
+// through [Replica.Update]. Errors are of type zkerr.Error.
+//
+// The code in turns.go is tested by the queue tests in package recipes.
 package hosted

@@ -12,13 +12,16 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// These count periods of Config.Heartbeat.
+// These constants are measured in periods of Config.Heartbeat.
 const (
-	// StaleBeats is how long a member may go without proof of being current
-	// before it is stale. An election takes less.
+	// StaleBeats is how many heartbeat periods a member may go without
+	// confirming that it is up to date before it is reported as stale. An
+	// election takes less time than that.
 	StaleBeats = 3
 
-	progressBeats = 5 // heartbeats after which a waiting reader is told that its cursor has moved
+	// progressBeats is how many heartbeat periods a feed reader waits before it
+	// gets an empty page that only tells it that its cursor has advanced.
+	progressBeats = 5
 )
 
 // Stale implements session.Backend.
@@ -35,7 +38,8 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	}
 	s.m.Replica.countRead()
 	for asked, began := q.After, time.Now(); ; {
-		// A feed that is stale already must not hold up its changes to ask the leader.
+		// If the reader already knows that the feed is stale, don't delay its
+		// changes by asking the leader again.
 		stale := s.Stale() && (q.Stale || !s.m.Ensemble.Reads.Fresh(ctx, StaleBeats*beat))
 		ours, err := s.checkCursor(ctx, at, q.After, stale)
 		if err != nil {
@@ -63,8 +67,13 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	}
 }
 
-// checkCursor fails for a cursor of another history, after which a feed would
-// skip changes in silence. It reports false if the member cannot tell yet.
+// checkCursor verifies that a feed's cursor is a zxid of this ensemble's
+// history. It fails with ErrCompacted if the cursor comes from another history,
+// or is too old to check, because the feed could otherwise skip changes
+// silently.
+//
+// It returns false and no error if this member cannot tell yet, because it has
+// not caught up with the cursor.
 func (s *Session) checkCursor(ctx context.Context, at session.Target, cursor state.Zxid, stale bool) (bool, error) {
 	if cursor > s.LastZxid() {
 		if stale {
@@ -86,8 +95,9 @@ func (s *Session) checkCursor(ctx context.Context, at session.Target, cursor sta
 	return err == nil, nil
 }
 
-// awaitChange waits for a change at or below full, for at most one heartbeat.
-// It returns the cursor, moved past the requests that changed nothing there.
+// awaitChange waits at most one heartbeat period for a change at or below the
+// path full. It returns the cursor, advanced past the requests that changed
+// nothing in that subtree.
 func (s *Session) awaitChange(ctx context.Context, full string, cursor state.Zxid) state.Zxid {
 	ring := s.m.Feed
 	w := ring.Wait(full, cursor)

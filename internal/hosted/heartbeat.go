@@ -19,41 +19,45 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// heartbeater renews the leases of this member's sessions, with one heartbeat
-// for all of them, three times in the shortest timeout. A new session gets a
-// heartbeat at once, which leaves out the others.
+// heartbeater renews the leases of this member's sessions. It sends the leader
+// a single heartbeat for all sessions, three times per shortest session
+// timeout. A newly opened session also gets an immediate heartbeat, which does
+// not include the other sessions.
 type heartbeater struct {
 	ensemble *ensemble.Ensemble
 	replica  *Replica
 	clock    *hostclock.Clock
 	log      *slog.Logger
-	interval time.Duration // between heartbeats, unless a session needs them more often
+	interval time.Duration // time between heartbeats, unless a session needs them more often
 
-	clockSet, behind logging.Limit // of the warnings
+	clockSet, behind logging.Limit // rate limits for warnings
 
-	wake        chan struct{} // capacity 1: due has changed
+	wake        chan struct{} // capacity 1; signals that due has changed
 	clockJumped atomic.Bool   // a session has seen the wall clock jump since the last heartbeat
 
-	// Only run uses these.
-	renewed   map[state.SessionID]time.Time // external sessions: the touch that the last heartbeat carried
-	unsettled bool                          // the leader has yet to confirm all sessions after a jump of the clock
-	failures  int                           // heartbeats in a row that got no response
+	// These fields are used only by the goroutine that calls run.
+	renewed   map[state.SessionID]time.Time // per external session, the last Touch that a heartbeat covered
+	unsettled bool                          // not all sessions have been confirmed since a clock jump
+	failures  int                           // consecutive heartbeats that got no response
 
 	mu  sync.Mutex // guards due
 	due dueSessions
 }
 
-// dueSessions says which sessions need a heartbeat before the regular one.
+// dueSessions records which sessions need a heartbeat now, ahead of the regular
+// schedule.
 type dueSessions struct {
-	opened []*Session // since the last heartbeat
-	all    bool       // the leader or a clock has changed, or this member has caught up
+	opened []*Session // sessions opened since the last heartbeat
+	all    bool       // all sessions: the leader or a clock has changed, or this member has caught up
 
-	// caughtUp is set when this member has applied what a response named. Under load, the
-	// next response may have named more by then.
+	// caughtUp is set once this member has applied the log up to the zxid that
+	// the leader reported in a heartbeat response. This has to be remembered,
+	// because under load a later response may already have reported a higher
+	// zxid by the time the heartbeater looks.
 	caughtUp bool
 }
 
-// mark changes which sessions are due, and wakes run.
+// mark calls change to update the set of due sessions, and wakes the run loop.
 func (hb *heartbeater) mark(change func(*dueSessions)) {
 	hb.mu.Lock()
 	change(&hb.due)
@@ -61,17 +65,19 @@ func (hb *heartbeater) mark(change func(*dueSessions)) {
 	wait.Signal(hb.wake)
 }
 
-// add makes a new session due.
+// add schedules an immediate heartbeat for a new session.
 func (hb *heartbeater) add(s *Session) {
 	hb.mark(func(d *dueSessions) { d.opened = append(d.opened, s) })
 }
 
-// renewAll makes all sessions due.
+// renewAll schedules an immediate heartbeat for all sessions.
 func (hb *heartbeater) renewAll() {
 	hb.mark(func(d *dueSessions) { d.all = true })
 }
 
-// renewWhenCaughtUp makes all sessions due if this member catches up in time.
+// renewWhenCaughtUp schedules a heartbeat for all sessions as soon as this
+// member has caught up with the leader, provided that it does so within
+// ensemble.MaxLag. It waits in the background.
 func (hb *heartbeater) renewWhenCaughtUp() {
 	hb.ensemble.Life.Spawn(func() {
 		if hb.ensemble.Leases.AwaitCaughtUp() {
@@ -80,8 +86,8 @@ func (hb *heartbeater) renewWhenCaughtUp() {
 	})
 }
 
-// renewAfterJump makes all sessions due, because one of them has seen a clock
-// jump.
+// renewAfterJump schedules an immediate heartbeat for all sessions, because one
+// of them has detected a clock jump.
 func (hb *heartbeater) renewAfterJump(jump hostclock.Jump) {
 	if jump == hostclock.Set {
 		hb.clockJumped.Store(true)
@@ -99,7 +105,7 @@ func (hb *heartbeater) takeDue() (due dueSessions) {
 // run sends heartbeats until the member stops.
 func (hb *heartbeater) run() {
 	hb.renewed = map[state.SessionID]time.Time{}
-	var next time.Time // when all sessions are due
+	var next time.Time // time of the next heartbeat for all sessions
 	for running := true; running; running = hb.sleepUntil(next) {
 		due := hb.takeDue()
 		due.all = due.all || time.Until(next) <= 0
@@ -118,8 +124,10 @@ func (hb *heartbeater) run() {
 	}
 }
 
-// observe returns the sessions that are due, and the facts about this member. It ends the
-// leases that this member must not keep.
+// observe returns the sessions that are due for a heartbeat, and the facts
+// about this member that decide whether to renew them. It also withdraws the
+// leases that this member must not keep, because it has detected a split brain
+// or has fallen too far behind.
 func (hb *heartbeater) observe(due dueSessions) ([]*Session, renewalFacts) {
 	sessions, leases := due.opened, hb.ensemble.Leases
 	if due.all {
@@ -141,15 +149,16 @@ func (hb *heartbeater) observe(due dueSessions) ([]*Session, renewalFacts) {
 	return sessions, renewalFacts{lag: lag, current: hb.failures == 0 && (due.caughtUp || leases.CaughtUp())}
 }
 
-// heartbeat is one request to the leader.
+// heartbeat is one request to the leader to renew sessions.
 type heartbeat struct {
 	sessions  []*Session
-	ids       []state.SessionID // without local sessions, for which the leader only confirms this member
-	postponed bool              // a session waits for the response
-	interval  time.Duration     // the shortest that any session needs
+	ids       []state.SessionID // omits local sessions, for which the leader only confirms this member
+	postponed bool              // a session's renewal is postponed until the leader has responded
+	interval  time.Duration     // the shortest heartbeat interval that any session needs
 }
 
-// plan sorts the sessions by id, and picks those to renew.
+// plan builds the next heartbeat by choosing which of the sessions to renew. It
+// sorts sessions by ID in place.
 func (hb *heartbeater) plan(sessions []*Session, facts renewalFacts) heartbeat {
 	beat, term := heartbeat{interval: hb.interval}, hb.ensemble.Roles.Role().Term
 	slices.SortFunc(sessions, func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
@@ -179,14 +188,17 @@ func (hb *heartbeater) plan(sessions []*Session, facts renewalFacts) heartbeat {
 	return beat
 }
 
-// takeTouch reports whether a client has touched its session since the last heartbeat.
+// takeTouch reports whether the client of an external session has shown
+// activity, through Touch, since the last heartbeat. It records that activity,
+// so that each Touch renews the session only once.
 func (hb *heartbeater) takeTouch(s *Session) bool {
 	last := hb.renewed[s.ID]
 	hb.renewed[s.ID] = s.lastTouch()
 	return !hb.renewed[s.ID].Equal(last)
 }
 
-// carryOut sends a heartbeat unless it is empty, and returns when the next is due.
+// carryOut sends a heartbeat unless it is empty, and returns the time at which
+// the next heartbeat is due.
 func (hb *heartbeater) carryOut(beat heartbeat, forAll bool) time.Time {
 	next := time.Now().Add(beat.interval)
 	switch {
@@ -206,7 +218,9 @@ func (hb *heartbeater) carryOut(beat heartbeat, forAll bool) time.Time {
 	return next
 }
 
-// sendClientsAway lets the clients of a member that is behind move on with their sessions.
+// sendClientsAway is called when this member has fallen too far behind. It
+// withdraws the leases of its clients' sessions, so that the clients can move
+// their sessions to another member.
 func (hb *heartbeater) sendClientsAway(sessions []*Session) {
 	if len(sessions) == 0 {
 		return
@@ -222,10 +236,12 @@ func (hb *heartbeater) sendClientsAway(sessions []*Session) {
 	}
 }
 
-// checkClocks lets each session look at the clocks, and reports whether the wall
-// clock has jumped since the last call.
+// checkClocks makes each session check for a clock jump, and reports whether
+// the wall clock has jumped since the last call.
 func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
-	now := hb.clock.Now() // read first, so that each session notices a jump now or in the next round
+	// Read the clock before the sessions do, so that each session notices a
+	// jump either in this call or in the next.
+	now := hb.clock.Now()
 	for _, s := range sessions {
 		s.State()
 	}
@@ -240,7 +256,8 @@ func (hb *heartbeater) checkClocks(sessions []*Session) (jumped bool) {
 	return true
 }
 
-// forgetEnded removes from renewed what is not in live, which is sorted by id.
+// forgetEnded deletes the entries of renewed whose sessions are not in live.
+// live must be sorted by ID.
 func forgetEnded(renewed map[state.SessionID]time.Time, live []*Session) {
 	if len(renewed) <= len(live) {
 		return
@@ -253,8 +270,9 @@ func forgetEnded(renewed map[state.SessionID]time.Time, live []*Session) {
 	})
 }
 
-// send renews the sessions that the leader confirms. It reports false if no leader has
-// answered within the heartbeat's interval.
+// send sends a heartbeat, and extends the leases of the sessions that the
+// leader confirms. It returns false if no leader has responded within the
+// heartbeat's interval.
 func (hb *heartbeater) send(beat heartbeat) bool {
 	sent := time.Now()
 	refused, err := hb.ensemble.Leases.Heartbeat(beat.ids, beat.interval)
@@ -264,7 +282,9 @@ func (hb *heartbeater) send(beat heartbeat) bool {
 	for _, s := range beat.sessions {
 		_, named := slices.BinarySearch(beat.ids, s.ID)
 		_, rejected := slices.BinarySearch(refused, s.ID)
-		// A session that was upgraded meanwhile is the leader's to renew.
+		// A local session may have been upgraded to a replicated one while the
+		// heartbeat was in flight. From then on, only a heartbeat that lists
+		// the session can renew it.
 		if named && !rejected || !named && s.isLocal() {
 			s.Renew(sent)
 			s.revival = revival{}
@@ -273,8 +293,8 @@ func (hb *heartbeater) send(beat heartbeat) bool {
 	return true
 }
 
-// sleepUntil returns early if a session becomes due. It reports false once the
-// member stops.
+// sleepUntil sleeps until next, or until a session needs an immediate
+// heartbeat. It returns false if the member stops.
 func (hb *heartbeater) sleepUntil(next time.Time) bool {
 	t := time.NewTimer(max(time.Until(next), 0))
 	defer t.Stop()

@@ -8,28 +8,35 @@ import (
 	"github.com/zk/zk/internal/ensemble"
 )
 
-// renewal is what a heartbeat does for one session.
+// renewal is the decision whether a heartbeat renews a particular session.
 type renewal int
 
 const (
 	renew    renewal = iota
-	postpone         // until the leader has responded, and this member has caught up
+	postpone         // wait until the leader has responded and this member has caught up
 	skip
 )
 
-// renewalFacts is all that decides it (D61).
+// renewalFacts holds all inputs to the decision whether to renew a session
+// (D61).
 type renewalFacts struct {
-	lag     time.Duration // of this member
-	current bool          // the last heartbeat got a response, and this member has applied what that named
+	lag     time.Duration // how far this member is behind the leader
+	current bool          // the last heartbeat got a response, and this member has applied the zxid in it
 
 	timeout             time.Duration
 	suspended, external bool
-	tried               time.Duration // for how long heartbeats have named it to this leader, while suspended
+	tried               time.Duration // how long we have tried to renew the suspended session with this leader
 }
 
-// decide keeps a session alive only if it can use its locks. A heartbeat whose response is
-// lost renews the session at the leader all the same. So a suspended one gets time for
-// three tries, and only once this member is current.
+// decide chooses whether the next heartbeat renews a session. The aim is to
+// keep a session alive only while its owner can use its locks, because the
+// session would otherwise just keep the locks from others.
+//
+// A heartbeat renews the session at the leader even if the response is lost, in
+// which case the owner stays suspended. A suspended session is therefore
+// renewed only once this member is up to date. Unless the session is external,
+// the attempts stop after three quarters of its timeout, which is enough for
+// three heartbeats.
 func (f renewalFacts) decide() renewal {
 	switch {
 	case f.suspended && !f.current:
@@ -40,12 +47,15 @@ func (f renewalFacts) decide() renewal {
 	return renew
 }
 
-// lagsTooFar reports whether a member with that lag must not renew a session. Half of a
-// short timeout lets others have the session's locks within three timeouts.
+// lagsTooFar reports whether a member that is lag behind the leader must stop
+// renewing a session with the given timeout. For short timeouts the limit is
+// half the timeout, so that other sessions can get this session's locks within
+// three timeouts.
 func lagsTooFar(lag, timeout time.Duration) bool { return lag >= min(ensemble.MaxLag, timeout/2) }
 
-// revival is when heartbeats have first named a suspended session to the leader of a term.
-// The zero value has not begun.
+// revival records when the heartbeater first tried to renew a suspended session
+// with the leader of the given term. The zero value means that it has not tried
+// yet.
 type revival struct {
 	term  uint64
 	began time.Time

@@ -13,29 +13,35 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// A local session is known to its member alone (SS-22): nothing in the log
-// opens, renews, expires or closes it. Its writes name its identities instead
-// of a session. Its attachZxid is 0, which no attach gives. So when it is
-// upgraded, requests that were made before the upgrade's outcome was known are
-// still the session's (SS-24).
+// A local session is known only to the member that hosts it (SS-22). No log
+// entry opens, renews, expires or closes it, so its writes carry its identities
+// instead of a session ID.
+//
+// A local session can be upgraded to a replicated session. Requests normally
+// identify the session's current owner by attachZxid, the zxid of the request
+// that opened or attached the session. A local session uses 0, which no attach
+// can produce, and keeps it after the upgrade. Requests can therefore be
+// submitted for the session before the outcome of its upgrade is known (SS-24).
 
-// What a session is to the ensemble. A local session goes from scopeMember
-// through scopeUpgrading to scopeEnsemble; all others begin there.
+// A session's scope says who knows about the session. A local session starts in
+// scopeMember, and an upgrade takes it through scopeUpgrading to scopeEnsemble.
+// All other sessions start in scopeEnsemble.
 const (
-	scopeEnsemble  uint32 = iota // the state has it
-	scopeMember                  // its member alone has it
-	scopeUpgrading               // its upgrade is in the queue, or in flight
+	scopeEnsemble  uint32 = iota // the session is in the replicated state
+	scopeMember                  // only its member knows the session
+	scopeUpgrading               // its upgrade is queued or in flight
 )
 
 // isLocal reports whether the session is local, and no upgrade has begun.
 func (s *Session) isLocal() bool { return s.scope.Load() == scopeMember }
 
-// replicated reports whether the state has a record of the session while it lives.
+// replicated reports whether the session has a record in the replicated state
+// for as long as it is alive.
 func (s *Session) replicated() bool { return !s.ReadOnly && s.scope.Load() == scopeEnsemble }
 
-// lockOrder keeps a local session from being upgraded, attached again or ended
-// until release is called. A session that the ensemble knows needs no lock,
-// because the log orders these.
+// lockOrder prevents a local session from being upgraded, reattached or ended
+// until release is called. For a replicated session it does nothing, because
+// the log already orders those operations.
 func (s *Session) lockOrder() (release func()) {
 	if s.scope.Load() == scopeEnsemble {
 		return func() {}
@@ -71,7 +77,9 @@ func (m *Manager) OpenReadOnly(cfg session.Config) (*Session, error) {
 	})
 }
 
-// addUnreplicated hosts a session that build makes for a random unused id.
+// addUnreplicated creates a session that is not in the replicated state, and
+// adds it to the table of live sessions. It calls build with random IDs until
+// it finds an ID that is unused.
 func (m *Manager) addUnreplicated(
 	op string, cfg session.Config, build func(credentials, session.Config) *Session,
 ) (*Session, error) {
@@ -92,8 +100,8 @@ func (m *Manager) addUnreplicated(
 	return m.unlessStopped(op, s)
 }
 
-// unlessStopped returns a session that was just added, unless the member has
-// stopped meanwhile.
+// unlessStopped returns s, a session that was just added. If the member has
+// stopped in the meantime, it drops s and returns an error instead.
 func (m *Manager) unlessStopped(op string, s *Session) (*Session, error) {
 	if err := m.Ensemble.Life.Running(op); err != nil {
 		m.drop(s)
@@ -130,8 +138,8 @@ func (m *Manager) AttachLocal(id state.SessionID, password []byte, cfg session.C
 	return nil, &zkerr.Error{Op: op, Code: state.ErrSessionExpired}
 }
 
-// attachLocal attaches a local session of this member. here is false if there is
-// none with that id.
+// attachLocal attaches one of this member's local sessions. here is false if
+// the member has no local session with that ID.
 func (m *Manager) attachLocal(who credentials, cfg session.Config) (s *Session, here bool, err error) {
 	for {
 		old := m.Replica.live(who.id)
@@ -144,8 +152,10 @@ func (m *Manager) attachLocal(who credentials, cfg session.Config) (s *Session, 
 	}
 }
 
-// replaceLocal hands a local session to a new owner. It returns neither a
-// session nor an error if s was attached or has ended while this call waited.
+// replaceLocal hands the local session s over to a new owner, and returns the
+// Session that replaces s. local is false if s is not a local session. If s was
+// attached by someone else or has ended while this call was waiting for a lock,
+// both next and err are nil, and the caller should look the session up again.
 func (s *Session) replaceLocal(who credentials, cfg session.Config) (next *Session, local bool, err error) {
 	defer s.lockOrder()()
 	switch {
@@ -174,8 +184,9 @@ func (s *Session) replaceLocal(who credentials, cfg session.Config) (next *Sessi
 	return next, true, err
 }
 
-// closeLocal closes a local session, and reports whether it was one. If it was
-// attached again, it is its new owner's to close.
+// closeLocal closes s if it is a local session, and reports whether it is. If
+// the session has been attached by a new owner, only that owner can close it,
+// and closeLocal returns ErrSessionMoved.
 func (s *Session) closeLocal() (local bool, err error) {
 	defer s.lockOrder()()
 	if !s.isLocal() {
@@ -192,11 +203,13 @@ func (s *Session) closeLocal() (local bool, err error) {
 	return true, err
 }
 
-// expiresAt is when a local session expires unless its listener calls Touch.
+// expiresAt returns the time at which a local session expires, unless its
+// listener calls Touch before then.
 func (s *Session) expiresAt() time.Time { return s.lastTouch().Add(s.Timeout) }
 
 // expireLocal ends the local sessions that were not touched within their
-// timeout, and returns when the next one may expire; zero if there is none.
+// timeout. It returns the earliest time at which one of the remaining local
+// sessions can expire, or the zero time if none remains.
 func expireLocal(sessions []*Session) (next time.Time) {
 	for _, s := range sessions {
 		if !s.isLocal() {
@@ -219,7 +232,8 @@ func (s *Session) expireIfIdle() {
 }
 
 // endLocal ends a local session that was closed or has expired, and reports
-// whether it was still alive. The caller has called lockOrder.
+// whether the session was still alive. The caller must hold the lock from
+// lockOrder.
 func (s *Session) endLocal() (ended bool) {
 	s.m.Replica.Update(func(l Locked) {
 		ended = l.hosts(s)
@@ -254,8 +268,9 @@ func (s *Session) Upgrade(ctx context.Context) error {
 			s.finishUpgrade(out.Code, sent)
 		}
 	}
-	// The scope changes before the request can be applied. From then on the
-	// leader can expire the session, so only the leader may extend its lease (D28).
+	// Change the scope before the request can be applied. Once the request is
+	// applied, the leader can expire the session, so only the leader may extend
+	// its lease from then on (D28).
 	s.scope.Store(scopeUpgrading)
 	if err := s.m.Ensemble.Writes.Enqueue(ctx, c, false); err != nil {
 		s.scope.Store(scopeMember)
@@ -264,27 +279,31 @@ func (s *Session) Upgrade(ctx context.Context) error {
 	return nil
 }
 
-// finishUpgrade is called with the code of an upgrade that was applied. The
-// session may be over again by now.
+// finishUpgrade is called when the request that upgrades a local session has
+// been applied, with that request's result code. The session may already have
+// ended by then.
 func (s *Session) finishUpgrade(code state.Code, sent time.Time) {
 	s.m.Replica.Update(func(l Locked) {
 		s.scope.Store(scopeEnsemble)
 		switch {
-		case !l.hosts(s): // it was detached, and may have been attached meanwhile
+		case !l.hosts(s): // the session was detached, and may have a new owner by now
 		case code != 0:
 			l.endUnlessCurrent(s, nil)
 		default:
 			l.SyncSession(s.ID)
 		}
 	})
-	s.Renew(sent) // heartbeats that came too early were refused; the leader counts from later than this
+	// The leader rejected any heartbeats that arrived before the upgrade, so
+	// extend the lease here. That is safe because the leader's timeout for the
+	// session started after sent.
+	s.Renew(sent)
 	s.m.RenewAll()
 	s.Log.Debug("local session upgraded", "session", s.ID, "name", s.name)
 }
 
-// awaitUpgrade waits until an upgrade that is under way has been applied,
-// because the leader refuses the session until then. It reports false if ctx or
-// the session ends first.
+// awaitUpgrade waits until a pending upgrade of the session has been applied,
+// because the leader rejects the session until then. It returns false if ctx is
+// done or the session ends first.
 func (s *Session) awaitUpgrade(ctx context.Context) bool {
 	applied := func(t *state.State) bool { return s.scope.Load() != scopeUpgrading || t.Session(s.ID) != nil }
 	return s.scope.Load() != scopeUpgrading || s.m.Replica.Wait(ctx, s.Done(), applied) == nil

@@ -28,7 +28,7 @@ type Config struct {
 	ID                                     string
 	SessionTimeout, MinTimeout, MaxTimeout time.Duration
 	Heartbeat                              time.Duration
-	Limits                                 session.Limits // Ephemerals and Watches are defaults
+	Limits                                 session.Limits // Ephemerals and Watches are only defaults
 	SuperDigest                            string
 	ZooKeeperLimits                        bool
 	Now                                    func() time.Time
@@ -36,16 +36,17 @@ type Config struct {
 	// Margin returns how long before a session's timeout its lease ends.
 	Margin func(timeout time.Duration) time.Duration
 
-	// Opened and Ended may be nil. They must return at once.
+	// Opened and Ended are called when a session is opened and when it ends.
+	// They may be nil, and must return immediately.
 	Opened, Ended func(session.Info)
 }
 
-// Parts are the parts of a member that its sessions use.
+// Parts holds the components of a member that its sessions use.
 type Parts struct {
 	Ensemble *ensemble.Ensemble
 	Replica  *Replica
 	Watches  *watch.Table
-	Feed     *feed.Ring // nil if the member keeps none
+	Feed     *feed.Ring // nil if the member keeps no change feed
 	Log      *slog.Logger
 	Audit    *audit.Log
 }
@@ -54,16 +55,16 @@ type Parts struct {
 // for concurrent use.
 type Manager struct {
 	Parts
-	Barriers wait.Barriers // Recipes report to it.
+	Barriers wait.Barriers // recipes record here when a barrier or a latch opens
 
 	cfg         Config
 	clock       hostclock.Clock
 	heartbeater heartbeater
-	leaseParent context.Context // connects recipes with the shutdown of other members
-	wide        atomic.Bool     // the ensemble was seen at state.FormatLarge
+	leaseParent context.Context // parent of the leases' contexts; links recipes to graceful shutdown
+	wide        atomic.Bool     // the ensemble is known to have reached state.FormatLarge
 	leaving     atomic.Bool     // Shutdown or Leave is under way, so no session may be opened
 
-	suspended, tooShort, tooLong logging.Limit // of the warnings
+	suspended, tooShort, tooLong logging.Limit // rate limits for warnings
 }
 
 // NewManager returns a Manager without sessions. Call RunHeartbeats once the
@@ -90,11 +91,12 @@ func (m *Manager) RunHeartbeats() { m.heartbeater.run() }
 // changed.
 func (m *Manager) RenewAll() { m.heartbeater.renewAll() }
 
-// DefaultLimits returns the limits of a session that asks for none.
+// DefaultLimits returns the limits that apply to a session that sets none of
+// its own.
 func (m *Manager) DefaultLimits() session.Limits { return m.cfg.Limits }
 
-// CheckOpen rejects a call that would open a session on a member that has
-// stopped or is shutting down.
+// CheckOpen returns an error if no session may be opened, because the member
+// has stopped or is shutting down.
 func (m *Manager) CheckOpen(op string) error {
 	if err := m.Ensemble.Life.Running(op); err != nil || !m.leaving.Load() {
 		return err
@@ -102,8 +104,9 @@ func (m *Manager) CheckOpen(op string) error {
 	return &zkerr.Error{Op: op, Code: state.ErrClosed}
 }
 
-// SetLeaving blocks or allows new sessions. During a graceful shutdown, a
-// recipe that keeps a znode alive must not open a session to create it again.
+// SetLeaving blocks new sessions if now is true, and allows them again
+// otherwise. They are blocked during a graceful shutdown, so that a recipe that
+// keeps a znode alive cannot open a new session to recreate the znode.
 func (m *Manager) SetLeaving(now bool) {
 	m.leaving.Store(now)
 	m.Ensemble.Membership.SetStopping(now)
@@ -137,8 +140,10 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
 }
 
-// AdmitClient refuses a listener's client while this member is behind or hung, so that it
-// tries the next member at once.
+// AdmitClient rejects an external client's session with ErrUnavailable while
+// this member is too far behind or its disk hangs, so that the client
+// immediately tries the next member. It returns nil for the host program's own
+// sessions.
 func (m *Manager) AdmitClient(ctx context.Context, op string, cfg session.Config) error {
 	if leases := m.Ensemble.Leases; cfg.External && (leases.Lag(ctx) >= ensemble.MaxLag || leases.Hung()) {
 		return &zkerr.Error{Op: op, Code: state.ErrUnavailable, Err: ensemble.ErrBehind}
@@ -153,14 +158,15 @@ func holderOf(cfg session.Config) state.Holder {
 	return state.HolderMember
 }
 
-// negotiate validates a Config, fills in the defaults and brings the timeout
-// within this member's bounds (SS-4).
+// negotiate validates a session's Config, fills in the defaults, and clamps the
+// timeout to this member's bounds (SS-4). It also returns the session's
+// identities.
 func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []state.Identity, error) {
 	if err := cfg.Check(op); err != nil {
 		return cfg, nil, err
 	}
 	ids, err := m.identities(cfg.Auth)
-	if err != nil && op != "attach" { // Attach is audited in any case
+	if err != nil && op != "attach" { // Attach writes its own audit record
 		m.Audit.Admin(cfg.Caller, op, err, slog.String("auth", joinSchemes(cfg.Auth)))
 	}
 	cfg.MaxEphemerals = cmp.Or(cfg.MaxEphemerals, m.cfg.Limits.Ephemerals)
@@ -184,14 +190,17 @@ func (m *Manager) negotiate(op string, cfg session.Config) (session.Config, []st
 	return cfg, ids, err
 }
 
-// host starts to host a session that the state has. Its lease counts from sent.
+// host starts hosting a session that has just been opened or attached in the
+// replicated state. sent is when that request was sent, and the session's first
+// lease is measured from then.
 func (m *Manager) host(
 	op string, who credentials, attachZxid state.Zxid, cfg session.Config, sent time.Time,
 ) (*Session, error) {
 	s := m.newSession(who, attachZxid, cfg, sent)
 	var why state.Code
 	m.Replica.Update(func(l Locked) {
-		// A later attach may have been applied at once.
+		// Check that we still own the session, because another attach may have
+		// been applied right after ours.
 		rec := l.State().Session(who.id)
 		why = s.endedBy(rec)
 		if why == 0 {
@@ -204,14 +213,15 @@ func (m *Manager) host(
 	if why != 0 {
 		return nil, &zkerr.Error{Op: op, Code: why}
 	}
-	if m.Ensemble.Life.Running(op) != nil { // it was opened while the member was closing
+	if m.Ensemble.Life.Running(op) != nil { // the member was closing while the session was opened
 		s.end(state.ErrClosed)
 	}
 	m.start(s, "session opened")
 	return s, nil
 }
 
-// start begins to renew a live session, and announces it.
+// start begins renewing a live session's lease, calls the Opened hook and logs
+// message.
 func (m *Manager) start(s *Session, message string) {
 	s.StartTimer()
 	m.heartbeater.add(s)
@@ -240,20 +250,22 @@ func (m *Manager) Attach(
 	if err := m.AdmitClient(ctx, op, cfg); err != nil {
 		return nil, err
 	}
-	// A password has 16 bytes. A longer one stays wrong when cut, and takes less of the log.
+	// Limit how much log space a wrong password can take. A real password has
+	// 16 bytes, so a longer one is still wrong after it is truncated to 32.
 	who := credentials{id, string(password[:min(len(password), 32)]), ids}
 	if s, here, err := m.attachLocal(who, cfg); here {
 		return s, err
 	}
 	rec := m.Replica.record(id)
-	if rec == nil { // this member may lag behind the one that opened it
+	if rec == nil { // this member may lag behind the member that opened the session
 		if err := m.AwaitCommitted(ctx, op, ""); err != nil {
 			return nil, err
 		}
 		rec = m.Replica.record(id)
 	}
-	// The request carries the timeout, so every leader honours it, also one
-	// that is elected later or runs an earlier release.
+	// An attach must not shorten the session's timeout. The longer timeout goes
+	// into the request itself, so that every leader honours it, including a
+	// leader that is elected later or runs an earlier release.
 	if rec != nil {
 		cfg.Timeout = max(cfg.Timeout, time.Duration(rec.Timeout)*time.Millisecond)
 	}
@@ -271,13 +283,16 @@ func (m *Manager) Attach(
 		case out.Shortened == 0:
 			return m.host(op, who, out.Zxid, cfg, sent)
 		}
-		// A concurrent Attach had just lengthened the timeout: restore that.
+		// A concurrent Attach had just lengthened the timeout, and our request
+		// has shortened it again. Attach once more to restore the longer
+		// timeout.
 		cfg.Timeout = max(cfg.Timeout, time.Duration(out.Shortened)*time.Millisecond)
 	}
 }
 
-// auditAttach records the identities that a session has from now on, or those
-// of a caller that failed to attach it.
+// auditAttach writes the audit record for an attach. The record lists the
+// identities that the session has from now on or, if the attach failed, the
+// identities that the caller presented.
 func (m *Manager) auditAttach(id state.SessionID, cfg session.Config, s *Session, err error) {
 	if m.Audit == nil {
 		return
@@ -296,10 +311,14 @@ func (m *Manager) Killed(id state.SessionID) bool {
 	return rec != nil && rec.Killed
 }
 
-// CloseOrphans closes this member's sessions with a name that it does not host
-// any more, so that the locks of its last process are released at once and not
-// after a timeout. No other process can be using them: a directory has one
-// process, and the ensemble rejects requests of an earlier incarnation (D18).
+// CloseOrphans closes the sessions with the given name that the replicated
+// state assigns to this member, but that the member no longer hosts. After a
+// restart, this releases the previous process's locks immediately instead of
+// after a session timeout.
+//
+// No other process can still be using these sessions, because only one process
+// can use a data directory, and the ensemble rejects requests from an earlier
+// incarnation of the member (D18).
 func (m *Manager) CloseOrphans(ctx context.Context, name string) {
 	for _, rec := range m.Replica.orphans(m.cfg.ID, name) {
 		c := closeCall(rec.ID, rec.AttachZxid)
@@ -310,9 +329,10 @@ func (m *Manager) CloseOrphans(ctx context.Context, name string) {
 	}
 }
 
-// CloseAll closes the program's own sessions, and detaches the External ones,
-// whose clients attach them to another member. It waits for each at most for its
-// timeout, after which the ensemble closes it by itself.
+// CloseAll closes the host program's own sessions. It only detaches external
+// sessions, so that their clients can attach them to another member. It waits
+// for each close for at most that session's timeout, after which the ensemble
+// expires the session anyway.
 func (m *Manager) CloseAll(ctx context.Context) {
 	var closing sync.WaitGroup
 	for _, s := range m.Replica.liveSessions() {
@@ -329,8 +349,8 @@ func (m *Manager) CloseAll(ctx context.Context) {
 	closing.Wait()
 }
 
-// EndAll ends all sessions here, because the member is stopping. It sends no
-// request, so the ensemble lets them expire.
+// EndAll ends all sessions locally, because the member is stopping. It does not
+// tell the ensemble, where the sessions remain until they expire.
 func (m *Manager) EndAll() {
 	for _, s := range m.Replica.liveSessions() {
 		s.end(state.ErrClosed)
@@ -355,8 +375,9 @@ func (m *Manager) AwaitCommitted(ctx context.Context, op, path string) error {
 	return nil
 }
 
-// AwaitReadable keeps a member that has just started from reporting committed
-// data as missing.
+// AwaitReadable waits until a member that has just started has applied enough
+// of its log to serve reads. Without this wait, the member could report
+// committed data as missing.
 func (m *Manager) AwaitReadable(ctx context.Context, op, path string) error {
 	if err := m.Ensemble.Reads.Readable(ctx); err != nil {
 		return &zkerr.Error{Op: op, Path: path, Code: state.CodeOf(err), Err: zkerr.UnlessCode(err)}

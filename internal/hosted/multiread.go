@@ -12,13 +12,13 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// maxMultiRead is how many bytes one MultiRead may answer with.
+// maxMultiRead limits the total size of the results of one MultiRead, in bytes.
 const maxMultiRead = 64 << 20
 
-// Query is one read of a MultiRead, and its result.
+// Query describes one read of a MultiRead, and receives its result.
 type Query struct {
 	Path     string
-	Children bool // it asks for the names of children, and not for data
+	Children bool // read the names of the children instead of the data
 
 	Code  state.Code // 0, ErrNoNode or ErrNoAuth
 	Node  session.Node
@@ -27,7 +27,8 @@ type Query struct {
 	Uncounted int64 // see state.Content.Uncounted
 }
 
-// MultiRead answers all queries from one state, whose zxid it returns.
+// MultiRead fills in the results of all queries from one consistent state of
+// the tree, and returns the zxid of that state.
 func (s *Session) MultiRead(ctx context.Context, queries []Query) (z state.Zxid, err error) {
 	const op = "multi read"
 	m, few := multiRead{queries: queries}, true
@@ -47,7 +48,9 @@ func (s *Session) MultiRead(ctx context.Context, queries []Query) (z state.Zxid,
 		}
 		return 0
 	})
-	if err == nil && !few { // the answer is too large for one pass, so start again in steps
+	// There is too much to read while holding the read lock just once, so start
+	// again and read in steps.
+	if err == nil && !few {
 		m = multiRead{queries: queries}
 		z, err = m.answerInSteps(ctx, s)
 	}
@@ -59,16 +62,17 @@ func (s *Session) MultiRead(ctx context.Context, queries []Query) (z state.Zxid,
 	return z, err
 }
 
-// multiRead is a MultiRead under way.
+// multiRead holds the progress of one MultiRead call.
 type multiRead struct {
 	queries []Query
-	size    int // of the answers
-	names   int // in them
+	size    int // bytes in the results so far
+	names   int // child names in the results so far
 }
 
 func (m *multiRead) tooLarge() bool { return m.size > maxMultiRead }
 
-// answerInSteps answers all queries from a View.
+// answerInSteps answers all queries from a View. It releases the read lock
+// between steps, so that a large MultiRead does not delay writes for long.
 func (m *multiRead) answerInSteps(ctx context.Context, s *Session) (state.Zxid, error) {
 	v, err := s.Pin(ctx)
 	if err != nil {
@@ -90,7 +94,8 @@ func (m *multiRead) answerInSteps(ctx context.Context, s *Session) (state.Zxid, 
 	return v.Zxid(), err
 }
 
-// step answers some queries under the read lock, and returns the others.
+// step answers a limited number of the queries in rest, and returns those that
+// remain. The caller holds the read lock.
 func (m *multiRead) step(v *View, rest []Query) []Query {
 	for room := state.Chunk; len(rest) > 0 && room > 0 && !m.tooLarge(); room-- {
 		q := &rest[0]
@@ -111,8 +116,9 @@ func (m *multiRead) step(v *View, rest []Query) []Query {
 	return rest
 }
 
-// answer adds at most limit names to q's result, and reports whether that is
-// complete.
+// answer fills in q's result from the znode content c, and reports whether the
+// result is complete. For a query of children, each call adds at most limit
+// names, continuing where the previous call stopped.
 func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool) {
 	q.Node, q.Uncounted = nodeOf(q.Path, c), c.Uncounted()
 	if !q.Children {

@@ -28,8 +28,8 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 	return nil
 }
 
-// Read runs fn on the state, under the read lock, and turns its code into an
-// error.
+// Read calls fn with the state while holding the read lock. If fn returns a
+// nonzero code, Read converts the code to an error.
 func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.State) state.Code) error {
 	if err := s.m.AwaitReadable(ctx, op, path); err != nil {
 		return err
@@ -46,14 +46,18 @@ func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.Stat
 	return nil
 }
 
-// hasExpired is for a read that has got its state. It may have waited for a restore or a
-// recovery, whose tree lacks the ephemerals of owners that still have their leases.
+// hasExpired reports whether the session has expired. A read checks this once
+// it has obtained the state, because it may have had to wait for a restore or a
+// recovery. The tree then lacks the ephemeral znodes of owners whose leases are
+// still running, and the read must not show that tree to the expired session.
 func (s *Session) hasExpired() bool {
 	why, _ := s.Ended()
 	return why == state.ErrSessionExpired
 }
 
-// CountScanned counts znodes that a function of Read or View.Read went over.
+// CountScanned adds n to the metric of scanned znodes. A function that is
+// passed to Read or View.Read calls it with the number of znodes that it has
+// visited.
 func (s *Session) CountScanned(n int) { s.m.Replica.countScanned(n) }
 
 // find returns a znode if the session may read it (DM-46).
@@ -124,8 +128,10 @@ func (s *Session) Children(
 	return list.finish(), st, z, nil
 }
 
-// lister reads the names of a znode's children. It reads those of a large
-// directory later and in steps, so that the listing delays no write for long.
+// lister collects the names of a znode's children. It lists a small directory
+// immediately. For a large directory it takes a snapshot of the children, and
+// reads that snapshot later in steps, so that the listing does not delay writes
+// for long.
 type lister struct {
 	replica *Replica
 	names   []string
@@ -133,7 +139,7 @@ type lister struct {
 	rest    *state.Content
 }
 
-// begin fixes the listing. The caller holds the read lock.
+// begin captures the children that n has now. The caller holds the read lock.
 func (l *lister) begin(n *state.Znode) {
 	l.dir = n.Path()
 	if n.NumChildren() <= stepSize {
@@ -144,20 +150,23 @@ func (l *lister) begin(n *state.Znode) {
 	l.rest = l.replica.detachChildren(n)
 }
 
-// step adds the next names. The caller holds the read lock.
+// step appends up to stepSize more names. The caller holds the read lock.
 func (l *lister) step(c *state.Content) {
 	after, end := "", len(l.names)+stepSize
 	if len(l.names) > 0 {
 		after = l.names[len(l.names)-1]
 	}
-	start := len(strings.TrimSuffix(l.dir, "/")) + 1 // a search for the slash would load each path from memory
+	// Compute once where a child's name starts within its path. Searching each
+	// path for its last slash would load every path from memory.
+	start := len(strings.TrimSuffix(l.dir, "/")) + 1
 	state.ChildrenAfter(c, l.dir, after, func(n *state.Znode) bool {
 		l.names = append(l.names, n.Path()[start:])
 		return len(l.names) < end
 	})
 }
 
-// finish returns all names. The caller does not hold the lock.
+// finish reads any remaining names, and returns the complete list. The caller
+// must not hold the lock.
 func (l *lister) finish() []string {
 	if l.rest != nil {
 		l.names = make([]string, 0, l.rest.NumChildren())
@@ -181,8 +190,11 @@ func (s *Session) GetACL(
 	return withoutRespellings(acl), st, z, err
 }
 
-// withoutRespellings drops the entries that repeat another in a further spelling of its certificate.
-// Otherwise a script that removes the entry which it knows would revoke nothing (DM-109).
+// withoutRespellings removes duplicate x509 entries from an ACL that is about
+// to be returned. The same certificate subject can be stored in several
+// spellings, and an entry is dropped if the ACL also has it in the usual
+// spelling. Otherwise, a script that removes only the spelling that it knows
+// would leave the other entries in place, and revoke nothing (DM-109).
 func withoutRespellings(acl []state.ACL) []state.ACL {
 	certificates := map[state.ACL]bool{}
 	for _, a := range acl {
@@ -310,7 +322,7 @@ func (s *Session) Descendants(ctx context.Context, path string) (count int, z st
 		return 0, z, err
 	}
 	defer v.Release()
-	count = -1 // the walk begins with the znode itself
+	count = -1 // the walk also visits the znode itself
 	w := walker{view: v, root: session.At("walk", path)}
 	for more := true; more; {
 		more, err = w.visit(func(*state.Znode, *state.Content) { count++ })

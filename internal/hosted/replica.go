@@ -13,26 +13,31 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Replica is a member's copy of the state. Its lock also guards the table of
-// live sessions, so the state machine ends a session in the same step as the
-// request that closes or moves it. It is a concrete type, so that reads do not
-// allocate. It is safe for concurrent use.
+// Replica is a member's copy of the replicated state. It is safe for concurrent
+// use.
+//
+// The lock that guards the state also guards the table of live sessions. The
+// state machine can therefore end a live session atomically with applying the
+// request that closes the session or moves it to another owner.
+//
+// Replica is a concrete type rather than an interface, so that reads do not
+// allocate.
 type Replica struct {
-	shown          atomic.Int64 // the newest time that Time has returned, or would have
+	shown          atomic.Int64 // the latest time that Time has returned, or would have if it had been called
 	heard          atomic.Pointer[knownTime]
 	reads, scanned atomic.Int64
-	detaching      sync.Mutex // one reader at a time takes a directory's listing; only under mu
+	detaching      sync.Mutex // serializes detachChildren; taken only while mu is held
 
 	mu       sync.RWMutex // guards the fields below
 	st       *state.State
-	stamped  knownTime // st.Now, as of the last entry or snapshot
+	stamped  knownTime // st.Now as of the last entry or snapshot, and when it was set
 	sessions map[state.SessionID]*Session
 	checks   checkpoints
 	turns    turns
-	moved    chan struct{} // closed when the state has moved on; nil without waiters
+	moved    chan struct{} // closed at the next change of the state; nil if nobody waits
 }
 
-// NewReplica returns the replica of an empty state.
+// NewReplica returns a Replica with an empty state.
 func NewReplica() *Replica {
 	return &Replica{
 		st: state.New(), sessions: map[state.SessionID]*Session{},
@@ -47,7 +52,8 @@ func (r *Replica) Read(fn func(*state.State)) {
 	fn(r.st)
 }
 
-// serveRead is Read for a session's read, which is counted and has a code.
+// serveRead is like Read, but for a read that a session makes. It counts the
+// read in the metrics, and returns fn's code.
 func (r *Replica) serveRead(fn func(*state.State) state.Code) state.Code {
 	r.countRead()
 	r.mu.RLock()
@@ -62,8 +68,9 @@ func (r *Replica) Update(fn func(Locked)) {
 	fn(Locked{r})
 }
 
-// Wait returns once reached is true. It calls reached under the lock after
-// every change. Closing stop ends it with ErrClosed.
+// Wait blocks until reached returns true. It calls reached with the lock held,
+// first immediately and then after every change of the state. It returns
+// ErrClosed if stop is closed, and the context's cause if ctx is done.
 func (r *Replica) Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error {
 	for {
 		moved := r.nextChange(reached)
@@ -80,8 +87,9 @@ func (r *Replica) Wait(ctx context.Context, stop <-chan struct{}, reached func(*
 	}
 }
 
-// nextChange returns nil if reached is true, and otherwise a channel that is
-// closed when that may have changed.
+// nextChange returns nil if reached returns true for the current state.
+// Otherwise it returns a channel that is closed when reached should be checked
+// again.
 func (r *Replica) nextChange(reached func(*state.State) bool) <-chan struct{} {
 	r.mu.RLock()
 	ok := reached(r.st)
@@ -100,10 +108,11 @@ func (r *Replica) nextChange(reached func(*state.State) bool) <-chan struct{} {
 	return r.moved
 }
 
-// Wake makes every Wait check its condition again.
+// Wake makes every pending call to Wait check its condition again.
 func (r *Replica) Wake() { r.Update(Locked.Wake) }
 
-// Freeze begins a snapshot. Release its View afterwards.
+// Freeze captures the current state for writing a snapshot. When done, the
+// caller must pass the View of the result to Release.
 func (r *Replica) Freeze() *state.Frozen {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,7 +128,8 @@ func (r *Replica) Release(v *state.View) {
 	}
 }
 
-// stepSize is how many znodes a reader goes over while it holds up writes.
+// stepSize is the maximum number of znodes that a reader visits in one step,
+// during which it holds the lock and blocks writes.
 const stepSize = 16 * state.Chunk
 
 // Applied returns the zxid of the last request that was applied.
@@ -129,36 +139,41 @@ func (r *Replica) Applied() state.Zxid {
 	return r.st.Zxid
 }
 
-// Ensemble returns the ensemble's id, or "" until its first leader has fixed it,
-// and the format of its state.
+// Ensemble returns the ensemble's ID and the data format of its state. The ID
+// is "" until the ensemble's first leader has chosen it.
 func (r *Replica) Ensemble() (id string, format uint64) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.st.Cluster, r.st.Format
 }
 
-// Skipped reports whether the ensemble has gone past z without using it.
+// Skipped reports whether the ensemble has moved past zxid z without ever
+// assigning it, which means that z belongs to another history.
 func (r *Replica) Skipped(z state.Zxid) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.st.Skipped(z)
 }
 
-// Now returns the newest timestamp in milliseconds, advanced by the local clock.
+// Now estimates the ensemble's time in milliseconds. It returns the timestamp
+// of the last applied entry plus the time that has since passed on the local
+// clock.
 func (r *Replica) Now() int64 {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.st.Now + time.Since(r.stamped.at).Milliseconds()
 }
 
-// knownTime is a time of the ensemble in milliseconds, and when this member learned it.
-// The time is 0 if there was none to learn.
+// knownTime pairs a reading of the ensemble's time, in milliseconds, with the
+// local time at which this member learned it. now is 0 if no reading was
+// available.
 type knownTime struct {
 	now int64
 	at  time.Time
 }
 
-// continued advances the time by the local clock. It is 0 if k is nil or has no time.
+// continued extrapolates the ensemble's time from k to the present, using the
+// local clock. It returns 0 if k is nil or holds no reading.
 func (k *knownTime) continued() int64 {
 	if k == nil || k.now == 0 {
 		return 0
@@ -172,15 +187,20 @@ func (r *Replica) HeardTime(now int64) {
 	r.heard.Store(&knownTime{now, time.Now()})
 }
 
-// Time is Now for programs. It does not lag by the time that an entry takes to be
-// applied. It never goes back, even from a time that nobody has asked for: after an
-// outage, the next poll may tell no time, and the next entry may be from before it.
-// So a knownTime is shown before it is replaced.
+// Time returns the ensemble's time as it is shown to the host program. Unlike
+// Now, it also uses the time that the leader reports when it polls this member,
+// so it does not lag by the time that an entry takes to be applied.
+//
+// Time never goes backwards, not even relative to a value that it would have
+// returned had someone called it. After an outage, the next poll may report no
+// time, and the next entry may carry a timestamp from before the outage. Every
+// knownTime is therefore passed to show before it is replaced.
 func (r *Replica) Time() time.Time {
 	return time.UnixMilli(r.show(max(r.Now(), r.heard.Load().continued())))
 }
 
-// show raises the time for programs to now, and returns that time.
+// show raises the lower bound on the results of Time to now, unless the bound
+// is already higher. It returns the new bound.
 func (r *Replica) show(now int64) int64 {
 	shown := r.shown.Load()
 	for now > shown && !r.shown.CompareAndSwap(shown, now) {
@@ -189,7 +209,7 @@ func (r *Replica) show(now int64) int64 {
 	return max(now, shown)
 }
 
-// Checkpoint returns the digest after the last batch.
+// Checkpoint returns the digest of the state after the last batch.
 func (r *Replica) Checkpoint() state.Checkpoint {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -203,23 +223,24 @@ func (r *Replica) Checkpoints() []state.Checkpoint {
 	return slices.Clone(r.checks.list())
 }
 
-// ReadCounts returns the number of reads, and of the znodes that lists and
-// walks went over.
+// ReadCounts returns the number of reads that were served, and the number of
+// znodes that listings and walks have visited.
 func (r *Replica) ReadCounts() (reads, scanned int64) { return r.reads.Load(), r.scanned.Load() }
 
 func (r *Replica) countRead()         { r.reads.Add(1) }
 func (r *Replica) countScanned(n int) { r.scanned.Add(int64(n)) }
 
-// detachChildren returns n's children as they are now, for reading in steps.
-// The caller holds the read lock.
+// detachChildren returns a snapshot of n's children that later writes do not
+// affect, so that the caller can read them in steps. The caller holds the read
+// lock.
 func (r *Replica) detachChildren(n *state.Znode) *state.Content {
 	r.detaching.Lock()
 	defer r.detaching.Unlock()
 	return n.Detached()
 }
 
-// record returns what the state has of a session, or nil. A record never
-// changes, so it may be read without the lock.
+// record returns a session's record in the replicated state, or nil if there is
+// none. A record is immutable, so the caller may read it without the lock.
 func (r *Replica) record(id state.SessionID) *state.Session {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -233,15 +254,18 @@ func (r *Replica) live(id state.SessionID) *Session {
 	return r.sessions[id]
 }
 
-// liveSessions returns the sessions that this member hosts, in no order.
+// liveSessions returns the sessions that this member hosts, in no particular
+// order.
 func (r *Replica) liveSessions() []*Session {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return slices.AppendSeq(make([]*Session, 0, len(r.sessions)), maps.Values(r.sessions))
 }
 
-// orphans returns the records of a member's sessions with a name, which it does
-// not host any more. A listener's client lives on, so its session is no orphan.
+// orphans returns the records of the sessions with the given name that belong
+// to member but are not in its table of live sessions. It leaves out the
+// sessions of external clients, because a client survives the restart of its
+// member.
 func (r *Replica) orphans(member, name string) (list []*state.Session) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -266,13 +290,14 @@ func (r *Replica) LocalSessions() (n int) {
 	return n
 }
 
-// Locked is a Replica whose write lock is held. It is valid inside Update.
+// Locked gives access to a Replica while its write lock is held. It is valid
+// only inside the function that is passed to Update.
 type Locked struct{ r *Replica }
 
 // State returns the state, which the caller may change.
 func (l Locked) State() *state.State { return l.r.st }
 
-// Stamped notes that the state got a timestamp at the local time at.
+// Stamped records that the state's timestamp was updated at the local time at.
 func (l Locked) Stamped(at time.Time) {
 	l.restamp(at)
 	l.r.turns.stamped(l.r.st.Now, at)
@@ -283,7 +308,8 @@ func (l Locked) restamp(at time.Time) {
 	l.r.stamped = knownTime{l.r.st.Now, at}
 }
 
-// Replace installs the state of a snapshot, and returns the one before.
+// Replace installs the state that was loaded from a snapshot, and returns the
+// previous state.
 func (l Locked) Replace(st *state.State) (old *state.State) {
 	old = l.r.st
 	l.r.st, l.r.checks = st, checkpoints{}
@@ -291,7 +317,7 @@ func (l Locked) Replace(st *state.State) (old *state.State) {
 	return old
 }
 
-// AddCheckpoint remembers the digest after a batch that took a zxid.
+// AddCheckpoint records the state's digest after a batch that used a zxid.
 func (l Locked) AddCheckpoint() { l.r.checks.add(l.r.st.Checkpoint()) }
 
 // CompareCheckpoint fails with ErrInconsistent if the leader's digest shows that
@@ -300,7 +326,8 @@ func (l Locked) CompareCheckpoint(leader state.Checkpoint) error {
 	return l.r.checks.compare(leader, l.r.st.Zxid)
 }
 
-// Wake wakes the callers of Wait, and the waiters whose turn has come.
+// Wake wakes the callers of Replica.Wait, and those callers of AwaitTurn whose
+// turn has come.
 func (l Locked) Wake() {
 	l.callDirty()
 	if l.r.moved != nil {
@@ -309,15 +336,16 @@ func (l Locked) Wake() {
 	}
 }
 
-// SyncSession ends the live session with this id, if the state says that it is
-// over or was attached again.
+// SyncSession ends the live session with this ID if, according to the
+// replicated state, the session has ended or has been attached by a new owner.
 func (l Locked) SyncSession(id state.SessionID) {
 	if s := l.r.sessions[id]; s != nil {
 		l.endUnlessCurrent(s, l.r.st.Session(id))
 	}
 }
 
-// SyncSessions is SyncSession for all, after the state was replaced.
+// SyncSessions calls SyncSession for every replicated session, and rechecks the
+// callers of AwaitTurn. Call it after the state has been replaced.
 func (l Locked) SyncSessions() {
 	l.recheckWaiters()
 	for id, s := range l.r.sessions {
@@ -327,8 +355,9 @@ func (l Locked) SyncSessions() {
 	}
 }
 
-// endUnlessCurrent ends a live session unless rec, which may be nil, says that
-// it is the present owner.
+// endUnlessCurrent ends the live session s unless rec, the session's record in
+// the replicated state, shows that s is still the current owner. rec may be
+// nil.
 func (l Locked) endUnlessCurrent(s *Session, rec *state.Session) {
 	if why := s.endedBy(rec); why != 0 {
 		l.drop(s, why)
@@ -336,10 +365,12 @@ func (l Locked) endUnlessCurrent(s *Session, rec *state.Session) {
 	}
 }
 
-// hosts reports whether s is the live session of its id.
+// hosts reports whether s is the Session that this member currently hosts under
+// s.ID.
 func (l Locked) hosts(s *Session) bool { return l.r.sessions[s.ID] == s }
 
-// inUse reports whether this member or the state has a session with this id.
+// inUse reports whether a live session or a session in the replicated state has
+// this ID.
 func (l Locked) inUse(id state.SessionID) bool {
 	return l.r.sessions[id] != nil || l.r.st.Session(id) != nil
 }

@@ -18,23 +18,23 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Session is a session that lives on this member. It is safe for concurrent use.
+// Session is a session that this member hosts. It is safe for concurrent use.
 type Session struct {
 	session.Lease
 	m          *Manager
-	attachZxid state.Zxid // of the request that opened or attached it
+	attachZxid state.Zxid // zxid of the request that opened or attached the session
 	name       string
 	password   string
 	created    int64
 	external   bool
 	watcher    watch.Watcher
-	events     *watch.Receiver // of a listener; nil without Config.Events
-	closedAt   atomic.Int64    // zxid of the request that closed it
+	events     *watch.Receiver // receives a listener's watch events; nil without Config.Events
+	closedAt   atomic.Int64    // zxid of the request that closed the session
 
-	revival revival // belongs to the heartbeater
+	revival revival // used only by the heartbeater
 
 	scope atomic.Uint32 // scopeEnsemble, scopeMember or scopeUpgrading; changed under order
-	order sync.Mutex    // of a local session: see lockOrder; taken before all other locks
+	order sync.Mutex    // for local sessions (see lockOrder); taken before all other locks
 
 	touchMu sync.Mutex // guards touched
 	touched time.Time  // when a listener last called Touch
@@ -42,7 +42,8 @@ type Session struct {
 
 var _ session.Backend = (*Session)(nil)
 
-// newSession returns a session whose lease counts from sent. cfg is negotiated.
+// newSession returns a session whose first lease is measured from sent. cfg
+// must be the result of negotiate.
 func (m *Manager) newSession(who credentials, attachZxid state.Zxid, cfg session.Config, sent time.Time) *Session {
 	s := &Session{
 		m: m, attachZxid: attachZxid, name: cfg.Name, password: who.password, external: cfg.External, touched: sent,
@@ -54,7 +55,9 @@ func (m *Manager) newSession(who credentials, attachZxid state.Zxid, cfg session
 	terms.Limits.Ephemerals, terms.Limits.Watches = cfg.MaxEphemerals, cfg.MaxWatches
 	s.Grant(terms, who.ids, sent.Add(terms.Timeout-terms.Margin))
 	s.watcher = s.NewWatcher()
-	if m.cfg.ZooKeeperLimits { // the format is not checked, because a watch may outlast an upgrade
+	// Unlike ListenerBounds, this ignores the ensemble's data format, because
+	// the format may be upgraded while a watch is set.
+	if m.cfg.ZooKeeperLimits {
 		s.watcher.Bounds = state.Wide
 	}
 	if cfg.Events != nil {
@@ -70,7 +73,8 @@ func (s *Session) info() session.Info {
 	}
 }
 
-// Password returns what proves the session's owner when it is attached.
+// Password returns the password that a caller must present to attach the
+// session.
 func (s *Session) Password() string { return s.password }
 
 // ClosedAt returns the zxid of the request by which Close ended the session, or 0.
@@ -88,8 +92,8 @@ func (s *Session) Failure() error { return s.m.Ensemble.Life.Failure() }
 // RenewNow implements session.Backend.
 func (s *Session) RenewNow(jump hostclock.Jump) { s.m.heartbeater.renewAfterJump(jump) }
 
-// ReportSuspended implements session.Backend. It skips External sessions, where
-// a lapse may only mean that the client is idle.
+// ReportSuspended implements session.Backend. It logs nothing for an external
+// session, whose lease may have run out merely because the client is idle.
 func (s *Session) ReportSuspended() {
 	if s.external || s.Closing() {
 		return
@@ -140,10 +144,13 @@ func (s *Session) Confirm(ctx context.Context) error {
 	return &zkerr.Error{Op: op, Code: state.CodeOf(err)}
 }
 
-// renewInterval returns how often the session needs a heartbeat: three times in
-// its timeout. An idle client pings as often, and its ping then waits for the
-// next heartbeat. Where the margin is a large part of a short timeout, both
-// delays together would outlast the lease, so an External session gets more.
+// renewInterval returns how often the session needs a heartbeat, which is
+// normally three times per timeout.
+//
+// An external session may need heartbeats more often. An idle client also pings
+// three times per timeout, and each ping then has to wait for the next
+// heartbeat. If the timeout is short and the margin takes up a large part of
+// it, the two delays together would be longer than the lease.
 func (s *Session) renewInterval() time.Duration {
 	third := s.Timeout / 3
 	if s.external {
@@ -152,8 +159,9 @@ func (s *Session) renewInterval() time.Duration {
 	return third
 }
 
-// endedBy returns why this owner's session is over, given its record in the
-// state or nil. It returns 0 if the session lives on here.
+// endedBy returns the reason why s has ended, judging by rec, the session's
+// record in the replicated state, which may be nil. It returns 0 if the session
+// is alive and s is still its owner.
 func (s *Session) endedBy(rec *state.Session) state.Code {
 	switch {
 	case rec != nil && rec.AttachZxid == s.attachZxid:
@@ -172,17 +180,21 @@ func (s *Session) end(why state.Code) {
 	s.Finish(why, nil)
 }
 
-// releaseOwnLease reports the end of the session here, if the ensemble would
-// otherwise wait for its lease. The client of an External session has a lease of
-// its own, which only the client can give up. The caller holds the state's lock.
+// releaseOwnLease tells the ensemble that this member has given up the
+// session's lease, if the ensemble would otherwise wait for that lease to run
+// out. The caller holds the state's lock.
+//
+// It does nothing for an external session, because the client has a lease of
+// its own, which only the client can give up.
 func (s *Session) releaseOwnLease(t *state.State) {
 	if !s.external && t.AwaitsRelease(s.ID, s.attachZxid) {
 		s.m.Ensemble.Leases.Release(s.ID, s.attachZxid)
 	}
 }
 
-// ReleaseClientLease reports that the lease of an External session's client is
-// over, if the ensemble waits for that and confirmed returns true.
+// ReleaseClientLease tells the ensemble that the client of an external session
+// has given up its lease. It does so only if the ensemble is waiting for that
+// lease to run out, and confirmed then returns true.
 func (s *Session) ReleaseClientLease(confirmed func() bool) {
 	awaited := false
 	s.m.Replica.Read(func(t *state.State) { awaited = t.AwaitsRelease(s.ID, s.attachZxid) })
@@ -191,8 +203,9 @@ func (s *Session) ReleaseClientLease(confirmed func() bool) {
 	}
 }
 
-// withdrawLease ends the lease at once. A listener's client is sent away, because
-// it could still take a lock with what is left of its own lease.
+// withdrawLease ends the session's lease immediately. A replicated external
+// session is detached rather than suspended, because its client could otherwise
+// still acquire a lock during the remainder of the client's own lease.
 func (s *Session) withdrawLease() {
 	if s.external && s.scope.Load() == scopeEnsemble {
 		s.Detach()
@@ -212,7 +225,9 @@ func (s *Session) reportEnded() {
 func (s *Session) Detach() {
 	defer s.lockOrder()()
 	s.MarkClosing()
-	if s.isLocal() { // it stays in the table until its timeout, so that its client can attach it again
+	// A local session stays in the table until its timeout, so that its client
+	// can attach it again.
+	if s.isLocal() {
 		s.end(state.ErrClosed)
 	} else {
 		s.m.drop(s)
@@ -269,7 +284,9 @@ func (s *Session) requestClose(ctx context.Context) error {
 	if err != nil {
 		s.Audit.Call(s.Caller(), opClose, out, err)
 	}
-	if out.Code == state.ErrUnavailable { // the session ends with the lease of the owner that it was taken from
+	// The session was taken over from another owner, so it ends only when that
+	// former owner's lease does.
+	if out.Code == state.ErrUnavailable {
 		select {
 		case <-s.Done():
 		case <-ctx.Done():
@@ -287,8 +304,9 @@ func (s *Session) requestClose(ctx context.Context) error {
 	return nil
 }
 
-// finishClose is errUnlessGone for a Close that sends no request of its own. It
-// audits only the case that the session may live on.
+// finishClose returns the result of errUnlessGone for a call to Close that sent
+// no request of its own. It writes an audit record only if the session may
+// still be alive.
 func (s *Session) finishClose(why *zkerr.Error) error {
 	err := s.errUnlessGone(why)
 	if err != nil {
@@ -297,9 +315,11 @@ func (s *Session) finishClose(why *zkerr.Error) error {
 	return err
 }
 
-// errUnlessGone returns nil if the state shows that the session is over,
-// whatever ended it. Otherwise this member cannot know, and it returns why with
-// a note that the session may live on.
+// errUnlessGone decides what Close returns if the close was not confirmed. It
+// returns nil if the replicated state shows that the session has ended, for
+// whatever reason, and ErrSessionMoved if the session has a new owner.
+// Otherwise this member cannot know the outcome, so it returns why with a note
+// that the session may still be alive.
 func (s *Session) errUnlessGone(why *zkerr.Error) error {
 	switch rec := s.m.Replica.record(s.ID); {
 	case rec == nil && s.replicated():

@@ -13,41 +13,47 @@ import (
 )
 
 const (
-	// turnPatience is how long a waiter has to use its turn. After that its
-	// session is passed over.
+	// turnPatience is how long a woken waiter has to claim a job. After that,
+	// its session is skipped and the next waiter is woken too.
 	turnPatience = 100 * time.Millisecond
 
-	// maxTurns bounds the waiters that get their turn at once, and so the time
-	// under the lock. The others follow as those claim.
+	// maxTurns limits how many waiters get their turn at the same time, which
+	// bounds how long the lock is held. Further waiters get their turn as the
+	// first ones claim jobs.
 	maxTurns = 256
 
-	// clockSlack is by how many milliseconds the ensemble's time may run ahead
-	// of the timers.
+	// clockSlack is how many milliseconds the ensemble's time may gain on the
+	// local timers before the timers are set again.
 	clockSlack = 20
 )
 
-// turns wakes the callers of AwaitTurn (DM-134). Every member decides from its
-// own state, and nothing is replicated: a needless wake costs only a write. The
-// Replica's write lock guards it.
+// turns implements AwaitTurn (DM-134). A consumer that finds no free job in a
+// queue gets a waiter, which is a znode that marks its place in line. When n
+// jobs are free, the first n waiters get their turn, which means that AwaitTurn
+// returns and the consumer tries to claim a job again.
+//
+// Turns are not replicated. Every member works them out from its own state,
+// which is good enough because waking a waiter needlessly costs only one write.
+// The Replica's write lock guards this type.
 type turns struct {
-	queues map[string]*waitQueue // by path
-	dirty  []*waitQueue          // their state has changed
+	queues map[string]*waitQueue // by the queue's path
+	dirty  []*waitQueue          // queues that have changed since their waiters were last checked
 	ahead  int64                 // the ensemble's time minus the local one, when the timers were set
-	origin time.Time             // of that local time
+	origin time.Time             // the zero point of the local time in ahead
 }
 
 // waitQueue is what a member knows about the waiters of one queue.
 type waitQueue struct {
 	path    string
-	local   map[string]*turn           // by waiter
-	called  map[string]time.Time       // the waiters of all members that have their turn, and since when
-	overdue map[state.SessionID]string // the sessions to pass over, while that waiter of theirs exists
-	spare   int                        // further waiters to call, since the last ones did not respond
-	timer   *time.Timer                // nil without local waiters
+	local   map[string]*turn           // waiters that have a caller of AwaitTurn on this member, by path
+	called  map[string]time.Time       // waiters on any member that have their turn, and since when
+	overdue map[state.SessionID]string // sessions to skip, each for as long as its unresponsive waiter exists
+	spare   int                        // extra waiters to wake, because earlier ones did not respond
+	timer   *time.Timer                // nil if there are no local waiters
 	dirty   bool
 }
 
-// turn is what the callers of AwaitTurn for one waiter share.
+// turn is shared by all calls to AwaitTurn for the same waiter.
 type turn struct {
 	come    chan struct{} // closed when the turn has come
 	callers int
@@ -128,8 +134,9 @@ func (q *waitQueue) wake(waiter string) {
 	}
 }
 
-// NoteChanges marks the queues that a request has changed. Wake then calls
-// their waiters.
+// NoteChanges marks the queues that a request has changed, so that the next
+// call to Wake checks whose turn has come. It also wakes the callers of
+// AwaitTurn whose waiter znode was deleted.
 func (l Locked) NoteChanges(changes []state.Change) {
 	t := &l.r.turns
 	for i := 0; i < len(changes) && len(t.queues) > 0; i++ {
@@ -146,7 +153,8 @@ func (l Locked) NoteChanges(changes []state.Change) {
 	}
 }
 
-// recheckWaiters is NoteChanges when anything may have changed.
+// recheckWaiters is like NoteChanges, for when any znode may have changed. It
+// checks all queues and all local waiters.
 func (l Locked) recheckWaiters() {
 	for _, q := range l.r.turns.queues {
 		for waiter := range q.local {
@@ -164,7 +172,9 @@ func (t *turns) markDirty(q *waitQueue) {
 	}
 }
 
-// stamped notices when the ensemble's time steps forward, which timers do not.
+// stamped is called with each new timestamp of the state. If the ensemble's
+// time has jumped forward, the local timers would fire too late, so stamped
+// marks the queues that have a timer for another check.
 func (t *turns) stamped(now int64, at time.Time) {
 	ahead := now - at.Sub(t.origin).Milliseconds()
 	if ahead <= t.ahead+clockSlack {
@@ -179,7 +189,7 @@ func (t *turns) stamped(now int64, at time.Time) {
 	}
 }
 
-// callDirty calls the waiters of the queues that have changed.
+// callDirty runs callWaiters for each queue that has been marked as changed.
 func (l Locked) callDirty() {
 	t := &l.r.turns
 	for _, q := range t.dirty {
@@ -190,8 +200,10 @@ func (l Locked) callDirty() {
 	t.dirty = t.dirty[:0]
 }
 
-// callWaiters wakes the local waiters whose turn it is, and sets the timer for
-// the next time at which that can change without a write.
+// callWaiters wakes the local waiters of q whose turn has come. It also sets
+// q's timer for the next time at which another waiter could get its turn
+// without any write, because a delayed job becomes due or a woken waiter has
+// not responded.
 func (l Locked) callWaiters(q *waitQueue) {
 	st, local := l.r.st, time.Now()
 	for id, waiter := range q.overdue {
@@ -224,15 +236,17 @@ func (l Locked) callWaiters(q *waitQueue) {
 	}
 }
 
-// call gives the first waiters their turn, one for each job. It returns the
-// time until one of them is overdue, or 0.
+// call gives the first waiters in line their turn, one waiter for each free
+// job. It returns the time until the first of them counts as unresponsive, or 0
+// if no waiter has a turn.
 func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Duration) {
 	if jobs == 0 {
 		q.spare = 0
 		return 0
 	}
-	// Many may have failed together, so each round calls twice as many. They may
-	// also be overloaded, so it waits longer too.
+	// Many consumers may have failed at the same time, so each time the woken
+	// waiters don't respond, twice as many are woken. The consumers may also
+	// just be overloaded, so they get more time to respond as well.
 	before, patience := q.called, turnPatience*time.Duration(bits.Len(uint(q.spare)+1))
 	q.called = make(map[string]time.Time, len(before))
 	st.EachWaiter(q.path, func(waiter string, owner state.SessionID) bool {

@@ -12,14 +12,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// The error of an expired View spells out this limit.
+// The error message for an expired View mentions 256 MiB. This line fails to
+// compile if state.ViewBytesMax is changed, as a reminder to update the
+// message.
 var _ = [1]struct{}{}[state.ViewBytesMax^256<<20]
 
-// View is a pinned state of this member. It implements session.View.
+// View is a consistent snapshot of this member's state, which stays pinned
+// until Release is called. It implements session.View.
 type View struct {
 	pinned  state.View // held by value, to save an allocation
 	replica *Replica
-	reader  *session.Lease // whose permissions apply; nil for trusted code
+	reader  *session.Lease // the session whose permissions apply; nil for trusted code
 }
 
 // OpenView implements session.Backend.
@@ -31,7 +34,8 @@ func (s *Session) OpenView(ctx context.Context) (session.View, error) {
 	return v, nil
 }
 
-// Pin is OpenView for callers that look into the tree.
+// Pin is like OpenView, but returns the concrete type, for callers that need
+// direct access to the tree.
 func (s *Session) Pin(ctx context.Context) (*View, error) {
 	if err := s.m.AwaitReadable(ctx, "view", ""); err != nil {
 		return nil, err
@@ -46,8 +50,8 @@ func (s *Session) Pin(ctx context.Context) (*View, error) {
 	return v, nil
 }
 
-// Pin pins the present state until the View is released. The View checks no
-// permissions.
+// Pin returns a View of the current state, which stays pinned until the View is
+// released. The View does not check permissions.
 func (r *Replica) Pin() *View {
 	v := &View{replica: r}
 	r.Update(func(l Locked) { l.State().OpenViewIn(&v.pinned) })
@@ -60,7 +64,8 @@ func (v *View) Zxid() state.Zxid { return v.pinned.Zxid }
 // Release implements session.View.
 func (v *View) Release() { v.replica.Release(&v.pinned) }
 
-// Read runs fn under the read lock, and turns its code into an error.
+// Read calls fn with the pinned state while holding the read lock. If fn
+// returns a nonzero code, Read converts the code to an error.
 func (v *View) Read(op, path string, fn func(*state.View) state.Code) error {
 	code := state.ErrViewExpired
 	v.replica.Read(func(*state.State) {
@@ -83,7 +88,8 @@ func (v *View) readable(c *state.Content) bool {
 	return v.reader == nil || c.ACL().Allows(state.PermRead, v.reader.Identities())
 }
 
-// Find returns the content that a znode has in the view. Call it inside Read.
+// Find returns the content that a znode has in the view. It must be called from
+// a function that is passed to Read.
 func (v *View) Find(at session.Target) (*state.Content, state.Code) {
 	if state.BadPath(at.Path) != "" || state.BadPath(at.Full) != "" {
 		return nil, state.ErrBadArguments
@@ -142,18 +148,18 @@ func (v *View) Prev(at session.Target, name string) (prev string, ok bool, err e
 // Walk implements session.View.
 func (v *View) Walk(at session.Target) session.Walker { return &walker{view: v, root: at} }
 
-// walker walks a subtree of a View.
+// walker iterates over a subtree of a View, one page at a time.
 type walker struct {
 	view   *View
 	root   session.Target
 	cursor *state.Walker                   // nil before the first page
-	hidden string                          // the last znode that the session may not read
-	first  [session.FirstPage]session.Node // backs page while that is enough
+	hidden string                          // the last unreadable znode, whose descendants are skipped too
+	first  [session.FirstPage]session.Node // backing array for page, until page outgrows it
 	page   []session.Node
 }
 
-// visit calls fn for the znodes of the next page, readable or not, under the
-// read lock.
+// visit calls fn for each znode of the next page, whether or not the session
+// may read it. It holds the read lock while it does so.
 func (w *walker) visit(fn func(*state.Znode, *state.Content)) (more bool, err error) {
 	v := w.view
 	err = v.Read(w.root.Op, w.root.Path, func(pinned *state.View) state.Code {

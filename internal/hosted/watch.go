@@ -14,12 +14,13 @@ import (
 // opened without Config.Events.
 func (s *Session) Events() *watch.Receiver { return s.events }
 
-// Register sets a watch without a read. The caller holds the read lock.
+// Register sets a watch on the absolute path full, without reading the znode.
+// The caller holds the read lock.
 func (s *Session) Register(r *watch.Receiver, full string, kind watch.Kind) state.Code {
 	return s.m.Watches.Register(&s.watcher, r, full, kind)
 }
 
-// ACLChangedAfter is watch.Table.ACLChangedAfter.
+// ACLChangedAfter reports whether any ACL may have changed after zxid z.
 func (s *Session) ACLChangedAfter(z state.Zxid) bool { return s.m.Watches.ACLChangedAfter(z) }
 
 // watchOnce sets a one-shot watch, unless r is nil. The caller holds the read
@@ -31,7 +32,9 @@ func (s *Session) watchOnce(r *watch.Receiver, full string, kind watch.Kind) sta
 	return s.Register(r, full, kind)
 }
 
-// readAndWatch is Read for a function that calls watchOnce.
+// readAndWatch is like Read, for a function fn that sets a watch with
+// watchOnce. If the read succeeds and r is a one-shot receiver, r ends when ctx
+// is canceled.
 func (s *Session) readAndWatch(
 	ctx context.Context, at *session.Target, r *watch.Receiver, fn func(*state.State) state.Code,
 ) error {
@@ -83,7 +86,8 @@ func (s *Session) Unwatch(r *watch.Receiver) { s.m.Watches.End(r) }
 // WatchEnded implements session.Backend.
 func (s *Session) WatchEnded(r *watch.Receiver) (ended, lost bool) { return s.m.Watches.Ended(r) }
 
-// AddWatch implements zk.Listener.AddWatch, for a session that has Events.
+// AddWatch implements zk.Listener.AddWatch. The session must have been opened
+// with Config.Events.
 func (s *Session) AddWatch(path string, kind watch.Kind) error {
 	var code state.Code
 	s.m.Replica.Read(func(*state.State) { code = s.Register(s.events, s.watcher.Path(path), kind) })
@@ -93,7 +97,8 @@ func (s *Session) AddWatch(path string, kind watch.Kind) error {
 	return nil
 }
 
-// HasWatch reports whether a listener has set a watch.
+// HasWatch reports whether the session's listener has set a watch of this kind
+// on path.
 func (s *Session) HasWatch(path string, kind watch.Kind) bool {
 	return s.events != nil && s.m.Watches.Has(s.events, s.watcher.Path(path), kind)
 }
@@ -103,7 +108,8 @@ func (s *Session) RemoveWatch(path string, kind watch.Kind) bool {
 	return s.events != nil && s.m.Watches.Remove(s.events, s.watcher.Path(path), kind)
 }
 
-// SetWatches implements zk.Listener.SetWatches, for a session that has Events.
+// SetWatches implements zk.Listener.SetWatches. The session must have been
+// opened with Config.Events.
 func (s *Session) SetWatches(since state.Zxid, set watch.Set) error {
 	if code := s.m.Watches.Resume(&s.watcher, s.events, since, set, s.m.Replica.Read); code != 0 {
 		return s.rejectListener("set watches", "", code)
@@ -111,8 +117,10 @@ func (s *Session) SetWatches(since state.Zxid, set watch.Set) error {
 	return nil
 }
 
-// rejectListener returns the error of AddWatch or SetWatches. Released programs get
-// ErrSessionExpired from those for a session that is gone, even if it was closed.
+// rejectListener converts a code to the error of AddWatch or SetWatches. For
+// compatibility with earlier releases, these two methods return
+// ErrSessionExpired for a session that no longer exists, even if it was closed
+// rather than expired.
 func (s *Session) rejectListener(op, path string, code state.Code) error {
 	s.m.Replica.Read(func(t *state.State) {
 		if code == state.ErrClosed && t.Session(s.ID) == nil {

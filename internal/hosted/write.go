@@ -18,15 +18,18 @@ import (
 
 const (
 	maxRequestBytes = 1 << 20
-	maxRequestExtra = 64 << 10 // for paths and lists around one large value
+	maxRequestExtra = 64 << 10 // room for the paths and ACLs that accompany one large value
 )
 
-// ListenerBounds returns the bounds of the requests that a listener makes.
+// ListenerBounds returns the limits on paths, ACLs and identities that apply to
+// a listener's requests.
 func (s *Session) ListenerBounds() state.Bounds {
 	if !s.m.cfg.ZooKeeperLimits {
 		return state.Usual
 	}
-	if !s.m.wide.Load() { // the format never goes back, so writes need not wait for the state's lock
+	// The data format never decreases, so the result is cached in wide. That
+	// saves later writes from waiting for the state's lock.
+	if !s.m.wide.Load() {
 		if _, format := s.m.Replica.Ensemble(); format < state.FormatLarge {
 			return state.Usual
 		}
@@ -35,12 +38,14 @@ func (s *Session) ListenerBounds() state.Bounds {
 	return state.Wide
 }
 
-// fromListener reports whether one of ZooKeeper's clients has sent t.
+// fromListener reports whether t was sent by a ZooKeeper client.
 func fromListener(t *session.Txn) bool { return t.Async && t.Number == 0 }
 
 // Submit implements session.Backend.
 func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Outcome, error)) (state.Outcome, error) {
-	if !fromListener(&t) { // ZooKeeper refuses a scheme that it does not know
+	// A ZooKeeper client gets no placeholder ACLs filled in, because ZooKeeper
+	// rejects a scheme that it does not know.
+	if !fromListener(&t) {
 		s.fillInACLs(t.Steps)
 	}
 	if t.Async {
@@ -61,11 +66,12 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	return s.Explain(steps, guards, out), err
 }
 
-// fillInACLs replaces each session.ParentACL, layout.ACLForLock and layout.ACLOfDeleted by
-// the list that it asks for.
+// fillInACLs replaces the placeholder ACLs in steps with the real ACLs that
+// they stand for. The placeholders are session.ParentACL, layout.ACLForLock and
+// layout.ACLOfDeleted.
 func (s *Session) fillInACLs(steps []state.Op) {
 	var asked state.ACL
-	var copied []state.ACL // for asked, which many creates may share
+	var copied []state.ACL // the real ACL for the placeholder asked, which many creates may share
 	for i := range steps {
 		switch o := &steps[i]; {
 		case len(o.ACL) != 1 || o.Kind == state.SetACL:
@@ -93,7 +99,9 @@ func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []
 	})
 }
 
-// maxStepsOfJob bounds the search for a job's deletion, which comes just before it is created anew.
+// maxStepsOfJob limits how many steps fillInACLs searches backwards for the
+// deletion of a job whose ACL it has to copy. A transaction deletes a job
+// shortly before the step that recreates it.
 const maxStepsOfJob = 64
 
 func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
@@ -109,11 +117,11 @@ func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
 	}
 }
 
-// enqueue queues a transaction without waiting, and calls done with its outcome
-// unless it returns an error.
+// enqueue queues a transaction without waiting for it to commit. If enqueue
+// returns nil, done is called later with the transaction's outcome.
 func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.Outcome, error)) error {
 	defer s.lockOrder()()
-	if s.isLocal() { // it may have been attached again since the transaction was validated
+	if s.isLocal() { // a new owner may have attached the session since t was validated
 		if err := s.Check(ctx, t.Op, t.Path); err != nil {
 			return err
 		}
@@ -125,8 +133,9 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 	return s.m.Ensemble.Writes.Start(ctx, t.Op, ensemble.NewCall(raw), done)
 }
 
-// encode builds the request of a transaction. The caller has called lockOrder, so
-// a request names a local session only if its upgrade is already in the queue.
+// encode builds the log request for a transaction. The caller holds the lock
+// from lockOrder, which ensures that a request carries the ID of a formerly
+// local session only if the session's upgrade is already queued.
 func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	if state.HasRun(t.Steps) {
 		if _, format := s.m.Replica.Ensemble(); format < state.FormatRuns {
@@ -165,9 +174,13 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	return nil, zkerr.TooLarge(t.Op, t.Path, "transaction of %d bytes, at most %d are allowed", size, limit)
 }
 
-// Explain adds the version or the quota that made a step fail. The first guards
-// steps are checks. It shows a version only if the znode has not been set since,
-// and nothing that the session may not read.
+// Explain sets out.Reason to the version or the quota that made a step of a
+// transaction fail. guards is the number of leading steps that are checks added
+// by a guarded session.
+//
+// The reason includes the znode's actual version only if the znode has not been
+// set since the transaction, and never reveals anything that the session may
+// not read.
 func (s *Session) Explain(steps []state.Op, guards int, out state.Outcome) state.Outcome {
 	if out.Code != state.ErrBadVersion && out.Code != state.ErrQuotaExceeded {
 		return out
@@ -195,8 +208,9 @@ func (s *Session) Explain(steps []state.Op, guards int, out state.Outcome) state
 	return out
 }
 
-// WriteHistory returns the outcomes of a client's writes that the state keeps. It
-// reports false if the session has ended or moved.
+// WriteHistory returns the outcomes of a Go client's recent writes, which the
+// replicated state keeps with the session. It returns false if the session has
+// ended or has a new owner.
 func (s *Session) WriteHistory() (state.WriteHistory, bool) {
 	rec := s.m.Replica.record(s.ID)
 	if s.endedBy(rec) != 0 {

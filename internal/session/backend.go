@@ -13,31 +13,38 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Backend is all that a session needs of the ensemble. Its callers have mapped
-// the paths and validated the arguments.
+// Backend is the interface through which a session reaches the ensemble. Its
+// callers have already converted paths to absolute paths and validated the
+// arguments.
 //
 // Results are copies or immutable strings, never pointers into the tree, and
-// have absolute paths. Reads take no callback or buffer where they can avoid
-// it: whatever passes through an interface escapes, and a read must not
-// allocate.
+// the paths in them are absolute.
+//
+// Read methods avoid callbacks and buffers as parameters where they can.
+// Anything that is passed through an interface escapes to the heap, and a read
+// must not allocate.
 type Backend interface {
-	// Sync returns once reads are as fresh as opt demands.
+	// Sync blocks until subsequent reads are as fresh as opt requires.
 	Sync(ctx context.Context, at Target, opt ReadOption) error
 
-	// Unless r is nil, these three also set a one-shot watch. No change comes
-	// between the read and the watch. If r.Once is set, r ends with ctx. Only a
-	// member returns the zxid of the state that it has read.
+	// Get, Exists and Children read a znode. If r is not nil, they also set a
+	// one-shot watch atomically with the read, so that no change is missed. If
+	// r.Once is set, r ends when ctx is canceled. On a member they also return
+	// the zxid of the state that was read, whereas on a client that zxid is 0.
 	Get(ctx context.Context, at Target, r *watch.Receiver) (Node, state.Zxid, error)
 	Exists(ctx context.Context, at Target, r *watch.Receiver) (st state.Stat, ok bool, z state.Zxid, err error)
 	Children(ctx context.Context, at Target, r *watch.Receiver) ([]string, state.Stat, state.Zxid, error)
 
-	// GetCopy is Get for a caller that may change the data, which is nil if it is null.
+	// GetCopy is like Get, but returns a copy of the data that the caller may
+	// modify. Null data is returned as nil.
 	GetCopy(ctx context.Context, at Target, r *watch.Receiver) ([]byte, state.Stat, error)
 
 	GetACL(ctx context.Context, at Target) ([]state.ACL, state.Stat, state.Zxid, error)
 
-	// These two read the page of children that follows after, by name and by
-	// sequence number. They fill buf, or the page itself if buf is nil.
+	// ScanNames and ScanNumbered read one page of a znode's children, starting
+	// behind the child named after. ScanNames orders the children by name, and
+	// ScanNumbered by sequence number. The items are stored in buf or, if buf
+	// is nil, in the Page itself.
 	ScanNames(ctx context.Context, at Target, after string, buf []string) (Page[string], error)
 	ScanNumbered(ctx context.Context, at Target, after string, buf []Node) (Page[Node], error)
 
@@ -45,54 +52,64 @@ type Backend interface {
 	// no sibling matches.
 	Preceding(ctx context.Context, at Target, match func(name string) bool) (n Node, readable bool, err error)
 
-	// OpenView pins the present state until the View is released.
+	// OpenView returns a snapshot of the current state, which stays pinned
+	// until the View is released.
 	OpenView(ctx context.Context) (View, error)
 
-	// Watch sends r every change after the zxid that it returns, until ctx is
-	// canceled. kind is Node, Subtree or ChildSet.
+	// Watch sets a persistent watch and returns a zxid. r receives every change
+	// after that zxid, until ctx is canceled. kind must be Node, Subtree or
+	// ChildSet.
 	Watch(ctx context.Context, at Target, kind watch.Kind, r *watch.Receiver) (state.Zxid, error)
 
-	// WatchCreated sends r the changes of the znode that was created at t. It
-	// fails with ErrNoNode if that znode is gone. ctx limits only the call.
+	// WatchCreated watches one particular incarnation of a znode, namely the
+	// one whose creation has the token t, and sends its changes to r. It fails
+	// with ErrNoNode if that incarnation no longer exists. ctx bounds only this
+	// call, not the lifetime of the watch.
 	WatchCreated(ctx context.Context, at Target, t state.Token, r *watch.Receiver) error
 
-	// Unwatch ends r. WatchEnded reports whether r has ended, and whether the
-	// end of the session was the reason.
+	// Unwatch removes the watches of r and ends r. WatchEnded reports whether r
+	// has ended, and whether it ended because the session did.
 	Unwatch(r *watch.Receiver)
 	WatchEnded(r *watch.Receiver) (ended, lost bool)
 
-	// Changes reads the next page of the change feed at and below at. With
-	// q.Wait it waits until there is a change, until the page's Stale differs
-	// from the query's, or for a few seconds if only the cursor has moved.
+	// Changes reads the next page of the change feed for the subtree at the
+	// given target. If q.Wait is set, it blocks until one of these happens:
+	//
+	//   - There is a change in the subtree.
+	//   - The page's Stale flag differs from q.Stale.
+	//   - A few seconds have passed, and the cursor has advanced without any
+	//     change in the subtree.
 	Changes(ctx context.Context, at Target, q feed.Query) (feed.Page, error)
 
 	// AwaitTurn implements zk.Session.AwaitTurn.
 	AwaitTurn(ctx context.Context, at Target) error
 
 	// Submit sends a transaction and waits for its outcome. If the caller stops
-	// waiting first, late gets the outcome or the error instead, unless it is nil.
-	// The outcome's Reason names the version or the quota that made a step fail.
+	// waiting first and late is not nil, late is called with the outcome or the
+	// error once it is known. If a step fails because of a version or a quota,
+	// the outcome's Reason names that version or quota.
 	Submit(ctx context.Context, t Txn, late func(state.Outcome, error)) (state.Outcome, error)
 
-	// RenewNow asks for a heartbeat at once, because a clock has jumped. The
+	// RenewNow requests an immediate heartbeat, because a clock has jumped. The
 	// backend extends the Lease for each heartbeat that the leader confirms.
 	RenewNow(jump hostclock.Jump)
 
-	// ReportSuspended logs that the lease has lapsed.
+	// ReportSuspended logs that the lease has run out.
 	ReportSuspended()
 
 	// Close ends the session and its Lease.
 	Close(ctx context.Context) error
 
-	// These four answer without I/O. Stale reports that the member is not known
-	// to be current. Failure returns why the backend has stopped by itself, or nil.
+	// The remaining methods return without I/O. Stale reports whether the
+	// member is not known to be up to date. Failure returns the error that made
+	// the backend stop on its own, or nil.
 	Stale() bool
 	Now() time.Time
 	LastZxid() state.Zxid
 	Failure() error
 }
 
-// View reads a state that a Backend has pinned.
+// View reads from a snapshot of the state that a Backend has pinned.
 type View interface {
 	Zxid() state.Zxid
 	Get(at Target) (Node, error)
@@ -104,27 +121,30 @@ type View interface {
 
 // Walker reads a subtree page by page, parents before their children.
 type Walker interface {
-	// Next returns a page, which is valid until the next call.
+	// Next returns the next page of znodes, which is valid until the following
+	// call.
 	Next() (nodes []Node, more bool, err error)
 }
 
-// ReadOption has the values of zk.ReadOption: Linearizable, or the negated bound
-// of a Fresh read.
+// ReadOption says how fresh a read must be, with the same values as
+// zk.ReadOption. It is either Linearizable or, for a zk.Fresh read, the
+// negative of the maximum staleness.
 type ReadOption time.Duration
 
-// Linearizable asks for every write that was acknowledged before the read.
+// Linearizable requires a read to reflect every write that was acknowledged
+// before the read began.
 const Linearizable ReadOption = 2
 
-// Target is the znode that a call is about.
+// Target identifies the znode that a call operates on.
 type Target struct {
-	Op, Path string // as the caller knows them, for errors
+	Op, Path string // the operation, and the path as the caller gave it, for errors
 	Full     string // the absolute path
 }
 
-// At returns the Target of a call with an absolute path.
+// At returns the Target for a call whose path is already absolute.
 func At(op, path string) Target { return Target{op, path, path} }
 
-// Check rejects an invalid path.
+// Check fails with ErrBadArguments if the target's path is invalid.
 func (t *Target) Check() error {
 	why := state.BadPath(t.Full)
 	if t.Path == "" || t.Path[0] != '/' { // check the caller's path, which a prefix could make valid
@@ -136,7 +156,8 @@ func (t *Target) Check() error {
 	return nil
 }
 
-// Reject returns the error of the call, with the reason why unless that is empty.
+// Reject returns an error with the given code for the call that t describes.
+// why is added as the reason, unless it is empty.
 func (t *Target) Reject(code state.Code, why string) error {
 	return zkerr.Reject(t.Op, t.Path, code, why)
 }
@@ -160,15 +181,16 @@ func (n *Node) Copy() []byte {
 // callers stop at the first child that matches.
 const FirstPage = 8
 
-// Page is one part of a scan. The first part is held by value, so scanning a
-// small directory does not allocate.
+// Page holds one page of the results of a scan. The first page is stored in an
+// array inside the Page, so that scanning a small directory does not allocate.
 type Page[T any] struct {
 	first [FirstPage]T
-	buf   []T // nil for the first part
+	buf   []T // nil for the first page
 	n     int
 }
 
-// Use makes an empty page fill buf, unless that is nil.
+// Use makes an empty page store its items in buf. If buf is nil, the page uses
+// its built-in array.
 func (p *Page[T]) Use(buf []T) { p.buf = buf }
 
 func (p *Page[T]) slots() []T {
@@ -178,10 +200,11 @@ func (p *Page[T]) slots() []T {
 	return p.first[:]
 }
 
-// Items returns what was added.
+// Items returns the items that have been added to the page.
 func (p *Page[T]) Items() []T { return p.slots()[:p.n] }
 
-// Room returns how many more items fit. A page with room is the last of its scan.
+// Room returns how many more items fit in the page. If a scan returns a page
+// that is not full, there are no further pages.
 func (p *Page[T]) Room() int { return len(p.slots()) - p.n }
 
 // Add appends v, and reports whether there is room for more.
@@ -192,7 +215,8 @@ func (p *Page[T]) Add(v T) bool {
 	return p.n < len(slots)
 }
 
-// NextBuffer returns the buffer for the following page. Pages grow up to limit.
+// NextBuffer returns the buffer to use for the following page. Each page is
+// four times as large as the previous one, up to limit items.
 func (p *Page[T]) NextBuffer(limit int) []T {
 	if p.n >= limit {
 		return p.buf

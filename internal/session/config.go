@@ -14,7 +14,8 @@ import (
 // otherwise.
 const DefaultWatches = 1_000_000
 
-// Config has the fields of zk.SessionConfig, which says what they mean.
+// Config configures one session. See zk.SessionConfig for the meaning of its
+// fields.
 type Config struct {
 	Timeout       time.Duration
 	Name          string
@@ -35,13 +36,13 @@ func (c *Config) Check(op string) error {
 	return nil
 }
 
-// Auth has the fields of zk.Auth.
+// Auth is a credential. It mirrors zk.Auth.
 type Auth struct {
 	Scheme string
 	Cred   []byte
 }
 
-// Info has the fields of zk.SessionInfo.
+// Info describes a session. It mirrors zk.SessionInfo.
 type Info struct {
 	ID         state.SessionID
 	Name       string
@@ -52,8 +53,8 @@ type Info struct {
 	Killed     bool
 }
 
-// Limits are the Max fields of zk.Config and zk.SessionConfig that apply to one
-// session, and zk.Config.WatchBuffer.
+// Limits holds the limits that apply to one session. They come from the Max
+// fields of zk.Config and zk.SessionConfig, and from zk.Config.WatchBuffer.
 type Limits struct {
 	Ephemerals, Watches, TxnOps, ValueSize, WatchBuffer int
 }

@@ -1,12 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package session has what a session is on a member and on a client alike: its
-// [Lease], the checks and the audit of its writes ([Lease.Write]), and the
-// [Backend] through which it reaches the ensemble.
+// Package session contains the code that sessions on members and sessions on Go
+// clients have in common:
 //
-// Package hosted is the Backend on a member, and package remote on a client.
+//   - [Lease] tracks a session's state, and how long its owner may rely on the
+//     session being alive.
+//   - [Lease.Write] validates, submits and audits every write of a session.
+//   - [Backend] is the interface through which a session reaches the ensemble.
+//     Package hosted implements it on a member, and package remote on a client.
+//
 // Errors are of type zkerr.Error.
 //
-// Most of its tests need a Backend, and are in packages hosted and remote. Those
-// of limits, the audit log and the ACL of a parent are in internal/apitest.
+// Most tests of this package need a Backend, so they are in packages hosted and
+// remote. The tests for limits, the audit log and inherited ACLs are in
+// internal/apitest.
 package session

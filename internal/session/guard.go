@@ -7,18 +7,22 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Guard has the checks that all writes of zk.Session.Guarded depend on. A nil
-// Guard has none.
+// Guard holds the preconditions of a session that zk.Session.Guarded has
+// returned. They are added as checks to the start of each of that session's
+// writes. A nil Guard has no checks.
 type Guard struct {
 	Checks []state.Op // with absolute paths
 
-	// Lost returns why the checks fail, or nil. See zk.Session.Guarded. It may be
-	// nil itself.
+	// Lost returns the reason why the checks have failed or will fail, or nil
+	// if it knows of none. See zk.Session.Guarded. The field itself may be nil.
 	Lost func(refused bool) error
 }
 
-// Reject returns the error of a write that the checks have failed. Without
-// checked it asks before the write is sent, and may return nil.
+// Reject returns the ErrRolledBack error for a write whose guard has failed. If
+// checked is true, the ensemble has run the checks and they have failed, so
+// Reject always returns an error. If checked is false, the write has not been
+// sent yet, and Reject returns nil unless Lost already knows that the checks
+// will fail.
 func (g *Guard) Reject(op, path string, checked bool) error {
 	var err error
 	if g != nil && g.Lost != nil {
@@ -33,10 +37,11 @@ func (g *Guard) Reject(op, path string, checked bool) error {
 	return &zkerr.Error{Op: op, Path: path, Code: state.ErrRolledBack, Err: err}
 }
 
-// Strip takes the results of the checks out of an outcome. Its code is
-// ErrRolledBack if they have failed.
+// Strip removes the results of the guard's checks from a transaction's outcome,
+// which leaves the results of the caller's own steps. If one of the checks has
+// failed, it returns an outcome with the code ErrRolledBack.
 func (g *Guard) Strip(out state.Outcome) state.Outcome {
-	if g == nil || len(out.Steps) < len(g.Checks) { // steps are missing if the session is over
+	if g == nil || len(out.Steps) < len(g.Checks) { // the steps' results are missing if the session has ended
 		return out
 	}
 	for _, r := range out.Steps[:len(g.Checks)] {

@@ -20,10 +20,10 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// State has the values of zk.State.
+// State is the state of a session. It has the same values as zk.State.
 type State uint8
 
-// The last two are final.
+// The states of a session. Expired and Closed are final.
 const (
 	Active State = iota
 	Suspended
@@ -31,50 +31,54 @@ const (
 	Closed
 )
 
-// Terms are what a session was opened with. They do not change.
+// Terms holds the parameters that a session was opened with. They never change.
 type Terms struct {
 	ID       state.SessionID
-	Ensemble string // its id, for the session of a client
+	Ensemble string // the ensemble's ID; set only for a client's session
 	Timeout  time.Duration
-	Margin   time.Duration // by which the lease is shorter than the timeout
+	Margin   time.Duration // how much shorter the lease is than Timeout
 	Limits   Limits
-	MaxFeeds int  // 0 for any number
-	ReadOnly bool // it has no writes, and is never suspended
+	MaxFeeds int  // 0 means no limit
+	ReadOnly bool // the session cannot write, and is never suspended
 
-	Parent  context.Context // has the values of the lease's contexts, and is never canceled; may be nil
+	Parent  context.Context // supplies values to the lease's contexts; never canceled; may be nil
 	Backend Backend
 	Clock   *hostclock.Clock
 	Log     *slog.Logger
 	Audit   *audit.Log
 
-	CallerName string // for Audit
+	CallerName string // the caller's name in the audit log
 }
 
-// Lease is a session's identity, and the time until which its owner may rely on
-// it (D28). Each Backend has one, and extends it. It is safe for concurrent use
-// after Grant.
+// Lease holds a session's identities and state, and the deadline until which
+// the owner may rely on the session being alive (D28). Each Backend has one
+// Lease, and extends it whenever the leader confirms a heartbeat. If the
+// deadline passes, the session is suspended until the lease is extended again.
+//
+// A Lease is safe for concurrent use once Grant has been called.
 type Lease struct {
 	Terms
 	ids     atomic.Pointer[[]state.Identity] // changed under mu
 	closing atomic.Bool
-	ended   atomic.Bool // set under mu; every call checks it, and need not lock before then
+	ended   atomic.Bool // set under mu; lets every call check for the end without locking
 	done    chan struct{}
 
-	feeds     atomic.Int64  // that are open
-	overLimit logging.Limit // of the warning
+	feeds     atomic.Int64  // number of open feeds
+	overLimit logging.Limit // rate limit for the warning in RejectOverLimit
 
 	mu       sync.Mutex // guards the fields below
 	state    State
-	why      state.Code // of a final state
-	cause    error      // what else is known of why; or nil
-	deadline time.Time  // monotonic
+	why      state.Code // why the session has ended
+	cause    error      // further detail on why, or nil
+	deadline time.Time  // on the monotonic clock
 	timer    *time.Timer
 	changed  chan struct{}   // closed at the next change of state
-	ctx      context.Context // of the present active period
+	ctx      context.Context // canceled when the session is next suspended, or ends
 	lapse    context.CancelCauseFunc
 }
 
-// Grant begins a lease that ends at deadline. Its timer does not run yet.
+// Grant initializes the lease, which lasts until deadline. It does not start
+// the timer, for which the caller uses StartTimer.
 func (l *Lease) Grant(terms Terms, ids []state.Identity, deadline time.Time) {
 	l.Terms, l.deadline = terms, deadline
 	l.Parent = cmp.Or(l.Parent, context.Background())
@@ -83,7 +87,8 @@ func (l *Lease) Grant(terms Terms, ids []state.Identity, deadline time.Time) {
 	l.ctx, l.lapse = context.WithCancelCause(l.Parent)
 }
 
-// StartTimer makes the lease lapse on time, even if no caller looks at it.
+// StartTimer starts the timer that suspends the session when the deadline
+// passes, even if nobody calls State.
 func (l *Lease) StartTimer() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,10 +97,12 @@ func (l *Lease) StartTimer() {
 	}
 }
 
-// Identities returns what ACLs are compared with. The caller must not change it.
+// Identities returns the session's identities, which ACLs are checked against.
+// The caller must not modify the slice.
 func (l *Lease) Identities() []state.Identity { return *l.ids.Load() }
 
-// AddIdentities adds those of ids that the session does not have.
+// AddIdentities adds ids to the session's identities, skipping any that the
+// session already has.
 func (l *Lease) AddIdentities(ids []state.Identity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,20 +113,23 @@ func (l *Lease) AddIdentities(ids []state.Identity) {
 // SetIdentities replaces the session's identities.
 func (l *Lease) SetIdentities(ids []state.Identity) { l.ids.Store(&ids) }
 
-// NewWatcher returns the session as a watch.Table sees it.
+// NewWatcher returns the Watcher that represents this session in a watch.Table.
 func (l *Lease) NewWatcher() watch.Watcher { return watch.NewWatcher(l.ID, l.Limits.Watches, &l.ids) }
 
-// Caller returns the session as the audit log names it.
+// Caller returns the description of this session for the audit log.
 func (l *Lease) Caller() audit.Caller {
 	return audit.Caller{Session: l.ID, Identities: l.Identities(), Name: l.CallerName}
 }
 
-// State returns the state after it has checked the clocks, so that a program
-// that was paused learns from its first call that its lease has lapsed.
+// State returns the session's state. It checks the clocks first, so that a
+// program that was paused learns from its very first call that its lease has
+// run out.
 func (l *Lease) State() State {
 	jump := l.Clock.Jump(l.Margin)
 	st, lapsed := l.checkDeadline(jump)
-	if jump != hostclock.None { // after checkDeadline, which would shorten a lease that was just renewed
+	// This must come after checkDeadline, which could otherwise shorten a lease
+	// that the new heartbeat has just renewed.
+	if jump != hostclock.None {
 		l.Backend.RenewNow(jump)
 	}
 	if lapsed {
@@ -133,7 +143,7 @@ func (l *Lease) checkDeadline(jump hostclock.Jump) (st State, lapsed bool) {
 	defer l.mu.Unlock()
 	if l.state == Active && !l.ReadOnly {
 		if soon := time.Now().Add(l.Margin); jump == hostclock.Set && l.deadline.After(soon) {
-			l.deadline = soon // State asks for a heartbeat, which may renew the lease before then
+			l.deadline = soon // State requests a heartbeat, which may renew the lease in time
 		}
 		left := time.Until(l.deadline)
 		lapsed = left <= 0 || jump == hostclock.Slept
@@ -155,7 +165,8 @@ func (l *Lease) WatchState() (State, <-chan struct{}) {
 	return l.state, l.changed
 }
 
-// Context returns a context that is canceled when the present lease lapses.
+// Context returns a context that is canceled when the current lease runs out or
+// the session ends.
 func (l *Lease) Context() context.Context {
 	l.State()
 	l.mu.Lock()
@@ -170,11 +181,13 @@ func (l *Lease) Deadline() time.Time {
 	return l.deadline
 }
 
-// Done is closed when the session is in a final state.
+// Done returns a channel that is closed when the session has expired or has
+// been closed.
 func (l *Lease) Done() <-chan struct{} { return l.done }
 
-// Err returns nil until the session is in a final state, and then a bare
-// state.Code, which programs may compare with ==.
+// Err returns nil until the session has expired or has been closed. After that
+// it returns the reason as an unwrapped state.Code, which programs may compare
+// with ==.
 func (l *Lease) Err() error {
 	if why, _ := l.Ended(); why != 0 {
 		return why
@@ -182,7 +195,8 @@ func (l *Lease) Err() error {
 	return nil
 }
 
-// Ended returns the arguments of Finish, or 0 before that.
+// Ended returns the code and the cause that were passed to Finish, or 0 and nil
+// if the session has not ended.
 func (l *Lease) Ended() (why state.Code, cause error) {
 	if !l.ended.Load() {
 		return 0, nil
@@ -192,8 +206,9 @@ func (l *Lease) Ended() (why state.Code, cause error) {
 	return l.why, l.cause
 }
 
-// Check is the first check of every call: it fails if ctx or the session has
-// ended.
+// Check is the first validation that every call on a session makes. It returns
+// an error if ctx is nil or done, or if the session has ended or is being
+// closed.
 func (l *Lease) Check(ctx context.Context, op, path string) error {
 	if ctx == nil {
 		return zkerr.NilContext(op)
@@ -213,11 +228,13 @@ func (l *Lease) Check(ctx context.Context, op, path string) error {
 	return nil
 }
 
-// Renew extends the lease after the leader has acknowledged a heartbeat that was
-// sent at sent.
+// Renew extends the lease after the leader has acknowledged a heartbeat. The
+// new lease is measured from sent, the time at which the heartbeat was sent.
 func (l *Lease) Renew(sent time.Time) { l.Extend(sent.Add(l.Timeout - l.Margin)) }
 
-// Extend makes the lease last until deadline at least, and ends a suspension.
+// Extend makes the lease last at least until deadline, and reactivates the
+// session if it was suspended. It does nothing if deadline has passed or the
+// session has ended.
 func (l *Lease) Extend(deadline time.Time) {
 	left := time.Until(deadline)
 	if left <= 0 {
@@ -248,7 +265,7 @@ func (l *Lease) setLocked(st State) {
 	l.changed = make(chan struct{})
 }
 
-// Suspend lets the lease lapse now.
+// Suspend ends the current lease immediately, which suspends the session.
 func (l *Lease) Suspend() {
 	l.mu.Lock()
 	if now := time.Now(); l.deadline.After(now) && !l.ReadOnly {
@@ -258,16 +275,16 @@ func (l *Lease) Suspend() {
 	l.State()
 }
 
-// MarkClosing rejects all further calls, and reports whether it had done so
-// before.
+// MarkClosing makes all further calls on the session fail. It reports whether
+// MarkClosing had already been called.
 func (l *Lease) MarkClosing() (already bool) { return l.closing.Swap(true) }
 
 // Closing reports whether the owner has begun to close or detach the session.
 func (l *Lease) Closing() bool { return l.closing.Load() }
 
-// Release cancels the lease's context, so that holders stop before the ensemble
-// deletes their znodes (HELD-S5). It reports false if the session is over
-// already.
+// Release cancels the lease's context before the session is closed, so that
+// lock holders stop working before the ensemble deletes their znodes (HELD-S5).
+// It returns false if the session has already ended.
 func (l *Lease) Release() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -278,8 +295,8 @@ func (l *Lease) Release() bool {
 	return true
 }
 
-// Finish puts the session into a final state: Expired for ErrSessionExpired,
-// and Closed for every other code. cause may be nil.
+// Finish puts the session into a final state, which is Expired if why is
+// ErrSessionExpired, and Closed otherwise. cause may be nil.
 func (l *Lease) Finish(why state.Code, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -300,7 +317,8 @@ func (l *Lease) Finish(why state.Code, cause error) {
 	close(l.done)
 }
 
-// CloseUnconfirmed adds a note to the error of a Close whose outcome is unknown.
+// CloseUnconfirmed takes the error of a Close whose outcome is unknown, and
+// adds a note that the session may stay alive until its timeout.
 func (l *Lease) CloseUnconfirmed(why *zkerr.Error) error {
 	why.Err = errors.Join(fmt.Errorf("the session may live on until its timeout of %v", l.Timeout), why.Err)
 	return why

@@ -9,27 +9,39 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A session that may not read an ACL in full cannot copy it. So it sends a
-// placeholder, which its member replaces before the write reaches the log. A member
-// of an earlier release passes it on, and the state refuses its unknown scheme.
+// placeholder is an ACL entry that means "use the parent's ACL". A session that
+// may not read the parent's ACL in full cannot copy it, so the session sends
+// the placeholder instead, and its member substitutes the real ACL before the
+// write reaches the log.
+//
+// A member of an earlier release does not substitute it. The state machine then
+// rejects the write, because it does not know the placeholder's scheme.
 var placeholder = state.ACL{Scheme: "acl of the parent"}
 
-// ParentACL returns the list that asks a member for that of the new znode's parent.
+// ParentACL returns a placeholder ACL, which asks the member to give a new
+// znode the ACL of its parent.
 func ParentACL() []state.ACL { return []state.ACL{placeholder} }
 
-// AsksForParentACL reports whether a list is that of ParentACL.
+// AsksForParentACL reports whether acl is the placeholder that ParentACL
+// returns.
 func AsksForParentACL(acl []state.ACL) bool { return len(acl) == 1 && acl[0] == placeholder }
 
-// ParentOf returns the znode whose ACL a create or a claim inherits.
+// ParentOf returns the path of the znode whose ACL a create or a claim
+// operation inherits.
 func ParentOf(kind state.OpKind, path string) string {
-	if kind.Claims() { // a claim's path is that of its queue
+	if kind.Claims() { // the path of a claim operation is already the queue's path
 		return path
 	}
 	return zkpath.Parent(path)
 }
 
-// Inherit returns the list for a child. An operator who lets nobody delete protects
-// the children of one znode. A queue below it could never finish a job.
+// Inherit returns the ACL that a new child inherits from its parent's ACL.
+//
+// The result is normally a plain copy. But if the parent's ACL grants
+// PermDelete to nobody, the entries that have PermCreate get PermDelete too. An
+// operator who sets such an ACL means to protect the children of that one
+// znode, and a queue further down could never finish a job if it inherited the
+// restriction.
 func Inherit(parent []state.ACL) []state.ACL {
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }) {
 		return slices.Clone(parent)
@@ -37,10 +49,15 @@ func Inherit(parent []state.ACL) []state.ACL {
 	return grantCreators(parent, state.PermDelete)
 }
 
-// Share returns the list for what a tool adds below a znode, such as a lock and its
-// parents. Those that may create there get all rights, as they could by creating it first.
-// They need them to release the lock, and to use the parents. They do not get PermAdmin if
-// that would show them a digest's hash.
+// Share returns the ACL for znodes that a tool such as zkctl creates below an
+// existing znode, for example a lock and its missing parents. parent is the ACL
+// of the existing znode.
+//
+// Every entry that has PermCreate gets all permissions, which are needed to
+// release the lock and to use the new parents. Those users could have had the
+// same permissions by creating the znodes first. They do not get PermAdmin if
+// the ACL has a digest entry, because PermAdmin would reveal the password hash
+// to them.
 func Share(parent []state.ACL) []state.ACL {
 	creators := state.PermAll
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Scheme == state.SchemeDigest }) {

@@ -10,39 +10,42 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// The replicated state returns only a code, and so do the checks that run under
-// a lock. The functions below add the reason afterwards, where the call was made.
+// When an operation fails, the state machine returns only an error code, and so
+// do the checks that run under a lock. The functions in this file add a
+// readable reason afterwards, in the process that made the call.
 
-// The reasons spell out these limits, so a change of one must not compile.
+// The error messages mention the values of these limits. This declaration fails
+// to compile if one of the limits is changed, as a reminder to update the
+// messages.
 var _ = [1]struct{}{}[(state.MaxMade^20_000)|(state.MaxDeleteTree^100_000)|
 	(state.MaxSessionName^256)|(state.MaxAdvance^1_000_000_000_000_000)]
 
-// RejectReadOnly returns the error of a call that needs a leader, on a read-only
-// session.
+// RejectReadOnly returns the error that a read-only session reports for a call
+// that needs a leader.
 func RejectReadOnly(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrNotReadOnly, "the session is read-only")
 }
 
-// RejectClaim returns the error of a call that needs state.FormatClaims, in an
-// earlier format.
+// RejectClaim returns the error for a call that needs state.FormatClaims while
+// the ensemble still uses an earlier data format.
 func RejectClaim(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrUnimplemented, "claims need format 7: upgrade all members")
 }
 
-// RejectRun returns the error of a call that needs state.FormatRuns, in an earlier
-// format.
+// RejectRun returns the error for a call that needs state.FormatRuns while the
+// ensemble still uses an earlier data format.
 func RejectRun(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrUnimplemented, "claiming a run needs format 10: upgrade all members")
 }
 
-// RejectAdvance returns the error of a call that needs state.FormatAdvance, in
-// an earlier format.
+// RejectAdvance returns the error for a call that needs state.FormatAdvance
+// while the ensemble still uses an earlier data format.
 func RejectAdvance(op, path string) error {
 	return zkerr.Reject(op, path, state.ErrUnimplemented, "advancing a sequence needs format 8: upgrade all members")
 }
 
-// RejectRead returns the error of a read or a watch, and names the limit if one
-// caused it.
+// RejectRead converts the code of a failed read or watch to an error. If the
+// session has too many watches, the error names the limit.
 func (l *Lease) RejectRead(op, path string, code state.Code) error {
 	switch code {
 	case state.ErrThrottled:
@@ -53,8 +56,9 @@ func (l *Lease) RejectRead(op, path string, code state.Code) error {
 	return zkerr.Reject(op, path, code, "")
 }
 
-// ExplainStep returns why a step, whose path is below prefix, has failed, or ""
-// if the code says all. It reveals nothing that the session may not read.
+// ExplainStep returns a readable reason why the transaction step o has failed,
+// or "" if the error code needs no explanation. The step's path is relative to
+// prefix. The reason reveals nothing that the session may not read.
 func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) string {
 	switch out.Code {
 	case state.ErrInvalidACL:
@@ -81,7 +85,8 @@ func (l *Lease) ExplainStep(prefix string, o *state.Op, out *state.Outcome) stri
 	return out.Reason
 }
 
-// neededPermission is the permission that each step takes (DM-40 to DM-44).
+// neededPermission describes the permission that each kind of step requires
+// (DM-40 to DM-44).
 var neededPermission = [...]string{
 	state.Create:        "it needs PermCreate on the parent",
 	state.Set:           "it needs PermWrite",
@@ -97,8 +102,9 @@ var neededPermission = [...]string{
 	state.Advance:       "it needs PermCreate",
 }
 
-// aclProblem says which entry of a list is refused, and why. It does not show
-// ids: one that is no digest may be a password.
+// aclProblem describes which entry of an ACL is invalid, and why. It never
+// includes the entry's ID, because an ID that is not a valid digest may be a
+// plaintext password.
 func aclProblem(list []state.ACL, ids []state.Identity) string {
 	for i := range list {
 		if _, code := state.FixACL(list[i:i+1], ids, state.NewestFormat); code == 0 {
@@ -122,7 +128,8 @@ func aclProblem(list []state.ACL, ids []state.Identity) string {
 	return "no entries"
 }
 
-// stepProblem says what the state finds wrong with a step whose path is valid.
+// stepProblem describes why the state machine has rejected a step with
+// ErrBadArguments, given that the step's path is valid.
 func stepProblem(o *state.Op) string {
 	switch {
 	case o.Kind == state.Claim:

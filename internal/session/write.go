@@ -10,33 +10,37 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Write is how a caller asks for a transaction.
+// Write holds the options of one call to Lease.Write.
 type Write struct {
 	Op, Path string // for errors and the audit log
-	Prefix   string // of the steps' paths
-	Guard    *Guard // or nil
+	Prefix   string // prepended to the steps' paths
+	Guard    *Guard // may be nil
 
-	// ZooKeeperOrder leaves the paths and the number of steps to the state,
-	// which checks them in ZooKeeper's order.
+	// ZooKeeperOrder skips the early validation of the paths and of the number
+	// of steps. Validation is then left to the state machine, which runs its
+	// checks in the same order as ZooKeeper.
 	ZooKeeperOrder bool
 
-	// Bounds may be state.Wide only with ZooKeeperOrder.
+	// Bounds selects the limits on paths, ACLs and identities. It may be
+	// state.Wide only if ZooKeeperOrder is set.
 	Bounds state.Bounds
 
-	// Number and Acked are those of a client's write: see state.ReqNumbered.
+	// Number and Acked are set for a Go client's write, so that the write is
+	// applied at most once even if the client resends it. See
+	// state.ReqNumbered.
 	Number, Acked uint64
 
-	// Refused is the error of a write that its caller has rejected already. The
-	// write is only audited.
+	// Refused is set if the caller has already rejected the write. Lease.Write
+	// then only records the attempt in the audit log, and returns this error.
 	Refused error
 
 	// Async makes Lease.Write return once the transaction is queued. Only a
 	// member's Backend supports it.
 	Async bool
 
-	// Late gets the outcome if Lease.Write has returned without it: with Async,
-	// or because its context was canceled. It may be nil without Async. With
-	// Async it must not block.
+	// Late is called with the outcome if Lease.Write has returned without it,
+	// either because Async is set or because the context was canceled. If Async
+	// is set, Late is required and must not block. Otherwise it may be nil.
 	Late func(state.Outcome, error)
 }
 
@@ -44,16 +48,18 @@ type Write struct {
 type Txn struct {
 	Op, Path      string
 	Steps         []state.Op // with absolute paths, the guard's checks first
-	Guards        int        // how many of Steps are the guard's
+	Guards        int        // how many of Steps are the guard's checks
 	Size          int        // bytes of the paths, data and ACLs of the caller's steps
 	Number, Acked uint64
 	Async         bool
 	Bounds        state.Bounds
 }
 
-// Write validates a transaction of n steps, submits it and audits it. Every write
-// of a session passes through here. step returns the caller's steps, which Write
-// does not change. The outcome includes the guard's checks.
+// Write validates a transaction of n steps, submits it, and records it in the
+// audit log. Every write of a session passes through this method.
+//
+// step(i) returns the caller's i-th step, which Write does not modify. The
+// outcome includes the results of the guard's checks.
 func (l *Lease) Write(ctx context.Context, w *Write, n int, step func(int) *state.Op) (out state.Outcome, err error) {
 	if w.Async {
 		l.Audit.AwaitQueue(ctx, l.done)
@@ -71,13 +77,14 @@ func (l *Lease) Write(ctx context.Context, w *Write, n int, step func(int) *stat
 	return out, err
 }
 
-// auditLate returns a function that audits a late outcome, and passes it to
-// w.Late.
+// auditLate returns the callback for an outcome that arrives after Write has
+// returned. The callback records the outcome in the audit log, and then passes
+// it to w.Late.
 func (l *Lease) auditLate(w *Write, steps []state.Op) func(state.Outcome, error) {
 	if l.Audit == nil {
 		return w.Late
 	}
-	op, guard, async, late := w.Op, w.Guard, w.Async, w.Late // so that w does not escape
+	op, guard, async, late := w.Op, w.Guard, w.Async, w.Late // copied so that w does not escape to the heap
 	return func(out state.Outcome, err error) {
 		if async {
 			l.Audit.Queued().Txn(l.Caller(), op, steps, guard.Strip(out), err)
@@ -90,7 +97,7 @@ func (l *Lease) auditLate(w *Write, steps []state.Op) func(state.Outcome, error)
 	}
 }
 
-// absolute copies n steps, and puts prefix before their paths.
+// absolute returns a copy of the n steps, with prefix prepended to their paths.
 func absolute(prefix string, n int, step func(int) *state.Op) []state.Op {
 	steps := make([]state.Op, n)
 	for i := range steps {
@@ -100,8 +107,9 @@ func absolute(prefix string, n int, step func(int) *state.Op) []state.Op {
 	return steps
 }
 
-// validate checks a transaction, so that what it rejects never reaches the log,
-// and adds the guard's checks.
+// validate checks a transaction before it is submitted, so that a transaction
+// that fails these checks never reaches the log. It returns the transaction
+// with absolute paths, and with the guard's checks in front.
 func (l *Lease) validate(ctx context.Context, w *Write, n int, step func(int) *state.Op) (Txn, error) {
 	if err := l.checkWrite(ctx, w, n); err != nil {
 		return Txn{}, err
@@ -149,7 +157,9 @@ func (l *Lease) checkWrite(ctx context.Context, w *Write, steps int) error {
 	return nil
 }
 
-// checkStep checks a step with an absolute path, which its caller gave as path.
+// checkStep validates the step o, whose path is already absolute. path is the
+// path as the caller gave it, and alone says whether o is the caller's only
+// step.
 func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error {
 	at := Target{w.Op, path, o.Path}
 	if o.Kind == 0 && o.HasTTL {
@@ -160,7 +170,7 @@ func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error 
 	}
 	if !w.ZooKeeperOrder {
 		if o.Kind == state.Create && o.Mode&state.Sequential != 0 {
-			at.Full += "0" // DM-10
+			at.Full += "0" // validate the path as it will be with a sequence number (DM-10)
 		}
 		if err := at.Check(); err != nil {
 			return err
@@ -173,8 +183,10 @@ func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error 
 	return nil
 }
 
-// checkACL checks one list of a transaction, and adds its size to total. The
-// scheme auth expands, so the request's size does not bound what its lists take.
+// checkACL checks the size of one ACL in a transaction, and adds that size to
+// total, which is limited too. The limit on a request's size is not enough
+// here, because an entry with the scheme auth expands to the session's
+// identities.
 func (l *Lease) checkACL(w *Write, path string, acl []state.ACL, total *int64) error {
 	count, size := state.MeasureACL(acl, l.Identities())
 	if most, mostBytes := w.Bounds.ACL(); count > most || size > mostBytes {

@@ -16,24 +16,26 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Session is the session.Backend in a process that is not a member. Each read is
-// a request to the member that hosts the session. Its Link hides the changes of
-// that member.
+// Session implements session.Backend for a Go client, which is a process that
+// is not a member. Each read is a request to the member that hosts the session.
+// If that member fails, the session's Link moves to another member
+// transparently.
 type Session struct {
 	session.Lease
 	link  *Link
 	clock hostclock.Clock
 
-	suspended, overflowed logging.Limit // of the warnings
+	suspended, overflowed logging.Limit // rate limits for warnings
 
 	watchMu   sync.Mutex                 // guards watches, and the receivers in it
-	watches   map[*watch.Receiver]*Watch // nil once the session is over
+	watches   map[*watch.Receiver]*Watch // nil once the session has ended
 	lifetimes *watch.Lifetimes
 }
 
 var _ session.Backend = (*Session)(nil)
 
-// Open opens a session on one of the members of home, which d reaches.
+// Open opens a session in the client's ensemble, home. It uses d to find and
+// connect to one of the members.
 func Open(ctx context.Context, d Dialer, home *Home, cfg session.Config) (*Session, error) {
 	const op = "new session"
 	hello, err := helloOf(op, &cfg)
@@ -57,7 +59,9 @@ func Open(ctx context.Context, d Dialer, home *Home, cfg session.Config) (*Sessi
 	return s, nil
 }
 
-// helloOf returns the Hello that opens a session, if a client may ask for that.
+// helloOf builds the Hello message that opens a session with the configuration
+// cfg. It returns an error if cfg asks for something that a client may not
+// have.
 func helloOf(op string, cfg *session.Config) (Hello, error) {
 	if cfg.External || cfg.Events != nil {
 		return Hello{}, zkerr.Reject(op, "", state.ErrBadArguments, "External and Events are for a member's listeners")
@@ -72,7 +76,9 @@ func helloOf(op string, cfg *session.Config) (Hello, error) {
 	return hello, cfg.Check(op)
 }
 
-// addDigests adds identities to h, if a client may claim them.
+// addDigests adds the credentials in auth to h. It fails if a credential has a
+// scheme other than digest, which is the only scheme that a client may supply
+// itself, or if the Hello would become too large.
 func (h *Hello) addDigests(op string, auth []session.Auth) error {
 	for _, a := range auth {
 		if a.Scheme != state.SchemeDigest {
@@ -87,31 +93,36 @@ func (h *Hello) addDigests(op string, auth []session.Auth) error {
 	return nil
 }
 
-// helloBytes is the most that a Hello takes besides its digests.
+// helloBytes is the maximum size of a Hello, not counting its digests.
 const helloBytes = state.MaxSessionName + 192
 
-// linkOwner is a Session as its Link sees it.
+// linkOwner implements the Owner interface, through which a Link calls back
+// into its Session.
 type linkOwner Session
 
-// Renewing lets the lease notice a clock jump before the mark moves past it.
+// Renewing resets the reference point from which clock jumps are detected. It
+// checks the lease first, so that a jump that has already happened does not go
+// unnoticed.
 func (o *linkOwner) Renewing() {
 	now := o.clock.Now()
 	o.State()
 	o.clock.Mark(now)
 }
 
-// Renewed ignores a lease that was asked for before a clock jump, because the
-// monotonic clock may have stood still since.
+// Renewed extends the session's lease. It ignores a renewal if the clock has
+// jumped since the renewal was requested, because the monotonic clock may have
+// been stopped in between, and the deadline would then be too late.
 func (o *linkOwner) Renewed(deadline time.Time) {
 	if o.clock.Jump(o.Margin) == hostclock.None && !o.Closing() {
 		o.Extend(deadline)
 	}
 }
 
-// Attached follows new credentials.
+// Attached updates the session's identities, which change if the client has
+// reconnected with new credentials.
 func (o *linkOwner) Attached(ids []state.Identity) { o.SetIdentities(ids) }
 
-// Ended ends the watches, and then the lease.
+// Ended ends the session's watches, and then its lease.
 func (o *linkOwner) Ended(cause error) {
 	why := state.ErrSessionExpired
 	if o.Closing() {
@@ -135,7 +146,8 @@ func (s *Session) LastZxid() state.Zxid { return s.link.Zxid() }
 // Stale implements session.Backend.
 func (s *Session) Stale() bool { return s.link.Stale() }
 
-// Failure implements session.Backend. A client never stops by itself.
+// Failure implements session.Backend. It always returns nil, because a client
+// never stops on its own.
 func (s *Session) Failure() error { return nil }
 
 // RenewNow implements session.Backend.
@@ -185,7 +197,8 @@ func (s *Session) AwaitTurn(ctx context.Context, at session.Target) error {
 	return err
 }
 
-// wrap turns an error of the Link into that of a call.
+// wrap converts an error from the Link to the error that the session's caller
+// gets, by adding the operation and the path.
 func (s *Session) wrap(at session.Target, err error) error {
 	e, ok := err.(*zkerr.Error)
 	if !ok {

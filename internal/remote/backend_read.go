@@ -13,8 +13,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Sync implements session.Backend. It counts the time without a member as time
-// without a leader.
+// Sync implements session.Backend. A Fresh read fails with ErrStale if no
+// member answers in time, just as it does if the member cannot reach a leader.
 func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadOption) error {
 	fresh := ctx
 	if opt < 0 {
@@ -30,7 +30,7 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 	return s.wrap(at, err)
 }
 
-// callOne is call for a reply that must have one znode.
+// callOne is like call, but fails unless the reply contains exactly one znode.
 func (s *Session) callOne(ctx context.Context, at session.Target, q Request, r *watch.Receiver) (*Reply, error) {
 	p, err := s.call(ctx, at, q, r)
 	if err == nil && len(p.Nodes) != 1 {
@@ -92,8 +92,10 @@ func (s *Session) GetACL(ctx context.Context, at session.Target) ([]state.ACL, s
 	return p.ACL, p.Nodes[0].Stat, state.Zxid(p.N), nil
 }
 
-// scan passes the znodes of a listing to fn until that returns false. A reply
-// has at most as many as size returns, and fewer if they are large.
+// scan requests a listing page by page, and calls fn for each znode until fn
+// returns false or the listing ends. Before each request it calls size for the
+// number of znodes to ask for. A reply may contain fewer znodes if they are
+// large.
 func scan(
 	at session.Target, q Request, call func(Request) (*Reply, error), size func() int, fn func(*Node) bool,
 ) error {
@@ -118,7 +120,8 @@ func scan(
 	}
 }
 
-// scanPage fills a page with the children of at.
+// scanPage fills one session.Page with children of the target znode, converting
+// each child with item.
 func scanPage[T any](
 	ctx context.Context, s *Session, at session.Target, q Request, buf []T, item func(*Node) T,
 ) (p session.Page[T], err error) {
@@ -148,8 +151,10 @@ func (s *Session) ScanNumbered(
 	return scanPage(ctx, s, at, Request{Kind: KindNumbered, After: after}, buf, nodeOf)
 }
 
-// Preceding implements session.Backend. It runs match here, on pages that grow.
-// The member checks with each of them that at is still there.
+// Preceding implements session.Backend. The match function cannot be sent to
+// the member, so the client fetches the preceding siblings in pages of
+// increasing size, and runs match locally. For each page, the member checks
+// that the target znode still exists.
 func (s *Session) Preceding(
 	ctx context.Context, at session.Target, match func(name string) bool,
 ) (found session.Node, readable bool, err error) {

@@ -19,19 +19,21 @@ func (s *Session) OpenView(ctx context.Context) (session.View, error) {
 	return &sessionView{ctx: ctx, session: s, pinned: pinned}, nil
 }
 
-// sessionView is the session.View of a state that a member has pinned.
+// sessionView implements session.View on a client. The snapshot itself is
+// pinned on a member.
 type sessionView struct {
-	ctx     context.Context // of OpenView, since the methods of a View take none
+	ctx     context.Context // the context of OpenView, because a View's methods take none
 	session *Session
 	pinned  *View
 
-	// Recipes list a directory and then get each child. So a listing carries the
-	// children's data, which saves a round trip for each.
+	// listed caches the children that ScanNames has returned, with their data.
+	// Recipes often list a directory and then get each child, so the member
+	// includes the data in a listing, which saves a round trip per child.
 	listed      map[string]session.Node
 	listedBytes int
 }
 
-// maxListed bounds the bytes of data that a sessionView keeps.
+// maxListed limits how many bytes of znodes a sessionView caches.
 const maxListed = 16 * MaxPageBytes
 
 func (v *sessionView) Zxid() state.Zxid { return v.pinned.Zxid }
@@ -89,11 +91,12 @@ func (v *sessionView) Prev(at session.Target, name string) (string, bool, error)
 
 func (v *sessionView) Walk(at session.Target) session.Walker { return &walker{view: v, root: at} }
 
-// walker walks a subtree of a sessionView. The member keeps nothing for it.
+// walker iterates over a subtree of a sessionView. Each request says where to
+// continue, so the member keeps no state for the walk.
 type walker struct {
 	view  *sessionView
 	root  session.Target
-	after string // the last path that the member has passed
+	after string // the last path that the member has returned
 	page  []session.Node
 }
 

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// call sends a request about at. Unless r is nil, the request sets a watch for it,
-// which ends with ctx.
+// call sends a request for the target znode, and waits for the reply. If r is
+// not nil, the request also sets a watch whose events go to r. Except for
+// WatchCreated, that watch ends when ctx is canceled.
 func (s *Session) call(ctx context.Context, at session.Target, q Request, r *watch.Receiver) (*Reply, error) {
 	q.Path = at.Full
 	if r == nil {
@@ -23,7 +24,7 @@ func (s *Session) call(ctx context.Context, at session.Target, q Request, r *wat
 	}
 	w := &Watch{Deliver: func(ev *Event) { s.deliver(r, ev) }}
 	s.watchMu.Lock()
-	if s.watches != nil { // if the session is over, the link fails the request
+	if s.watches != nil { // if the session has ended, the link fails the request
 		s.watches[r] = w
 	}
 	s.watchMu.Unlock()
@@ -101,8 +102,9 @@ func (s *Session) WatchEnded(r *watch.Receiver) (ended, lost bool) {
 	return r.Ended()
 }
 
-// Changes implements session.Backend. It reports a client without a lease as
-// stale, since no member can.
+// Changes implements session.Backend. While the session is suspended, the
+// client itself marks the page as stale, because no member can report that
+// condition.
 func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) (feed.Page, error) {
 	var flags int64
 	if q.Children {
@@ -114,7 +116,9 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	if q.Stale {
 		flags |= FeedStale
 	}
-	if q.Wait && q.Stale { // without a lease, the member's answer would change nothing
+	// The reader already knows that the feed is stale, and no reply from a
+	// member can change that while the session is suspended.
+	if q.Wait && q.Stale {
 		s.awaitLease(ctx)
 	}
 	leased, cancel := context.WithCancel(ctx)
@@ -122,24 +126,28 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	if q.After != feed.Now && !q.Stale {
 		defer context.AfterFunc(s.Context(), cancel)()
 	}
-	// The member may still count a feed that was just closed.
+	// The member limits the number of waiting feeds, and may still be counting
+	// a feed that was just closed, so retry if the request is throttled.
 	next := &Request{Kind: KindChanges, Path: at.Full, Since: q.After, N: flags}
 	c, err := s.link.callWhenRoom(leased, next, &s.link.pagesTaken, s.Timeout)
 	err = s.wrap(at, err)
 	switch lapsed := ctx.Err() == nil && zkerr.Is(err, state.ErrUnavailable); {
 	case err == nil:
 		p := c.reply
-		p.Stale = p.Stale || s.State() == session.Suspended // the reply may have waited out a pause
+		// The reply may date from before a pause of this process, so check the
+		// lease too.
+		p.Stale = p.Stale || s.State() == session.Suspended
 		return feed.Page{Changes: p.Changes, Through: state.Zxid(p.N), More: p.More, Stale: p.Stale}, nil
 	case lapsed && s.State() == session.Suspended:
 		return feed.Page{Through: q.After, Stale: true}, nil
-	case lapsed: // the lease is back, or the session is over
+	case lapsed: // the lease has been renewed, or the session has ended
 		return feed.Page{Through: q.After, Stale: q.Stale}, nil
 	}
 	return feed.Page{}, err
 }
 
-// awaitLease waits while the session is suspended, until ctx is canceled.
+// awaitLease blocks until the session is no longer suspended, or ctx is
+// canceled.
 func (s *Session) awaitLease(ctx context.Context) {
 	for st, changed := s.WatchState(); st == session.Suspended && ctx.Err() == nil; st, changed = s.WatchState() {
 		select {

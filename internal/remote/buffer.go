@@ -7,20 +7,24 @@ import (
 	"sync"
 )
 
-// pools[i] has arrays of idleBuffer<<i bytes, up to 2 MiB. Each size has its own
-// pool, so that small messages keep no large array from the garbage collector.
+// pools[i] holds byte arrays of size idleBuffer<<i, up to 2 MiB. Each size has
+// its own pool, so that small messages do not keep large arrays in use and
+// prevent them from being garbage collected.
 var pools [12]sync.Pool
 
-// poolFor returns the index of the first pool whose arrays have size bytes.
+// poolFor returns the index of the first pool whose arrays have at least size
+// bytes.
 func poolFor(size int) int { return bits.Len(uint(max(size, 1)-1) / idleBuffer) }
 
-// buffer is a queue of bytes in borrowed memory. So a busy connection makes no
-// garbage, and an idle one keeps nothing. The zero value is empty.
+// buffer is a byte queue whose memory is borrowed from the shared pools, so
+// that a busy connection produces no garbage and an idle connection holds no
+// memory. The zero value is an empty buffer.
 //
-// After reserve or release, another connection may write over earlier slices of b.
+// Slices of b become invalid after a call to reserve or release, because
+// another connection may then reuse the memory.
 type buffer struct {
-	b        []byte  // its user appends to it, and cuts from its front
-	borrowed *[]byte // b is a part of it, unless append has outgrown it
+	b        []byte  // the queue; the caller appends to it and consumes from its front
+	borrowed *[]byte // the pooled array that backs b, unless append has outgrown it
 }
 
 // reserve makes room for n more bytes.
@@ -29,7 +33,7 @@ func (f *buffer) reserve(n int) {
 		return
 	}
 	var next buffer
-	size := len(f.b) + max(n, len(f.b)/4) // a queue that stays long is not moved for each message
+	size := len(f.b) + max(n, len(f.b)/4) // grow by at least a quarter, to avoid a copy for each message
 	if i := poolFor(size); i >= len(pools) {
 		next.b = make([]byte, 0, size)
 	} else {
@@ -43,7 +47,7 @@ func (f *buffer) reserve(n int) {
 	*f = next
 }
 
-// release empties the buffer, and gives its memory back.
+// release empties the buffer, and returns its memory to the pool.
 func (f *buffer) release() {
 	if f.borrowed != nil {
 		pools[poolFor(cap(*f.borrowed))].Put(f.borrowed)

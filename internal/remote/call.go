@@ -18,28 +18,29 @@ import (
 
 var errViewLost = &zkerr.Error{Code: state.ErrViewExpired, Err: connectionLost{}}
 
-// connectionLost tells a View that is worth opening again from one that was
-// open for too long.
+// connectionLost is the cause of ErrViewExpired if a View's connection has
+// broken. It lets callers distinguish this case, in which it is worth opening
+// the View again, from a View that was open for too long.
 type connectionLost struct{}
 
 func (connectionLost) Error() string { return "the connection to its member was lost" }
 func (connectionLost) Unwrap() error { return state.ErrUnavailable }
 
-// call is a request that has no reply yet.
+// call is a request that is waiting for its reply.
 type call struct {
 	Request
-	size int           // of a write, in bytes
+	size int           // size in bytes; set only for writes
 	done chan struct{} // closed when reply or err is set
 
 	// Guarded by the Link's mutex.
 	reply  *Reply
 	err    error
-	conn   *connection // on which it was last sent
+	conn   *connection // the connection on which the request was last sent
 	sent   bool
-	left   bool                       // its caller waits no more
-	woken  *Conn                      // that expects its caller
-	weight int                        // of a write, in the window
-	late   func(state.Outcome, error) // of a write whose caller has left
+	left   bool                       // the caller has stopped waiting
+	woken  *Conn                      // the Conn that waits for the woken caller to run; see gatherer
+	weight int                        // how much of the window a write takes up
+	late   func(state.Outcome, error) // receives the outcome of a write whose caller has stopped waiting
 }
 
 // startLocked gives a request its ID, and sends it if there is a connection.
@@ -96,8 +97,9 @@ func (l *Link) completeLocked(c *call, p *Reply, err error) {
 	}
 }
 
-// Call sends a request that is safe to repeat, and waits for its reply. If there
-// is no connection, it waits for one.
+// Call sends a request and waits for its reply. If there is no connection, it
+// waits for one. The request must be safe to repeat, because it is sent again
+// after a reconnect.
 func (l *Link) Call(ctx context.Context, q *Request) (*Reply, error) {
 	c, err := l.call(ctx, q, nil, nil)
 	if err != nil {
@@ -106,8 +108,9 @@ func (l *Link) Call(ctx context.Context, q *Request) (*Reply, error) {
 	return c.reply, nil
 }
 
-// call sets the watch w, unless it is nil. Unless on is nil, the request is only
-// valid on that connection.
+// call implements Call, with two optional parameters. If w is not nil, it is
+// the watch that the request sets. If on is not nil, the request is valid only
+// on that connection, and fails if the connection has been lost.
 func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (*call, error) {
 	if err := checkSize(len(q.Path)+len(q.After)+headerBytes, MaxRequest); err != nil {
 		return nil, err
@@ -137,8 +140,9 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 	return c, c.err
 }
 
-// await waits until c is complete, and reports false if ctx is canceled first. In
-// both cases no request waits for this caller afterwards.
+// await waits until c is complete, and returns false if ctx is canceled first.
+// In either case it makes sure that the connection is no longer delaying other
+// requests in order to batch them with this caller's next one (see gatherer).
 func (l *Link) await(ctx context.Context, c *call) (done bool) {
 	select {
 	case <-c.done:
@@ -154,9 +158,13 @@ func (l *Link) await(ctx context.Context, c *call) (done bool) {
 	return done
 }
 
-// gaveUpLocked returns the cause for a call whose ctx has ended, with the reason
-// why there is no connection. Only a refusal can be matched: the others, such as
-// the deadline of a dial, would be mistaken for the call's own.
+// gaveUpLocked returns the cause for the error of a call whose ctx is done. If
+// the Link has no connection, the cause also says why.
+//
+// That connection error is wrapped, so that errors.Is can match it, only if it
+// is a rejection by a member. Any other connection error is included as text,
+// because an error such as a dial's deadline could be mistaken for the call's
+// own.
 func (l *Link) gaveUpLocked(ctx context.Context) error {
 	if l.failure == nil {
 		return wait.Cause(ctx)
@@ -167,9 +175,13 @@ func (l *Link) gaveUpLocked(ctx context.Context) error {
 	return fmt.Errorf("%w; %s", wait.Cause(ctx), l.failure.Error())
 }
 
-// callWhenRoom is call for a request of which a member holds a limited number, and
-// each only briefly. It waits for room while other such requests get through,
-// which taken counts. Without one for stuck, the room may never come.
+// callWhenRoom is like call, for kinds of request of which a member accepts
+// only a limited number at a time, each for a short while. If the member
+// responds with ErrThrottled, callWhenRoom retries with backoff.
+//
+// It keeps retrying as long as other requests of the same kind are getting
+// through, which the counter taken shows. If none has got through for the
+// duration stuck, a slot may never become free, so it returns the error.
 func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
 	var seen uint64
 	var since time.Time
@@ -191,10 +203,12 @@ func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint6
 	}
 }
 
-// headerBytes is the most that the numbers of a request take.
+// headerBytes is the maximum encoded size of a request's numeric fields.
 const headerBytes = 64
 
-// checkSize rejects a request for which a member would end the connection.
+// checkSize fails with ErrTooLarge if a request exceeds limit. The client
+// checks this itself because a member would close the connection on such a
+// request.
 func checkSize(size, limit int) error {
 	if size <= limit {
 		return nil
@@ -203,7 +217,8 @@ func checkSize(size, limit int) error {
 	return &zkerr.Error{Code: state.ErrTooLarge, Err: why}
 }
 
-// releaseLocked tells the member to end whatever the request id has begun.
+// releaseLocked tells the member to end the watch, view or wait that the
+// request with this ID has started.
 func (l *Link) releaseLocked(id uint64) {
 	delete(l.watches, id)
 	if l.conn != nil {
@@ -211,7 +226,8 @@ func (l *Link) releaseLocked(id uint64) {
 	}
 }
 
-// View is a view that is pinned on a member. It ends with its connection.
+// View is a client's handle to a snapshot that is pinned on a member. It
+// becomes invalid when the connection to that member is lost.
 type View struct {
 	Zxid state.Zxid
 	link *Link
@@ -219,7 +235,9 @@ type View struct {
 	id   uint64
 }
 
-// OpenView pins the present state until Release is called. stuck is as in callWhenRoom.
+// OpenView pins the member's current state until Release is called. If the
+// client has too many open views, OpenView retries, and gives up once no view
+// could be opened for the duration stuck.
 func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error) {
 	c, err := l.callWhenRoom(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
 	if err != nil {
@@ -228,7 +246,7 @@ func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error)
 	return &View{state.Zxid(c.reply.N), l, c.conn, c.ID}, nil
 }
 
-// Call is Link.Call for a read of the view.
+// Call is like Link.Call, for a request that reads from the view.
 func (v *View) Call(ctx context.Context, q *Request) (*Reply, error) {
 	q.View = v.id
 	c, err := v.link.call(ctx, q, nil, v.conn)
@@ -238,25 +256,28 @@ func (v *View) Call(ctx context.Context, q *Request) (*Reply, error) {
 	return c.reply, nil
 }
 
-// Release ends the view.
+// Release tells the member to release the view.
 func (v *View) Release() { v.conn.Send(&Request{Kind: KindRelease, ID: v.id}) }
 
-// The window keeps a client below what its session's record and its member
-// accept. A write that is larger than the window goes alone.
+// These constants limit the writes that a client has in flight. They keep the
+// client below both what its member accepts and what the session's record in
+// the replicated state can remember. A write that is larger than the whole
+// window is sent when no other write is in flight.
 const (
 	windowWrites = state.MaxKeptWrites
 	windowBytes  = state.MaxKeptBytes / 2
-	stepBytes    = 128 // for the result of a step
+	stepBytes    = 128 // allowed for the result of each step
 )
 
-// window has the writes without a reply.
+// window tracks the writes that have no reply yet, for flow control.
 type window struct {
 	writes []*call // oldest first
 	bytes  int
-	room   chan struct{} // closed when a write is removed; nil without waiters
+	room   chan struct{} // closed when a write is removed; nil if nobody waits
 }
 
-// fits reports whether another write may be sent.
+// fits reports whether the window has room for another write of the given
+// weight.
 func (w *window) fits(weight int) bool {
 	return len(w.writes) == 0 || len(w.writes) < windowWrites && w.bytes+weight <= windowBytes
 }
@@ -274,10 +295,12 @@ func (w *window) remove(c *call) {
 	}
 }
 
-// Write sends a transaction whose first guards steps are its session's checks,
-// and waits for its outcome. It takes effect at most once, however often the
-// connection fails. If ctx is canceled while the outcome is unknown, late gets
-// the outcome on a goroutine of its own, unless it is nil.
+// Write sends a transaction and waits for its outcome. The transaction is
+// applied at most once, no matter how often the connection fails. The first
+// guards operations in ops are the checks of a guarded session.
+//
+// If ctx is canceled while the outcome is unknown and late is not nil, late is
+// called with the outcome on a separate goroutine once it is known.
 func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {
@@ -297,12 +320,16 @@ func (l *Link) Write(
 	}
 }
 
-// overtaken reports whether a later write was applied, while this one was not and
-// its refusal was lost with a connection. Its number is used up, but under a new
-// one it is safe to send again, and the caller then gets the real answer.
+// overtaken reports whether this write has to be sent again under a new ID.
+// That happens if a member rejected the write, the rejection was lost with the
+// connection, and a later write has since been applied. The old ID can no
+// longer be used, but the write is known not to have been applied, so it is
+// safe to resend it and get the real result for the caller.
 func (c *call) overtaken() bool { return c.reply != nil && c.reply.Code == state.ErrUnavailable }
 
-// leaveWrite returns what is known of a write whose ctx has ended.
+// leaveWrite is called when the context of a pending write is done. It returns
+// the outcome if that has arrived in the meantime. Otherwise it returns
+// ErrUnavailable, with MaybeApplied set if the write has been sent.
 func (l *Link) leaveWrite(ctx context.Context, c *call, late func(state.Outcome, error)) (state.Outcome, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -318,7 +345,8 @@ func (l *Link) leaveWrite(ctx context.Context, c *call, late func(state.Outcome,
 	return c.outcome()
 }
 
-// startWrite waits for room in the window.
+// startWrite waits until the window has room for the write, and then starts the
+// call.
 func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -355,7 +383,7 @@ func (l *Link) startWrite(ctx context.Context, q *Request, size int) (*call, err
 	return c, nil
 }
 
-// outcome returns the result of a write that is complete.
+// outcome returns the result of a completed write.
 func (c *call) outcome() (state.Outcome, error) {
 	if c.err != nil {
 		return state.Outcome{}, c.err

@@ -9,27 +9,31 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// oldVersion is what the releases with format 5 speak, which are those between
-// e800c88 and f698658. The fields named Old or old mark where it differs:
+// oldVersion is the protocol version of the releases that use data format 5,
+// which are those between e800c88 and f698658. Fields named Old or old mark the
+// places where it differs from the current version:
 //
-//   - A Hello and a Welcome name no ensemble, and a Welcome begins with its code.
-//   - The member tells no addresses of other members.
-//   - Messages are not paced, and a renewal gets only one reply.
-//   - There are no claims.
+//   - A Hello and a Welcome do not identify the ensemble, and a Welcome begins
+//     with its error code.
+//   - The member does not announce the addresses of other members.
+//   - Messages are not paced, and a lease renewal gets only one reply.
+//   - Claim operations are not supported.
 const oldVersion = 1
 
-// upgraded reports whether all members know this version of the protocol. A
-// member of a release before f698658 keeps its ensemble in format 5.
+// upgraded reports whether all members of the ensemble speak the current
+// protocol version. The data format shows this, because a member of a release
+// before f698658 keeps its ensemble at format 5.
 func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
 
-// sendOldHello asks a member of a release before f698658 again, in its version.
+// sendOldHello repeats the handshake in oldVersion, for a member of a release
+// before f698658.
 func (l *Link) sendOldHello(ctx context.Context, hello Hello) (*Conn, Welcome, time.Time, error) {
 	hello.Old = true
 	return l.sendHello(ctx, hello)
 }
 
-// needsClaims reports whether c must be kept from a member of a release before
-// f698658, which could not decode it.
+// needsClaims reports whether c uses claims, and therefore must not be sent to
+// a member of a release before f698658, which could not decode it.
 func (c *call) needsClaims() bool {
 	return c.Kind == KindTurn || !c.sent && state.HasClaim(c.Ops)
 }

@@ -12,17 +12,19 @@ import (
 )
 
 const (
-	// idleBuffer is what an idle connection keeps to read into. It is small, because
-	// a member has thousands of them.
+	// idleBuffer is the size of an idle connection's read buffer. It is small
+	// because a member may have thousands of connections.
 	idleBuffer = 1 << 10
 
-	// maxAhead is how many bytes may wait to overtake. Only a client that reads
-	// nothing at all gets there.
+	// maxAhead limits the bytes of priority frames (see SendAhead) that may be
+	// waiting to be sent. The limit is reached only if the client reads nothing
+	// at all.
 	maxAhead = 64 << 10
 )
 
-// Conn sends and receives messages in frames. One goroutine may read, and any
-// may send. It has a goroutine of its own only while it writes.
+// Conn sends and receives framed messages over a network connection. Any
+// goroutine may send, but only one goroutine, called the reader, may read. A
+// Conn runs a goroutine of its own only while it has data to write.
 type Conn struct {
 	nc    net.Conn
 	meter socket.Meter
@@ -30,19 +32,20 @@ type Conn struct {
 
 	mu      sync.Mutex    // guards the fields below
 	timeout time.Duration // only the reader changes it
-	paced   bool          // the other end knows all kinds of frame; only the reader changes it
-	longest int           // the limit on a request's bytes; only the reader changes it
+	paced   bool          // Pace was called, so the peer knows all frame kinds; only the reader changes it
+	longest int           // maximum size of a request; only the reader changes it
 	pacer   pacer
-	written sync.Cond // a write has returned
-	ahead   []byte    // frames that go before queued
+	written sync.Cond // signaled when a write to nc returns
+	ahead   []byte    // priority frames, which are sent before queued
 	queued  buffer
-	total   uint64 // bytes that were ever queued
+	total   uint64 // total bytes ever added to queued
 	writing bool
 	failed  bool
 	gatherer
 }
 
-// NewConn returns a Conn without a timeout, which sends messages whole and in order.
+// NewConn returns a Conn that has no timeout. Until Pace is called, it sends
+// each message in one piece, and in order.
 func NewConn(nc net.Conn) *Conn {
 	meter, nc := socket.MeterOf(nc), socket.Guard(nc)
 	c := &Conn{nc: nc, meter: meter, reader: reader{began: time.Now()}}
@@ -50,34 +53,41 @@ func NewConn(nc net.Conn) *Conn {
 	return c
 }
 
-// SetTimeout limits each later read and write. Only the reader may call it.
+// SetTimeout sets the timeout for each subsequent read and write. Only the
+// goroutine that reads from c may call it.
 func (c *Conn) SetTimeout(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timeout = d
 }
 
-// setRequestLimit lets requests have n bytes. Only the reader may call it.
+// setRequestLimit sets the maximum size of a request to n bytes. Only the
+// goroutine that reads from c may call it.
 func (c *Conn) setRequestLimit(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.longest = n
 }
 
-// fullLocked reports whether so many bytes are unsent that requests wait and
-// SendEvent overflows. One large value is not enough for that.
+// fullLocked reports whether the send queue is full. While it is, a member
+// stops serving the client's requests, and SendEvent reports an overflow. The
+// threshold is high enough that a single large value does not reach it.
 func (c *Conn) fullLocked() bool { return len(c.queued.b) > 2*c.longest }
 
-// Pace lets SendAhead overtake, and holds other messages back so that they delay
-// it by little of the session's timeout. Only the reader may call it, and it
-// must read on, because acknowledgements drive the sending.
+// Pace turns on flow control, so that large messages cannot delay lease
+// renewals. From then on, messages sent with SendAhead overtake all queued
+// messages, and the queued messages are released to the network only so fast
+// that they delay a renewal by a small fraction of sessionTimeout.
+//
+// Only the goroutine that reads from c may call Pace. It must keep reading
+// afterwards, because sending depends on the peer's acknowledgements.
 func (c *Conn) Pace(sessionTimeout time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.paced, c.pacer.delay = true, sessionTimeout/32
 }
 
-// Send queues a message and has it written in the background. It never blocks.
+// Send queues a message to be written in the background. It never blocks.
 func (c *Conn) Send(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -85,8 +95,9 @@ func (c *Conn) Send(m Message) {
 	c.gatherLocked()
 }
 
-// SendAhead is Send for a renewal or its reply. It waits for no other message, and
-// after Pace it goes before all that is queued.
+// SendAhead is like Send, but for a lease renewal or its reply. The message is
+// never delayed in order to batch it with others, and once Pace has been called
+// it overtakes all queued messages.
 func (c *Conn) SendAhead(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -99,17 +110,22 @@ func (c *Conn) SendAhead(m Message) {
 	c.startLocked()
 }
 
-// Drained reports whether nothing is queued that SendAhead could overtake.
+// Drained reports whether the send queue is empty, in which case a message sent
+// with SendAhead overtakes nothing.
 func (c *Conn) Drained() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.queued.b) == 0
 }
 
-// SendEvent is Send for an event of a persistent watch. If the client does not
-// keep up, it sends the overflow marker instead, and drops the watch's further
-// events while that marker is queued. A read that the client makes after the
-// marker shows them all. *marked belongs to the watch, and starts at 0.
+// SendEvent is like Send, but for an event of a persistent watch. If the client
+// is not keeping up and the send queue is full, SendEvent sends EventOverflow
+// instead, and drops the watch's further events for as long as that marker is
+// queued. The client loses no change, because any read that it makes after
+// receiving the marker reflects all dropped events.
+//
+// marked points to a variable in which SendEvent keeps the marker's position.
+// Each watch needs its own variable, initially 0.
 func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,8 +143,9 @@ func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	c.startLocked()
 }
 
-// Reply is Send for the reader. If it has no other request to read, it writes a
-// short message by itself, which saves a goroutine but may block.
+// Reply is like Send, but may only be called by the goroutine that reads from
+// c. If no further request is waiting to be read, Reply writes a short message
+// directly. That saves starting a goroutine, but means that Reply may block.
 func (c *Conn) Reply(m Message) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -141,7 +158,8 @@ func (c *Conn) Reply(m Message) {
 	c.writeLocked()
 }
 
-// acknowledge answers the frames that have asked for it.
+// acknowledge sends a frameAck for the bytes that the peer has asked us to
+// acknowledge, if there are any.
 func (c *Conn) acknowledge() {
 	if c.owed == 0 {
 		return
@@ -155,7 +173,7 @@ func (c *Conn) acknowledge() {
 	c.gatherLocked()
 }
 
-// resume sends more, now that the other end has taken n bytes.
+// resume continues sending after the peer has acknowledged n bytes.
 func (c *Conn) resume(n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,8 +181,9 @@ func (c *Conn) resume(n int) {
 	c.startLocked()
 }
 
-// backlogged reports whether the other end does not take what is queued. It
-// blocks while that does not even take what goes ahead.
+// backlogged reports whether the send queue is full because the peer is not
+// reading fast enough. If the peer is not even reading the priority frames,
+// backlogged blocks until it does.
 func (c *Conn) backlogged() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -174,8 +193,9 @@ func (c *Conn) backlogged() bool {
 	return c.fullLocked()
 }
 
-// AwaitRoom blocks while the other end does not take what is queued. After Pace
-// the reader must not call it.
+// AwaitRoom blocks while the send queue is full. Once Pace has been called, the
+// goroutine that reads from c must not call AwaitRoom, because the queue drains
+// only while that goroutine reads acknowledgements.
 func (c *Conn) AwaitRoom() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -184,8 +204,8 @@ func (c *Conn) AwaitRoom() {
 	}
 }
 
-// Flush ends the pacing, and returns once all that was queued is written, or the
-// connection has failed.
+// Flush turns pacing off, and blocks until everything that was queued has been
+// written or the connection has failed.
 func (c *Conn) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -205,7 +225,8 @@ func (c *Conn) queueLocked(m Message) {
 	}
 }
 
-// startLocked has what is queued written in the background.
+// startLocked starts a goroutine to write the queued frames, unless a write is
+// already in progress.
 func (c *Conn) startLocked() {
 	c.gatherer.stop()
 	if !c.writing && len(c.ahead)+len(c.queued.b) > 0 {
@@ -218,7 +239,8 @@ func (c *Conn) startLocked() {
 	}
 }
 
-// writeLocked writes until nothing more may be sent. It releases the lock meanwhile.
+// writeLocked writes frames until the queues are empty or the pacer allows no
+// more. It releases c.mu during each write.
 func (c *Conn) writeLocked() {
 	for out := c.takeLocked(); len(out.b) > 0; out = c.takeLocked() {
 		timeout := c.timeout
@@ -241,7 +263,8 @@ func (c *Conn) writeLocked() {
 	c.written.Broadcast()
 }
 
-// takeLocked removes the frames that may be sent now from the queues.
+// takeLocked removes from the queues the frames that may be sent now, and
+// returns them.
 func (c *Conn) takeLocked() (out buffer) {
 	out.reserve(len(c.ahead) + c.pacer.room(len(c.queued.b)))
 	out.b, c.queued.b = c.pacer.take(append(out.b, c.ahead...), c.queued.b)
@@ -259,7 +282,8 @@ func (c *Conn) failLocked() {
 	c.written.Broadcast()
 }
 
-// Abort closes the connection without waiting, also over TLS.
+// Abort closes the connection without blocking. For TLS, it does so by closing
+// the underlying connection directly.
 func (c *Conn) Abort() {
 	nc := c.nc
 	if t, ok := nc.(interface{ NetConn() net.Conn }); ok {
@@ -268,7 +292,7 @@ func (c *Conn) Abort() {
 	nc.Close()
 }
 
-// Close closes the connection, and waits for its goroutine.
+// Close closes the connection, and waits for the writing goroutine to exit.
 func (c *Conn) Close() {
 	c.Abort()
 	c.mu.Lock()

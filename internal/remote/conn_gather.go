@@ -4,31 +4,37 @@ package remote
 
 import "time"
 
-// These bound what waits for the callers that a Conn expects. The time matters
-// only on a host whose goroutines wait for a processor.
+// These constants limit how many bytes a Conn holds back in order to batch
+// requests, and for how long (see gatherer). The time limit matters only on a
+// busy host, where goroutines have to wait for a CPU.
 const (
 	maxGathered = 4 << 10
 	maxGather   = time.Millisecond
 )
 
-// gatherer is the part of a Conn that lets requests share a system call (RS-18).
-// One read often brings many replies, and their callers often send again at once.
-// So a request waits for the callers that have been woken and have not run yet.
-// The Conn's mutex guards it.
+// gatherer is the part of a Conn that batches requests, so that they share one
+// write system call (RS-18). The Conn's mutex guards it.
+//
+// A single read from the network often delivers many replies, and the callers
+// that are woken often send their next request immediately. A request is
+// therefore held back until all callers that have been woken have had a chance
+// to run.
 type gatherer struct {
 	expected  int
-	gathering bool        // overdue is running
+	gathering bool        // requests are being held back, and the overdue timer is running
 	overdue   *time.Timer // nil until it is first needed
 }
 
-// expect announces a caller that is being woken. It must call arrive as soon as it runs.
+// expect records that a caller is about to be woken with its reply. That caller
+// must call arrive as soon as it runs.
 func (c *Conn) expect() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expected++
 }
 
-// arrive undoes expect.
+// arrive records that a caller announced by expect is now running. When the
+// last such caller has arrived, the requests that were held back are written.
 func (c *Conn) arrive() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -37,7 +43,9 @@ func (c *Conn) arrive() {
 	}
 }
 
-// gatherLocked is startLocked, unless more is about to be sent.
+// gatherLocked starts writing the queued frames, like startLocked. But if woken
+// callers are likely to send more requests soon, it delays the write for up to
+// maxGather.
 func (c *Conn) gatherLocked() {
 	switch {
 	case c.expected == 0 || c.writing || c.failed || len(c.queued.b) >= maxGathered:
@@ -54,7 +62,7 @@ func (c *Conn) gatherLocked() {
 	}
 }
 
-// stop ends the wait, if there is one.
+// stop cancels the timer for a delayed write, if it is running.
 func (g *gatherer) stop() {
 	if g.gathering {
 		g.gathering = false

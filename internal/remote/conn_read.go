@@ -11,20 +11,23 @@ import (
 	"time"
 )
 
-// maxHeld is more than a client can send without an acknowledgement, besides one
-// request.
+// maxHeld limits the bytes of requests that a member buffers while the client
+// is not reading its replies. One request of the maximum size is allowed on
+// top. A client that follows the protocol cannot send that much without an
+// acknowledgement.
 const maxHeld = 2 * maxFlight
 
-// busyBuffer is the room that a busy connection borrows, to read many frames at once.
+// busyBuffer is the size of the read buffer that a busy connection borrows, so
+// that it can read many frames in one system call.
 const busyBuffer = 64 << 10
 
-// reader is the part of a Conn that belongs to the goroutine that reads.
+// reader holds the fields of a Conn that belong to the goroutine that reads.
 type reader struct {
-	in        buffer   // has arrived, and was not taken yet
+	in        buffer   // bytes that were received but not yet consumed
 	burst     int      // bytes that have arrived since in was last empty, up to busyBuffer
-	long      buffer   // the parts of a message so far
-	owed      int      // bytes to acknowledge
-	held      [][]byte // requests that wait until the client takes its replies
+	long      buffer   // the parts received so far of a message that was split
+	owed      int      // bytes that we have yet to acknowledge
+	held      [][]byte // requests that are deferred until the client reads its replies
 	heldBytes int
 
 	began       time.Time
@@ -32,10 +35,10 @@ type reader struct {
 	interrupted atomic.Bool
 }
 
-// Silence returns how long ago the other end was last heard.
+// Silence returns how long ago the last frame arrived from the peer.
 func (c *Conn) Silence() time.Duration { return time.Since(c.began) - time.Duration(c.heard.Load()) }
 
-// Receiving reports whether a message has arrived in part.
+// Receiving reports whether some but not all parts of a message have arrived.
 func (c *Conn) Receiving() bool { return len(c.long.b) > 0 }
 
 // Read returns the next message, which is valid until the next call.
@@ -48,8 +51,10 @@ func (c *Conn) Read(limit int) ([]byte, error) {
 	}
 }
 
-// NextRequest is Read for a member. While the client does not take its replies,
-// it returns only renewals. So a client cannot make replies pile up.
+// NextRequest is the variant of Read that a member uses. While the send queue
+// is full because the client is not reading its replies, NextRequest returns
+// only lease renewals and defers all other requests. This keeps a client from
+// making replies pile up in the member's memory.
 func (c *Conn) NextRequest() ([]byte, error) {
 	if !c.paced {
 		c.AwaitRoom()
@@ -75,13 +80,16 @@ func (c *Conn) NextRequest() ([]byte, error) {
 	}
 }
 
-// readFrame reads one frame, and returns the message that it completes, if any.
+// readFrame reads one frame. If the frame completes a message, readFrame
+// returns that message too.
 func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) {
 	if !c.Receiving() {
 		c.long.release()
 	}
 	c.armFor(headBytes)
-	if c.interrupted.Load() { // after the deadline is set, because Interrupt does it the other way round
+	// Check the flag after setting the deadline. Interrupt uses the opposite
+	// order, so either we see its flag or its deadline replaces ours.
+	if c.interrupted.Load() {
 		return 0, nil, net.ErrClosed
 	}
 	b, err := c.take(headBytes)
@@ -107,8 +115,9 @@ func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) 
 	return 0, nil, ErrMalformed
 }
 
-// readBody adds n bytes to the parts of a message. After the last it returns
-// the message, and empties parts.
+// readBody reads a frame body of n bytes, and appends it to the earlier parts
+// of the same message. If last is true, it returns the complete message and
+// empties parts.
 func (c *Conn) readBody(parts *buffer, n, limit int, last bool) ([]byte, error) {
 	if size := len(parts.b) + n; size > limit {
 		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrMalformed, size, limit)
@@ -126,7 +135,7 @@ func (c *Conn) readBody(parts *buffer, n, limit int, last bool) ([]byte, error) 
 	return b, nil
 }
 
-// armFor sets the deadline if reading n bytes may block.
+// armFor sets the read deadline, unless the next n bytes are already buffered.
 func (c *Conn) armFor(n int) {
 	if c.timeout > 0 && len(c.in.b) < n {
 		c.nc.SetReadDeadline(time.Now().Add(c.timeout))
@@ -138,12 +147,15 @@ func (c *Conn) take(n int) ([]byte, error) {
 	for in := &c.in; len(in.b) < n; {
 		switch missing := n - len(in.b); {
 		case len(in.b) == 0 && n <= headBytes:
-			// It expects as much as came the last time. So a renewal makes the buffer small again.
+			// Size the buffer for as much data as arrived in the previous
+			// burst. On an idle connection, a lone lease renewal thus shrinks
+			// the buffer again.
 			in.release()
 			in.reserve(min(c.burst+1, busyBuffer))
 			c.burst = 0
 		case cap(in.b)-len(in.b) < min(missing, busyBuffer):
-			// The buffer grows as bytes arrive, so a false length costs little memory.
+			// Grow the buffer only as bytes actually arrive, so that a bogus
+			// length in a frame header costs little memory.
 			step := min(missing, max(3*len(in.b), busyBuffer))
 			in.reserve(max(step, busyBuffer-len(in.b)))
 		}
@@ -164,8 +176,9 @@ func (c *Conn) Interrupt() {
 	c.nc.SetReadDeadline(time.Unix(1, 0))
 }
 
-// AwaitClose reads on, even after Interrupt, and reports whether the client sends
-// a KindClose. It drops the requests before that.
+// AwaitClose keeps reading, even after Interrupt, and discards requests until
+// the client sends KindClose. It returns true in that case, and false if a read
+// fails first.
 func (c *Conn) AwaitClose() bool {
 	c.interrupted.Store(false)
 	c.nc.SetReadDeadline(time.Now().Add(c.timeout))

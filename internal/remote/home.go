@@ -11,27 +11,30 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Home is the ensemble that a client belongs to: that of its first session. The
-// Links of a client share it, so that a new session does not stray either.
+// Home records which ensemble a client belongs to, namely the ensemble in which
+// it opened its first session. All Links of a client share one Home, so that
+// later sessions do not end up in a different ensemble either.
 type Home struct {
 	Log *slog.Logger
 
-	strayed, refused, unprovided, unreached logging.Limit // of the warnings
+	strayed, refused, unprovided, unreached logging.Limit // rate limits for warnings
 
-	mu       sync.Mutex // guards the fields below; their lists are replaced, never changed
+	mu       sync.Mutex // guards the fields below, whose slices are replaced but never modified
 	ensemble Ensemble
 	status   Status
 }
 
-// Status is what the Links of a client have found out.
+// Status holds what a client's Links have learned about the members' addresses
+// and about connection failures.
 type Status struct {
-	Servers  []string // as discovered last
+	Servers  []string // the result of the latest discovery
 	Members  []string // some of the addresses that the members have announced
-	Err      error    // of the last connection or attempt that failed
+	Err      error    // why the most recent failed connection or attempt failed
 	FailedAt time.Time
 }
 
-// Status returns a copy whose lists the caller must not change.
+// Status returns a copy of the current status. The caller must not modify its
+// slices.
 func (h *Home) Status() Status {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -44,7 +47,9 @@ func (h *Home) noteServers(addrs []string) {
 	h.status.Servers = addrs
 }
 
-// learnMembers notes what a member of e has said of the others, if anything.
+// learnMembers records the member addresses that a member of ensemble e has
+// announced. It ignores an empty list, and a list from an ensemble other than
+// the client's.
 func (h *Home) learnMembers(e Ensemble, addrs []string) {
 	if len(addrs) == 0 {
 		return
@@ -68,7 +73,8 @@ func (h *Home) get() Ensemble {
 	return h.ensemble
 }
 
-// learn notes what a member has said of its ensemble.
+// learn records what a member has reported about its ensemble, unless the
+// client already belongs to a different ensemble.
 func (h *Home) learn(e Ensemble) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -77,7 +83,9 @@ func (h *Home) learn(e Ensemble) {
 	}
 }
 
-// move follows the addresses to another ensemble, unless another Link already has.
+// move makes the client belong to the ensemble to, because its addresses now
+// lead there instead of to the ensemble from. It does nothing if another Link
+// has already moved the client.
 func (h *Home) move(from, to Ensemble) {
 	h.mu.Lock()
 	first := h.ensemble.ID == from.ID
@@ -97,30 +105,36 @@ func (h *Home) warn(limit *logging.Limit, msg string, args ...any) {
 	}
 }
 
-// disowns reports whether w comes from a member of another ensemble than e.
+// disowns reports whether the Welcome w comes from a member of an ensemble
+// other than e.
 func (e Ensemble) disowns(w *Welcome) bool {
 	switch {
 	case w.Old:
 		return e.upgraded()
-	case e.ID == "": // a member of an earlier release has opened the session
+	case e.ID == "": // the session was opened by a member of an earlier release
 		return w.Code == state.ErrOtherHistory
 	}
 	return w.Code == state.ErrClusterMismatch
 }
 
 const (
-	// strayAnswers is how many answers in a row must come from other ensembles
-	// if all addresses lead there. One address may be a load balancer's, with one
-	// stray behind it.
+	// strayAnswers is how many consecutive responses must come from other
+	// ensembles, when all addresses lead to other ensembles, before the client
+	// concludes that its own ensemble was replaced. One response per address is
+	// not enough, because an address may belong to a load balancer that has
+	// just one wrong backend.
 	strayAnswers = 8
 
-	// strayPatience is how long most addresses must lead to one other ensemble
-	// if the rest do not answer. Those may be gone for good, or only restart.
+	// strayPatience applies when most addresses lead to the same other
+	// ensemble, and the rest do not respond. The client waits this long before
+	// it concludes that its own ensemble was replaced, because the silent
+	// members may only be restarting.
 	strayPatience = time.Minute
 )
 
-// strays are the addresses whose last answer came from another ensemble. They
-// tell a stray address from an ensemble that was replaced (RS-13).
+// strays tracks the addresses whose last response came from an ensemble other
+// than the client's. The client uses it to tell whether single addresses are
+// wrong, or its whole ensemble has been replaced (RS-13).
 type strays struct {
 	byAddr map[string]stray
 	inARow int
@@ -141,13 +155,14 @@ func (s *strays) add(addr string, e Ensemble) {
 	s.inARow++
 }
 
-// remove notes any other outcome of an attempt.
+// remove records that an attempt to connect to addr had any outcome other than
+// a response from another ensemble.
 func (s *strays) remove(addr string) {
 	delete(s.byAddr, addr)
 	s.inARow = 0
 }
 
-// all reports whether each of servers is a stray.
+// all reports whether every address in servers leads to another ensemble.
 func (s *strays) all(servers []string) bool {
 	for _, addr := range servers {
 		if _, ok := s.byAddr[addr]; !ok {
@@ -157,8 +172,9 @@ func (s *strays) all(servers []string) bool {
 	return len(servers) > 0
 }
 
-// successor returns the ensemble that most of servers lead to, and whether it
-// has replaced the client's own.
+// successor returns the other ensemble that the largest number of servers lead
+// to. replaced reports whether there is enough evidence that this ensemble has
+// replaced the client's own.
 func (s *strays) successor(servers []string) (most Ensemble, replaced bool) {
 	all, lasting := map[string]int{}, map[string]int{}
 	for _, addr := range servers {

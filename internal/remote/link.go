@@ -18,11 +18,12 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Owner is the session that a Link serves. The Link holds no lock when it calls
-// these methods, and they must not block.
+// Owner is the interface through which a Link notifies the session that it
+// serves. The Link holds no lock when it calls these methods, and they must not
+// block.
 type Owner interface {
-	// Renewing is called before the Link asks for a lease, when no such request
-	// is under way.
+	// Renewing is called before the Link requests a new lease. No other such
+	// request is in flight at that time.
 	Renewing()
 
 	// Renewed reports that the session cannot expire before deadline.
@@ -31,18 +32,21 @@ type Owner interface {
 	// Attached reports the identities that the session has on a new connection.
 	Attached(ids []state.Identity)
 
-	// Ended reports that the session is over. Calls fail only after that. cause
-	// is an ErrOtherHistory, or nil for any other end.
+	// Ended reports that the session has ended. The Link calls it before it
+	// fails any calls for that reason. cause matches ErrOtherHistory if the
+	// ensemble was rolled back or replaced, and is nil otherwise.
 	Ended(cause error)
 }
 
-// Link connects one session to the ensemble, through one member at a time. Its
-// methods are safe for concurrent use. It has one goroutine, which reads.
+// Link connects one session to the ensemble, through one member at a time, and
+// reconnects when a connection fails. Its methods are safe for concurrent use.
+// It runs one goroutine, which connects and reads.
 //
-// Invariant: a new connection first attaches the session, then resumes all
-// watches, and then resends all open calls in their order. So the client gets
-// the events that it has missed before any reply, and the member knows the
-// outcome of every earlier copy of a write.
+// Invariant: on a new connection, the Link first attaches the session, then
+// resumes all watches, and then resends all pending calls in their original
+// order. This ensures that the client gets the events that it has missed before
+// any reply, and that the member knows the outcome of every write that was
+// already sent on an earlier connection.
 type Link struct {
 	owner   Owner
 	home    *Home
@@ -50,14 +54,14 @@ type Link struct {
 	stop    context.CancelFunc
 	stopped chan struct{}
 
-	// These belong to the goroutine that connects.
+	// These fields are used only by the goroutine that connects.
 	members  rotation
 	hello    Hello
-	ids      []state.Identity // of the last Welcome
-	digests  []string         // that Dialer.Auth gave last
-	ensemble Ensemble         // of the session
+	ids      []state.Identity // the identities in the last Welcome
+	digests  []string         // the credentials that Dialer.Auth returned last
+	ensemble Ensemble         // the session's ensemble
 	failures int              // attempts since a member last renewed the lease or answered a call
-	timeouts int              // attempts and connections that ran out of patience since the last renewal
+	timeouts int              // attempts and connections that timed out since the last renewal
 
 	mu      sync.Mutex  // guards the fields below
 	conn    *connection // nil while there is none
@@ -67,33 +71,33 @@ type Link struct {
 	calls   map[uint64]*call
 	watches map[uint64]*Watch
 	window  window
-	zxid    state.Zxid // of the last reply
+	zxid    state.Zxid // the highest zxid in any reply
 	now     int64      // the ensemble's time in the last reply
-	heard   time.Time  // when that arrived
-	shown   int64      // the newest time that Now has returned, or would have
-	stale   bool       // what the last renewal said of its member
+	heard   time.Time  // when the last reply arrived
+	shown   int64      // the latest time that Now has returned, or would have if it had been called
+	stale   bool       // whether the member reported itself stale in the last renewal
 
 	newestEvent state.Zxid
-	maxRequest  int // bytes that the last member took
+	maxRequest  int // the request size limit of the most recent member
 
-	viewsTaken, syncsTaken, pagesTaken atomic.Uint64 // count those that a member had room for
+	viewsTaken, syncsTaken, pagesTaken atomic.Uint64 // count requests that were not throttled; see callWhenRoom
 }
 
-// connection is the Link's state on one Conn.
+// connection holds the Link's state for one connection to a member.
 type connection struct {
 	*Conn
 	server    string
-	lastWrite uint64        // of the Welcome
-	patience  time.Duration // for a renewal
+	lastWrite uint64        // LastWrite of the Welcome
+	patience  time.Duration // how long to wait for the reply to a renewal
 	old       bool          // the member speaks only oldVersion
 
 	// Guarded by the Link's mutex.
-	timer    *time.Timer // of the next renewal
-	renewal  uint64      // the ID of the one that is under way, or 0
-	renewing time.Time   // when it was sent
-	arrived  bool        // the member has it, and waits for the leader
-	silent   bool        // it was not answered in time
-	expired  bool        // the member has said so of the session; only the reader writes it
+	timer    *time.Timer // fires when the next renewal is due
+	renewal  uint64      // the ID of the renewal in flight, or 0
+	renewing time.Time   // when that renewal was sent
+	arrived  bool        // the member has received the renewal, and is waiting for the leader
+	silent   bool        // the renewal was not answered in time
+	expired  bool        // the member has reported that the session expired; only the reader writes it
 }
 
 // NewLink returns a Link that has no session yet.
@@ -106,8 +110,10 @@ func NewLink(d Dialer, home *Home, owner Owner) *Link {
 	return l
 }
 
-// Open opens a session, and calls opened with the end of its first lease before
-// it calls the Owner again. It tries until ctx is canceled or a member refuses.
+// Open opens a session. It keeps trying until ctx is canceled or a member
+// rejects the session. On success it calls opened with the member's Welcome and
+// the deadline of the first lease, before it calls any further method of the
+// Owner.
 func (l *Link) Open(ctx context.Context, hello Hello, opened func(w *Welcome, lease time.Time)) error {
 	l.hello, l.ensemble = hello, l.home.get()
 	c, w, sent, err := l.connect(ctx)
@@ -122,7 +128,8 @@ func (l *Link) Open(ctx context.Context, hello Hello, opened func(w *Welcome, le
 	return nil
 }
 
-// run serves one connection after the other, until the session is over.
+// run reads from the current connection, and reconnects whenever the connection
+// fails, until the session has ended.
 func (l *Link) run(cn *connection) {
 	defer close(l.stopped)
 	for {
@@ -130,7 +137,9 @@ func (l *Link) run(cn *connection) {
 		ended := err == nil
 		if ended {
 			l.owner.Ended(nil)
-			cn.Send(&Request{Kind: KindClose}) // a restore need not wait for this lease
+			// Confirm that our lease has ended, so that a restore need not wait
+			// for it.
+			cn.Send(&Request{Kind: KindClose})
 			cn.Flush()
 		} else if l.life.Err() == nil {
 			if errors.Is(err, errSilent) {
@@ -143,7 +152,7 @@ func (l *Link) run(cn *connection) {
 			l.end(nil, func(c *call) bool { return c.ID <= cn.lastWrite })
 			return
 		}
-		if cn.expired { // End was lost, and perhaps replies before it
+		if cn.expired { // the End message was lost, and perhaps replies before it
 			l.owner.Ended(nil)
 			l.end(nil, func(c *call) bool { return c.sent })
 			return
@@ -169,7 +178,8 @@ func (l *Link) run(cn *connection) {
 	}
 }
 
-// adopt makes c the connection that requests go to.
+// adopt makes c the Link's current connection. It starts the renewal timer,
+// resumes the watches and resends the pending calls.
 func (l *Link) adopt(c *Conn, w *Welcome) *connection {
 	cn := &connection{Conn: c, server: l.members.last, lastWrite: w.LastWrite, patience: l.patience(), old: w.Old}
 	interval := l.interval()
@@ -189,13 +199,14 @@ func (l *Link) adopt(c *Conn, w *Welcome) *connection {
 	for _, id := range slices.Sorted(maps.Keys(l.calls)) {
 		l.sendLocked(l.calls[id])
 	}
-	if l.life.Err() != nil { // Stop did not see this connection
+	if l.life.Err() != nil { // the Link was stopped before it had this connection
 		cn.Abort()
 	}
 	return cn
 }
 
-// drop closes a connection, and fails the calls that need its views.
+// drop closes a connection, and fails the pending calls that read from views,
+// because views do not survive their connection.
 func (l *Link) drop(cn *connection) {
 	l.mu.Lock()
 	l.conn = nil
@@ -215,13 +226,19 @@ func (l *Link) drop(cn *connection) {
 	cn.Close()
 }
 
-// renew asks for a lease. It leaves a member that has not answered the last
-// request, because that member is gone or cannot reach a leader. But as long as
-// bytes come in, a request that may still be on its way only shows a slow link.
+// renew is called by the connection's timer to request a new lease.
+//
+// If the previous renewal is still unanswered after cn.patience, renew aborts
+// the connection so that the Link moves to another member, because this member
+// is either down or unable to reach a leader. There is one exception: if the
+// renewal may not have reached the member yet and data is still arriving, the
+// network is merely slow, and renew keeps waiting.
 func (l *Link) renew(cn *connection, interval time.Duration) {
 	l.mu.Lock()
 	if cn.renewal != 0 {
-		// A timer's goroutine jumps the run queue. On a busy host, the reader of the answer may still be in it.
+		// Yield before judging the renewal overdue. Go runs a timer's goroutine
+		// ahead of the run queue, so on a busy host the goroutine that would
+		// read the reply may still be waiting for a CPU.
 		l.mu.Unlock()
 		runtime.Gosched()
 		l.mu.Lock()
@@ -262,7 +279,8 @@ func (l *Link) Stale() bool {
 	return l.stale
 }
 
-// RenewNow asks for a lease at once, if there is a connection.
+// RenewNow requests a new lease immediately, provided that there is a
+// connection and no renewal is already in flight.
 func (l *Link) RenewNow() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -271,8 +289,8 @@ func (l *Link) RenewNow() {
 	}
 }
 
-// read handles what the member sends until the connection fails. It returns nil
-// if the member has said that the session is over.
+// read processes the member's messages until the connection fails. It returns
+// nil if the member reports that the session has ended.
 func (l *Link) read(cn *connection) error {
 	for {
 		b, err := cn.Read(MaxReply)
@@ -307,7 +325,8 @@ func (l *Link) read(cn *connection) error {
 	}
 }
 
-// asBytes reports whether the caller of a request wants its data as bytes.
+// asBytes reports whether the caller of the request with this ID wants the
+// znode's data as a byte slice instead of a string.
 func (l *Link) asBytes(id uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -315,7 +334,8 @@ func (l *Link) asBytes(id uint64) bool {
 	return c != nil && c.asBytes
 }
 
-// handleReply reports whether the connection is still of use.
+// handleReply processes a reply from the member. It returns false if the Link
+// should give up this connection.
 func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	l.mu.Lock()
 	l.noteLocked(p.Zxid, p.Now)
@@ -334,7 +354,7 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	case w == nil:
 	case p.Code == 0:
 		early = w.establish(p)
-	case c == nil: // a watch that this member cannot resume would stay silent
+	case c == nil: // the member could not resume a watch, which would never fire again
 		l.mu.Unlock()
 		return false
 	default:
@@ -355,24 +375,29 @@ func (l *Link) handleReply(cn *connection, p *Reply) bool {
 	return true
 }
 
-// renewed handles the answer to the renewal that was asked for at sent.
+// renewed processes the final reply to a lease renewal that was sent at the
+// time sent.
 func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 	l.failures = 0
-	// While a long message is under way, timeouts must keep growing until it gets through.
+	// Don't reset the count of timeouts while a long message is in transit. The
+	// Link's timeouts have to keep growing until that message gets through.
 	if cn.Drained() && !cn.Receiving() {
 		l.timeouts = 0
 	}
 	l.home.learnMembers(l.ensemble, p.Names)
-	// The member measured after sent, so this lease ends before its own.
+	// The member measured the remaining lease, p.N, later than sent. Counting
+	// from sent therefore makes the client's lease end before the member's.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	cn.renewal = 0 // cleared only now, or Renewing would hide a clock jump from Renewed
+	cn.renewal = 0 // cleared only now, or a new call to Renewing could hide a clock jump from Renewed
 	cn.timer.Reset(l.interval() - time.Since(sent))
 }
 
-// noteLocked takes what a reply tells of the ensemble. Its time may be old, if
-// the reply was held up, or if its member has been through an outage or a restart.
+// noteLocked records the zxid and the ensemble's time from a reply. That time
+// may be in the past, if the reply was delayed or the member has been through
+// an outage or a restart. To keep Now from going backwards, noteLocked first
+// advances l.shown based on the previous reply.
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {
 	if l.now != 0 {
 		l.advanceLocked()
@@ -380,7 +405,8 @@ func (l *Link) noteLocked(zxid state.Zxid, now int64) {
 	l.zxid, l.now, l.heard = max(l.zxid, zxid), now, time.Now()
 }
 
-// end fails all calls. unknown says which writes may have been applied.
+// end stops the Link, and fails all pending and future calls. For each pending
+// write, unknown reports whether it may have been applied.
 func (l *Link) end(cause error, unknown func(*call) bool) {
 	code := state.ErrSessionExpired
 	if l.life.Err() != nil {
@@ -395,9 +421,9 @@ func (l *Link) end(cause error, unknown func(*call) bool) {
 	}
 }
 
-// Close asks the ensemble to close the session, after the writes that are under
-// way. It reports false if ctx is canceled before the session is known to be
-// over. The Link has stopped in any case.
+// Close asks the ensemble to close the session after the writes that are in
+// flight. It returns false if ctx is canceled before the session is known to
+// have ended. In either case, the Link has stopped when Close returns.
 func (l *Link) Close(ctx context.Context) (over bool) {
 	_, err := l.Call(ctx, &Request{Kind: KindClose})
 	l.stop()
@@ -410,8 +436,10 @@ func (l *Link) Close(ctx context.Context) (over bool) {
 	return state.CodeOf(err) == state.ErrSessionExpired
 }
 
-// Now returns the ensemble's time of the last reply, continued by the monotonic
-// clock. It never goes back, even from a time that nobody has asked for.
+// Now estimates the ensemble's time, as the time in the last reply plus the
+// time that has since passed on the monotonic clock. It never goes backwards,
+// not even relative to a value that it would have returned had someone called
+// it.
 func (l *Link) Now() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -421,8 +449,8 @@ func (l *Link) Now() time.Time {
 
 func (l *Link) advanceLocked() { l.shown = max(l.shown, l.now+time.Since(l.heard).Milliseconds()) }
 
-// Connection returns the address of the member that hosts the session. Without
-// one it returns why.
+// Connection returns the address of the member that hosts the session. If the
+// Link is not connected, it returns the reason instead.
 func (l *Link) Connection() (server string, failure error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -432,7 +460,8 @@ func (l *Link) Connection() (server string, failure error) {
 	return l.conn.server, nil
 }
 
-// Zxid returns the newest zxid that a member has shown.
+// Zxid returns the highest zxid that any member has reported in a reply or a
+// Welcome.
 func (l *Link) Zxid() state.Zxid {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,7 +16,10 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// connect tries until a member sends a Welcome. It returns when it sent the Hello.
+// connect tries one address after another until a member accepts the session.
+// It returns the connection, the member's Welcome, and the time at which the
+// Hello was sent, from which the lease is measured. It gives up if ctx is done,
+// if the session has ended, or if a new session is rejected.
 func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	var last error
 	began := time.Now()
@@ -38,7 +41,10 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
 		case refused && opening && code != state.ErrThrottled && (m.confirmed() || l.ensemble.ID == ""):
-			// Dial names no ensemble, so the refusal may be a stray address's.
+			// An error from Dial does not say which ensemble has rejected us,
+			// so it may come from an address that leads to another ensemble. If
+			// the client knows its ensemble, it gives up only after as many
+			// rejections as there are servers.
 			refusals++
 			if l.ensemble.ID == "" || refusals >= len(m.servers) {
 				l.home.noteFailure(err)
@@ -54,7 +60,7 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 			return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: state.NotOurs(l.hello.Seen)}
 		case opening && w.Code != state.ErrThrottled, w.Code == state.ErrSessionExpired:
 			return nil, w, sent, &zkerr.Error{Code: w.Code, Err: zkerr.Reason(w.Reason)}
-		default: // the session may live on, and another member may take it
+		default: // the session may still be alive, and another member may accept it
 			err = zkerr.Reject("connect to", m.last, w.Code, w.Reason)
 		}
 		if ctx.Err() == nil {
@@ -63,7 +69,9 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 				l.home.warn(&l.home.unreached, "this client has not reached a member yet", "err", err)
 			}
 		}
-		// An attempt's own timeout says something. The end of ctx is reported anyway.
+		// Remember this attempt's error for the final message. An attempt's own
+		// timeout is informative, but ctx's error is not, because that is
+		// reported anyway.
 		if ctx.Err() == nil || last == nil && !errors.Is(err, ctx.Err()) {
 			last = err
 		}
@@ -75,7 +83,8 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 	return nil, w, sent, &zkerr.Error{Code: state.ErrUnavailable, Err: why}
 }
 
-// welcomed notes what a member that has taken the session says of its ensemble.
+// welcomed is called when a member has accepted the session. It records what
+// the member has reported about its ensemble.
 func (l *Link) welcomed(w *Welcome) {
 	l.members.reached()
 	if l.hello.Session == 0 || !w.Old {
@@ -85,8 +94,9 @@ func (l *Link) welcomed(w *Welcome) {
 	l.home.learnMembers(l.ensemble, w.Members)
 }
 
-// failed notes why the Link has no connection. It logs a refusal, because that
-// is not temporary as other failures are.
+// failed records why the Link has no connection. If a member has rejected the
+// client, failed also logs a warning, because a rejection, unlike other
+// failures, is not temporary.
 func (l *Link) failed(err error) {
 	l.mu.Lock()
 	l.failure = err
@@ -101,8 +111,10 @@ var errStray = errors.New("the address leads to another ensemble")
 
 const errReplaced = state.OtherHistory("the addresses lead to another ensemble now")
 
-// skipStray notes that the last address leads to theirs. It reports whether the
-// Link's own ensemble is gone. It then belongs to the successor.
+// skipStray records that the address that was just tried leads to a different
+// ensemble, theirs. It returns true if the client now concludes that its own
+// ensemble has been replaced. In that case the Link and its Home switch to the
+// new ensemble.
 func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
 	m := &l.members
 	l.home.warn(&l.home.strayed, "skipping an address that leads to another ensemble",
@@ -119,25 +131,29 @@ func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
 	return replaced
 }
 
-// eagerAttempts is how often the Link dials without a pause, because most
-// ensembles have another member that answers at once.
+// eagerAttempts is how many connection attempts the Link makes before it starts
+// to back off, because most ensembles have another member that responds
+// immediately.
 const eagerAttempts = 3
 
-// pause returns how long to wait before the next attempt. The jitter keeps the
-// clients of a lost member from coming back all at once.
+// pause returns how long to wait before the next connection attempt. It adds
+// jitter, so that the clients of a failed member do not all reconnect at the
+// same moment.
 func (l *Link) pause() time.Duration {
 	if l.failures <= eagerAttempts {
 		return 0
 	}
 	d := min(10*time.Millisecond<<min(l.failures-eagerAttempts, 7), time.Second, l.interval())
-	if l.members.strays.all(l.members.servers) { // the few answers that decide it need not take long
+	// All addresses lead to other ensembles. Only a few more responses are
+	// needed to decide whether ours was replaced, so get them quickly.
+	if l.members.strays.all(l.members.servers) {
 		d = min(d, 50*time.Millisecond)
 	}
 	return d/2 + rand.N(d/2+1)
 }
 
-// interval is the time between renewals. The lease survives one that is lost,
-// and the move to another member after that.
+// interval returns the time between lease renewals. It is short enough that the
+// lease survives one lost renewal plus the subsequent move to another member.
 func (l *Link) interval() time.Duration {
 	if l.hello.Session == 0 {
 		return time.Second
@@ -145,9 +161,11 @@ func (l *Link) interval() time.Duration {
 	return l.hello.Timeout / 6
 }
 
-// patience is how long a member may take to answer. It grows with each round
-// of timeouts, so that a slow network works in the end. It grows faster for a new
-// session, whose write may take seconds, and which has no lease to lose by waiting.
+// patience returns how long the Link waits for a member to respond. The timeout
+// doubles after every eagerAttempts timeouts, up to four times its initial
+// value, so that a slow network eventually works. It grows faster while a new
+// session is being opened, because the write that opens the session may take
+// seconds, and there is no lease yet that could run out during the wait.
 func (l *Link) patience() time.Duration {
 	rounds := l.timeouts / eagerAttempts
 	if l.hello.Session == 0 {
@@ -156,8 +174,10 @@ func (l *Link) patience() time.Duration {
 	return max(l.interval(), 100*time.Millisecond) << min(rounds, 2)
 }
 
-// helloPatience is patience for a Welcome. For a new session it grows by one more
-// round, because its write can take that long on busy hosts.
+// helloPatience returns how long the Link waits for a Welcome. This is normally
+// the same as patience. For a new session it grows by one further step after
+// repeated timeouts, because the write that opens the session can take that
+// long on busy hosts.
 func (l *Link) helloPatience() time.Duration {
 	if l.hello.Session == 0 && l.timeouts >= 2*eagerAttempts {
 		return 4 * l.patience()
@@ -165,8 +185,10 @@ func (l *Link) helloPatience() time.Duration {
 	return l.patience()
 }
 
-// withPatience returns the context of one step of an attempt, and a function
-// that ends the step and counts it if it took too long.
+// withPatience returns a context with the timeout d for one step of a
+// connection attempt. The caller must call done when the step has finished,
+// which cancels the context, and increments l.timeouts if the step has timed
+// out.
 func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Context, done func()) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(ctx, d, errSilent)
@@ -178,7 +200,8 @@ func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Con
 	}
 }
 
-// greet makes one attempt to reach the next member.
+// greet makes one attempt to connect to the next address and complete the
+// handshake.
 func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, err error) {
 	if err := l.prepare(ctx); err != nil {
 		return nil, w, sent, err
@@ -196,8 +219,10 @@ func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, e
 	return c, w, sent, err
 }
 
-// prepare finds the address and the credentials of the next attempt. A session
-// has both from earlier, so at first it does not wait long for newer ones.
+// prepare gets the address and the credentials for the next connection attempt.
+// An existing session can fall back on the addresses and credentials that it
+// has used before, so during its first few attempts it waits only briefly for
+// newer ones.
 func (l *Link) prepare(ctx context.Context) error {
 	patience := l.patience()
 	if l.hello.Session != 0 && l.failures <= eagerAttempts {

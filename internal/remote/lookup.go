@@ -8,13 +8,14 @@ import (
 	"time"
 )
 
-// sourcePatience is how long a program's function may take to return addresses
-// or credentials.
+// sourcePatience is how long the user's callbacks, Dialer.Servers and
+// Dialer.Auth, may take to return addresses or credentials.
 const sourcePatience = 5 * time.Second
 
-// lookup is one call of Dialer.Servers. It outlasts the attempt that began it, so
-// that a slow discovery is heard in the end, and the known addresses are dialed
-// meanwhile.
+// lookup is one call of Dialer.Servers, running in the background. It can
+// outlive the connection attempt that started it, so that the result of a slow
+// discovery is eventually used. In the meantime, the client dials the addresses
+// that it already knows.
 type lookup struct {
 	limit  time.Duration
 	cancel context.CancelFunc
@@ -23,8 +24,9 @@ type lookup struct {
 	err    error
 }
 
-// lookUp returns the result of the lookup that is under way, or of a new one. It
-// waits until the deadline of ctx.
+// lookUp starts a lookup unless one is already running, and waits for its
+// result. If ctx is done first, lookUp returns an error and leaves the lookup
+// running.
 func (r *rotation) lookUp(ctx context.Context) ([]string, error) {
 	if r.lookup == nil {
 		deadline, _ := ctx.Deadline()
@@ -50,7 +52,8 @@ func (r *rotation) lookUp(ctx context.Context) ([]string, error) {
 	}
 }
 
-// endLookup cancels the lookup that is under way, and waits for it.
+// endLookup cancels the running lookup, if there is one, and waits for it to
+// return.
 func (r *rotation) endLookup() {
 	if r.lookup != nil {
 		r.lookup.cancel()

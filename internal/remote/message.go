@@ -23,12 +23,13 @@ const Version = 2
 // Limits on the length of a message, in bytes.
 const (
 	MaxHello   = 2 * state.MaxIdentityBytes
-	MaxRequest = state.MaxEntryBytes // on every member; see requestLimit
+	MaxRequest = state.MaxEntryBytes // accepted by every member; requestLimit may allow more
 	MaxReply   = 64 << 20
 )
 
-// requestLimit returns the length of the longest request to a member whose
-// Welcome has these limits. For earlier releases that is always MaxRequest.
+// requestLimit returns the maximum size of a request to a member that has
+// announced the limits l in its Welcome. For members of earlier releases, the
+// result is always MaxRequest.
 func requestLimit(l session.Limits) int {
 	return max(min(l.ValueSize, state.MaxValue)+512<<10, MaxRequest)
 }
@@ -36,7 +37,8 @@ func requestLimit(l session.Limits) int {
 // Message is anything that a Conn sends.
 type Message interface{ Append(b []byte) []byte }
 
-// sizeOf returns about how many bytes a message's frame takes. Too few only cost a copy.
+// sizeOf estimates the size of a message's frame, so that buffer space can be
+// reserved. An estimate that is too low only costs an extra copy.
 func sizeOf(m Message) int {
 	if m, ok := m.(interface{ size() int }); ok {
 		return m.size()
@@ -50,11 +52,12 @@ var ErrVersion = errors.New("the client speaks a newer protocol than this member
 // ErrMalformed means that the other end does not follow the protocol.
 var ErrMalformed = errors.New("malformed message")
 
-// Hello opens a session, or attaches one if Session is not 0.
+// Hello is the first message that a client sends. It opens a new session or, if
+// Session is not 0, attaches an existing one.
 type Hello struct {
-	Old      bool       // it is in oldVersion, without the next two fields
-	Ensemble string     // the id of the client's; "" if it knows none
-	Seen     state.Zxid // the newest that the session has seen
+	Old      bool       // the message is in oldVersion, which lacks Ensemble and Seen
+	Ensemble string     // the ID of the client's ensemble, or "" if it knows none
+	Seen     state.Zxid // the highest zxid that the session has seen
 
 	Session  state.SessionID
 	Password string
@@ -95,16 +98,16 @@ func ReadHello(b []byte) (Hello, error) {
 	return h, done(&r)
 }
 
-// Ensemble is what a member says of its ensemble.
+// Ensemble identifies an ensemble, as one of its members has reported it.
 type Ensemble struct {
 	ID     string
-	Format uint64 // of its state
+	Format uint64 // the data format of its replicated state
 }
 
-// Welcome answers a Hello. If Code is not 0, only the first four fields have a
-// meaning.
+// Welcome is the member's response to a Hello. If Code is not 0, the member has
+// rejected the session, and only Old, Ensemble, Code and Reason are meaningful.
 type Welcome struct {
-	Old      bool // it is in oldVersion, without Ensemble and Members
+	Old      bool // the message is in oldVersion, which lacks Ensemble and Members
 	Ensemble Ensemble
 	Code     state.Code
 	Reason   string
@@ -112,14 +115,15 @@ type Welcome struct {
 	Session         state.SessionID
 	Password        string
 	Timeout, Margin time.Duration
-	Lease           time.Duration // left on the member's own lease
+	Lease           time.Duration // time left on the member's own lease for the session
 	Identities      []state.Identity
-	Members         []string // where clients reach some of them
+	Members         []string // client addresses of some of the members
 
-	session.Limits // that the session has on this member
+	session.Limits // the session's limits on this member
 
-	// LastWrite is the ID of the session's newest write that was applied. No
-	// later one can be applied any more, unless the client sends it again.
+	// LastWrite is the ID of the session's most recent write that was applied.
+	// A write with a higher ID that was sent on an earlier connection can no
+	// longer be applied, unless the client sends it again.
 	LastWrite uint64
 
 	Zxid state.Zxid
@@ -139,7 +143,8 @@ func (w *Welcome) Append(b []byte) []byte {
 	return state.AppendIdentities(codec.AppendString(b, w.Password), w.Identities)
 }
 
-// maxWatchBuffer bounds what a Welcome can make the client allocate for a watch.
+// maxWatchBuffer caps the WatchBuffer limit in a Welcome, which determines how
+// much memory the client allocates for each watch.
 const maxWatchBuffer = 1 << 20
 
 // ReadWelcome decodes a Welcome.
@@ -147,7 +152,7 @@ func ReadWelcome(b []byte) (Welcome, error) {
 	r := codec.NewReader(b)
 	var e Ensemble
 	var members []string
-	old := len(b) == 0 || b[0] != Version // an old Welcome begins with a code, and no code is positive
+	old := len(b) == 0 || b[0] != Version // an old Welcome begins with an error code, which is never positive
 	if !old {
 		r.Byte()
 		e, members = Ensemble{r.String(), r.Uvarint()}, readStrings(&r)
@@ -169,63 +174,68 @@ func ReadWelcome(b []byte) (Welcome, error) {
 	return w, done(&r)
 }
 
-// readLimit brings a limit within the range of an int on any platform.
+// readLimit decodes a limit, and clamps it to the range that an int has on
+// every platform.
 func readLimit(r *codec.Reader) int { return int(min(max(r.Varint(), 0), 1<<31-1)) }
 
 // Kind says what a Request asks for.
 type Kind uint8
 
-// The kinds of request. Each comment names the fields that the request uses,
-// and then those of its reply.
+// The kinds of request. In each comment, the part before the semicolon lists
+// the fields of Request that the kind uses, and the part after it lists the
+// fields of Reply.
 const (
-	KindRenew     Kind = 1  // the lease in N, Stale, new members in Names; More if it is not the last
-	KindClose     Kind = 2  // the member answers with End
-	KindRelease   Kind = 3  // ends the watch, view or wait that ID began; no reply
-	KindWrite     Kind = 4  // Ops, of which N are guards, Acked; Outcome
-	KindSync      Kind = 5  // N is a zk.ReadOption
-	KindGet       Kind = 6  // Path, Watch; one of Nodes
-	KindExists    Kind = 7  // Path, Watch; one of Nodes, or none
+	KindRenew     Kind = 1  // none; lease in N, Stale, new addresses in Names, More if another reply follows
+	KindClose     Kind = 2  // none; the member responds with End
+	KindRelease   Kind = 3  // the ID of the watch, view or wait to end; no reply
+	KindWrite     Kind = 4  // Ops, the number of guard checks in N, Acked; Outcome
+	KindSync      Kind = 5  // a zk.ReadOption in N; none
+	KindGet       Kind = 6  // Path, Watch; one entry in Nodes
+	KindExists    Kind = 7  // Path, Watch; one entry in Nodes, or none
 	KindChildren  Kind = 8  // Path, Watch; Names, and the parent in Nodes
-	KindACL       Kind = 9  // Path; ACL, one of Nodes, and the zxid in N
-	KindNames     Kind = 10 // Path, After, at most N; the paths of Nodes, More
-	KindNumbered  Kind = 11 // Path, After, at most N; Nodes, More
-	KindPreceding Kind = 12 // Path, After, at most N; Nodes from the nearest on, More
+	KindACL       Kind = 9  // Path; ACL, one entry in Nodes, the zxid in N
+	KindNames     Kind = 10 // Path, After, page size in N; Nodes with only their paths, More
+	KindNumbered  Kind = 11 // Path, After, page size in N; Nodes, More
+	KindPreceding Kind = 12 // Path, After, page size in N; Nodes with the nearest first, More
 	KindWatch     Kind = 13 // Path, Watch, a token or WatchAccess in N; the zxid in N
-	KindResume    Kind = 14 // as KindWatch, with Since
-	KindOpenView  Kind = 15 // the zxid in N
-	KindViewGet   Kind = 16 // View, Path; one of Nodes
-	KindViewNames Kind = 17 // View, Path, After, at most N; Nodes, More
-	KindViewPrev  Kind = 18 // View, Path, After; one of Names, or none
-	KindViewWalk  Kind = 19 // View, Path, the last path in After, at most N; Nodes, More
+	KindResume    Kind = 14 // like KindWatch, plus Since; none
+	KindOpenView  Kind = 15 // none; the zxid in N
+	KindViewGet   Kind = 16 // View, Path; one entry in Nodes
+	KindViewNames Kind = 17 // View, Path, After, page size in N; Nodes, More
+	KindViewPrev  Kind = 18 // View, Path, After; one entry in Names, or none
+	KindViewWalk  Kind = 19 // View, Path, the last path in After, page size in N; Nodes, More
 	KindChanges   Kind = 20 // Path, Since, flags in N; Changes, the cursor in N, More, Stale
-	KindTurn      Kind = 21 // Path; not in oldVersion
+	KindTurn      Kind = 21 // Path; none (oldVersion lacks this kind)
 
 	kinds = KindTurn + 1
 )
 
-// The flags of KindChanges, which are the fields of feed.Query.
+// The flags in the N field of a KindChanges request. They correspond to the
+// boolean fields of feed.Query.
 const (
 	FeedChildren = 1
 	FeedWait     = 2
 	FeedStale    = 4
 )
 
-// WatchAccess is the flag of a persistent watch that gets EventACL. Members up to
-// release 99c02c43 ignore it.
+// WatchAccess is a flag in the N field of a request that sets a persistent
+// watch. It asks for EventACL events too. Members up to release 99c02c43 ignore
+// it.
 const WatchAccess = 1
 
 // WatchKind says which events a watch gets.
 type WatchKind uint8
 
-// The first three are zk's kinds of watch, plus one.
+// The kinds of watch. The first three correspond to the values of zk.WatchKind
+// plus one, because 0 means that a request sets no watch.
 const (
 	WatchNode         WatchKind = 1
 	WatchSubtree      WatchKind = 2
 	WatchChildSet     WatchKind = 3
 	WatchCreated      WatchKind = 4 // the deletion of the znode with a certain token
-	WatchOnceData     WatchKind = 5 // of a znode that exists
-	WatchOnceAbsent   WatchKind = 6 // of one that does not
-	WatchOnceChildren WatchKind = 7 // of the children of one that exists
+	WatchOnceData     WatchKind = 5 // one-shot watch on a znode that exists
+	WatchOnceAbsent   WatchKind = 6 // one-shot watch on a znode that does not exist
+	WatchOnceChildren WatchKind = 7 // one-shot watch on the children of a znode that exists
 
 	watchKinds = WatchOnceChildren + 1
 )
@@ -233,26 +243,28 @@ const (
 // Once reports whether the first event ends the watch.
 func (k WatchKind) Once() bool { return k >= WatchOnceData }
 
-// hasAccess reports whether a watch of this kind gets EventACL, if n is its request's N.
+// hasAccess reports whether a watch of this kind gets EventACL. n is the N
+// field of the request that set the watch.
 func (k WatchKind) hasAccess(n int64) bool { return k < WatchCreated && n&WatchAccess != 0 }
 
 // Request is what a client sends after its Hello.
 type Request struct {
 	Kind Kind
 
-	// ID grows with each request of a session. It also names the watch or the
-	// view that the request opens, and it is the number of a write.
+	// ID increases with each request of a session. It also identifies the watch
+	// or the view that the request opens. For a write, it is the sequence
+	// number by which the ensemble detects duplicates.
 	ID uint64
 
 	Path, After string // Path is absolute
 	N           int64
 	View        uint64
 	Watch       WatchKind
-	Since       state.Zxid // the client has all events up to here
-	Acked       uint64     // the client has the outcomes of all writes up to here
+	Since       state.Zxid // the client has received all events up to this zxid
+	Acked       uint64     // the client has received the outcomes of all writes up to this ID
 	Ops         []state.Op
 
-	asBytes bool // is not sent; see Reply.bytes
+	asBytes bool // not sent to the member; see Reply.bytes
 }
 
 // Append implements Message.
@@ -270,7 +282,7 @@ func (q *Request) size() int {
 	return size
 }
 
-// length returns exactly how many bytes Append adds.
+// length returns the exact size of the encoded request.
 func (q *Request) length() int {
 	var scratch buffer
 	defer scratch.release()
@@ -293,7 +305,8 @@ func ReadRequest(b []byte) (q Request, err error) {
 	return q, done(&r)
 }
 
-// The first byte of what a member sends after its Welcome.
+// After the Welcome, each message from a member begins with one of these bytes,
+// which gives the message's type.
 const (
 	tagReply = 1
 	tagEvent = 2
@@ -304,15 +317,16 @@ const (
 type Node struct {
 	Path, Data string
 	Null       bool
-	PathOnly   bool // the session may not read it, or the page had no room for it
+	PathOnly   bool // only Path is set: the znode is unreadable, or its data was left out
 	Stat       state.Stat
 }
 
-// Reply answers a Request. If Code is not 0, the request has changed nothing. N
-// is then ErrOtherHistory if that is the cause, and else 0.
+// Reply is the member's response to a Request. If Code is not 0, the request
+// has failed and changed nothing. In that case, N is the code ErrOtherHistory
+// if that was the cause of the failure, and 0 otherwise.
 type Reply struct {
 	ID     uint64
-	Zxid   state.Zxid // the member has sent all events up to here
+	Zxid   state.Zxid // the member has sent all events up to this zxid
 	Now    int64      // the ensemble's time, in milliseconds
 	Code   state.Code
 	Reason string
@@ -326,8 +340,9 @@ type Reply struct {
 	Changes []feed.Change
 	Stale   bool
 
-	// bytes takes the place of the Data of the only node, if the request has asBytes.
-	// A caller that got a string would have to copy it once more. Null data is nil.
+	// bytes holds the data of the reply's only node, instead of Node.Data, if
+	// the request has asBytes set. This saves a caller that needs a byte slice
+	// from copying a string once more. It is nil for null data.
 	bytes []byte
 }
 
@@ -351,7 +366,8 @@ func (p *Reply) Append(b []byte) []byte {
 	return b
 }
 
-// Fits reports whether a reply of Names or Changes stays within MaxReply.
+// Fits reports whether the reply stays within MaxReply. Replies with Names or
+// Changes need this check.
 func (p *Reply) Fits() bool { return p.size() <= MaxReply }
 
 func (p *Reply) size() int {
@@ -397,8 +413,11 @@ func readReply(r *codec.Reader, asBytes func(id uint64) bool) *Reply {
 	return p
 }
 
-// Event is an event of a watch. An EventSession belongs to no watch, so clients up to
-// release 171ec3c4 ignore it. It says that the session has expired, and that End follows.
+// Event is a watch event that a member sends to a client.
+//
+// An Event of type EventSession announces that the session has expired, and
+// that End will follow. It belongs to no watch, so clients up to release
+// 171ec3c4 ignore it.
 type Event struct {
 	Watch uint64
 	Type  watch.EventType
@@ -411,15 +430,17 @@ func (e *Event) Append(b []byte) []byte {
 	return codec.AppendString(appendInts(append(b, tagEvent, byte(e.Type)), int64(e.Watch), int64(e.Zxid)), e.Path)
 }
 
-// End says that the session is closed or has expired. It is the last message,
-// and the member has answered all writes that it took from this connection.
+// End tells the client that its session is closed or has expired. It is the
+// last message on a connection, and the member sends it only after it has
+// replied to all writes that it accepted on that connection.
 type End struct{}
 
 // Append implements Message.
 func (End) Append(b []byte) []byte { return append(b, tagEnd) }
 
-// ReadResponse decodes a *Reply, an *Event or an End, which does not refer to b.
-// asBytes returns that field of the request with an ID.
+// ReadResponse decodes a message from a member, which is a *Reply, an *Event or
+// an End. The result shares no memory with b. The asBytes function must return
+// the asBytes field of the request with the given ID.
 func ReadResponse(b []byte, asBytes func(id uint64) bool) (m Message, err error) {
 	switch r := codec.NewReader(b); r.Byte() {
 	case tagReply:
@@ -458,8 +479,9 @@ func appendStrings(b []byte, list []string) []byte {
 	return b
 }
 
-// readStrings lets short strings share an allocation. It is small, because a caller
-// that keeps one string keeps all of it.
+// readStrings decodes a list of strings. To save allocations, short strings
+// share a block of memory. The blocks are small, because a caller that keeps
+// one string keeps its whole block alive.
 func readStrings(r *codec.Reader) []string {
 	const blockBytes = 256
 	list := make([]string, r.Count(1))

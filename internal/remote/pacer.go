@@ -8,16 +8,17 @@ import (
 	"time"
 )
 
-// frameKind is in the top three bits of the four bytes that begin a frame. The
-// other bits are a length. The old version of the protocol has only frameMessage.
+// frameKind is the type of a frame. Each frame begins with a four-byte header,
+// whose top three bits hold the kind, and whose other bits hold a length. The
+// old version of the protocol has only frameMessage.
 type frameKind uint32
 
 const (
-	frameMessage frameKind = 0 // a message, or its last part
-	framePart    frameKind = 1 // any other part
-	frameAhead   frameKind = 2 // a message that has overtaken others
-	frameAsk     frameKind = 3 // no body: acknowledge this many bytes once you have taken them
-	frameAck     frameKind = 4 // no body: the answer
+	frameMessage frameKind = 0 // a whole message, or the last part of a split message
+	framePart    frameKind = 1 // any other part of a split message
+	frameAhead   frameKind = 2 // a priority message, which may overtake others
+	frameAsk     frameKind = 3 // no body; asks the peer to acknowledge this many bytes once it has read them
+	frameAck     frameKind = 4 // no body; the response to frameAsk
 
 	headBytes  = 4
 	lengthBits = 29
@@ -35,27 +36,32 @@ func appendFrame(b []byte, kind frameKind, m Message) []byte {
 	return b
 }
 
-// The bounds of the bytes that one end of a connection has in the network.
+// The pacer's limit on unacknowledged bytes always lies between these bounds.
 const (
 	minFlight = 16 << 10
 	maxFlight = 4 << 20
 )
 
-// pacer keeps a connection's messages out of the network until that can deliver
-// them soon. Sockets and proxies would take megabytes at once, and on a slow link
-// a renewal would wait behind them for longer than the lease lasts (RS-14).
+// pacer implements flow control for one direction of a connection. It holds
+// messages back until the network can deliver them soon, which it judges by how
+// fast the peer acknowledges data.
+//
+// Without it, socket buffers and proxies would accept megabytes at once. On a
+// slow link, a lease renewal could then be stuck behind that data for longer
+// than the lease lasts (RS-14).
 type pacer struct {
-	delay time.Duration // that bytes in the network may add; 0 turns the pacer off
+	delay time.Duration // how much latency the bytes in flight may add; 0 turns the pacer off
 
 	flight  int     // bytes that were sent and not acknowledged
-	unasked int     // those of them that no frameAsk has named
-	recent  float64 // bytes that were acknowledged, fading away with delay
+	unasked int     // the part of flight that no frameAsk has covered yet
+	recent  float64 // acknowledged bytes, decaying exponentially with the time constant delay
 	at      time.Time
 }
 
-// limit returns how many bytes may be in flight: about what the link has
-// delivered in the last delay. So it doubles with each round trip on a fast link,
-// and starts low again after a pause.
+// limit returns how many bytes may be in flight, which is about as many as the
+// link has delivered during the last p.delay. As in TCP's slow start, the limit
+// doubles with each round trip on a fast link, and starts low again after an
+// idle period.
 func (p *pacer) limit() int {
 	if p.recent >= 1 {
 		now := time.Now()
@@ -64,7 +70,7 @@ func (p *pacer) limit() int {
 	return int(min(minFlight+p.recent, maxFlight))
 }
 
-// acknowledged notes a frameAck.
+// acknowledged records that the peer has acknowledged n bytes with a frameAck.
 func (p *pacer) acknowledged(n int) {
 	if p.delay > 0 {
 		p.limit()
@@ -73,8 +79,9 @@ func (p *pacer) acknowledged(n int) {
 	}
 }
 
-// room returns the most bytes that take appends, if n are queued. It may go beyond
-// the limit by one part, and adds a few heads.
+// room returns an upper bound on the bytes that take will append if n bytes are
+// queued. The bound allows for take exceeding the limit by one part of a
+// message, and for a few extra frame headers.
 func (p *pacer) room(n int) int {
 	if p.delay == 0 || n == 0 {
 		return n
@@ -86,14 +93,15 @@ func (p *pacer) room(n int) int {
 	return min(n, limit-p.flight+limit/4) + 16*headBytes
 }
 
-// take appends to out what may be sent now of queued, which has whole messages.
-// It cuts long ones into parts, and returns the rest.
+// take appends to out as much of queued as may be sent now, and returns the
+// extended out and the rest of queued. queued must consist of complete frames.
+// Long messages are split into parts.
 func (p *pacer) take(out, queued []byte) (_, rest []byte) {
 	if p.delay == 0 {
 		return append(out, queued...), nil
 	}
 	limit := p.limit()
-	part := limit / 4 // so that acknowledgements come in while more is on its way
+	part := limit / 4 // so that acknowledgements arrive while more data is still in flight
 	for len(queued) > 0 && p.flight < limit {
 		n := int(binary.BigEndian.Uint32(queued))
 		if n <= part {
@@ -109,7 +117,8 @@ func (p *pacer) take(out, queued []byte) (_, rest []byte) {
 	return p.ask(out, minFlight/4), queued
 }
 
-// ask appends a frameAsk if it has at least n bytes to name.
+// ask appends a frameAsk to out if at least n bytes were sent since the last
+// frameAsk.
 func (p *pacer) ask(out []byte, n int) []byte {
 	if p.unasked >= n {
 		out, p.unasked = appendHead(out, frameAsk, p.unasked), 0

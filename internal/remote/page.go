@@ -9,30 +9,32 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// A page of znodes ends with the one that reaches either limit. So a request
-// holds the state's lock only briefly, and its reply stays small.
+// A page of znodes is complete once it has MaxPage znodes or at least
+// MaxPageBytes bytes. These limits ensure that a request holds the state's lock
+// only briefly, and that its reply stays small.
 const (
 	MaxPage      = 4 * state.Chunk
 	MaxPageBytes = 256 << 10
 )
 
-// Size returns about how many bytes the node takes.
+// Size estimates the encoded size of the node, in bytes.
 func (n *Node) Size() int { return len(n.Path) + len(n.Data) + 100 }
 
-// Pager answers a request for a page of znodes. The state must not change
-// during a call.
+// Pager fills in the Reply to a Request for one page of znodes. The caller must
+// keep the state from changing while one of its methods runs.
 type Pager struct {
 	Request *Request
 	Reply   *Reply
-	Reader  []state.Identity // whose permissions apply
+	Reader  []state.Identity // the identities whose permissions apply
 
 	bytes int
 }
 
 func (g *Pager) readable(c *state.Content) bool { return c.ACL().Allows(state.PermRead, g.Reader) }
 
-// add appends a znode, or only its path if c is nil or not readable. If the page
-// is full, it notes that there is more and reports false.
+// add appends a znode to the page. It appends only the path if c is nil or the
+// session may not read the znode. If the page is already full, add sets the
+// reply's More flag instead, and returns false.
 func (g *Pager) add(path string, c *state.Content) bool {
 	p := g.Reply
 	p.More = int64(len(p.Nodes)) >= min(max(g.Request.N, 1), MaxPage) || g.bytes >= MaxPageBytes
@@ -83,8 +85,9 @@ func (g *Pager) List(t *state.State) state.Code {
 	return 0
 }
 
-// ReadView answers KindViewGet, KindViewNames and KindViewWalk. c is what the
-// view has at the request's path, and the reader may read it.
+// ReadView answers KindViewGet, KindViewNames and KindViewWalk. c is the
+// content of the znode at the request's path in the view v. The caller has
+// already checked that the session may read that znode.
 func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 	q := g.Request
 	switch {
@@ -95,7 +98,7 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 			if c := v.ContentOf(child); len(c.Data()) < MaxPageBytes/state.Chunk {
 				return g.add(child.Path(), c)
 			}
-			return g.add(child.Path(), nil) // the client may want only the names
+			return g.add(child.Path(), nil) // leave out large data, because the client may want only the names
 		})
 	case q.After == "":
 		g.add(q.Path, c)
@@ -115,8 +118,9 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 	return 0
 }
 
-// walkBelow adds the subtrees of dir's children that follow after, and reports
-// whether the page had room for them all.
+// walkBelow adds to the page each child of dir whose name sorts behind after,
+// together with its descendants. It reports whether the page had room for all
+// of them.
 func (g *Pager) walkBelow(v *state.View, dir string, c *state.Content, after string) bool {
 	if g.readable(c) {
 		state.ChildrenAfter(c, dir, after, func(child *state.Znode) bool {

@@ -8,12 +8,15 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// maxCompared bounds the descendants that Missed looks at, because writers wait
-// meanwhile. A larger subtree counts as changed.
+// maxCompared limits how many descendants Missed examines for a subtree watch,
+// because writes are blocked while it runs. A larger subtree is assumed to have
+// changed.
 const maxCompared = 16 * state.Chunk
 
-// Missed answers KindResume. It returns the event that stands for what a watch
-// has missed since q.Since, or 0 if it has certainly missed nothing.
+// Missed is called when a client sets a watch again after a reconnect
+// (KindResume). It returns the type of the event that tells the client about
+// the changes that the watch has missed since q.Since, or 0 if the watch has
+// certainly missed none.
 func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType {
 	n := t.Find(q.Path)
 	switch q.Watch {
@@ -27,7 +30,9 @@ func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType
 			return watch.EventDeleted
 		}
 	}
-	if t.Skipped(q.Since) { // a client of an earlier release can attach after a rollback
+	// q.Since is not in this ensemble's history. That is possible because a
+	// client of an earlier release can attach its session after a rollback.
+	if t.Skipped(q.Since) {
 		return watch.EventOverflow
 	}
 	if n == nil {
@@ -40,8 +45,9 @@ func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType
 	return missed
 }
 
-// missedWhileAbsent looks at the nearest ancestor. If the znode was there in
-// between, that ancestor's children have changed.
+// missedWhileAbsent handles a watch on a znode that does not exist now. If the
+// znode existed at any time since q.Since, the children of its nearest existing
+// ancestor must have changed since then, and the result is EventOverflow.
 func missedWhileAbsent(t *state.State, q *Request) watch.EventType {
 	var above *state.Znode
 	for path := q.Path; above == nil; above = t.Find(path) {

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/internal/session"
 )
 
-// Dialer says where the members are, and how to reach one. It has the fields of
-// zk.RemoteConfig, where Auth is GetAuth.
+// Dialer tells a Link how to find the members and how to connect to them. Its
+// fields mirror those of zk.RemoteConfig, where the Auth field is called
+// GetAuth.
 type Dialer struct {
 	Servers     func(ctx context.Context) ([]string, error)
 	Dial        func(ctx context.Context, addr string) (net.Conn, error)
@@ -24,26 +25,31 @@ type Dialer struct {
 	ServersOnly bool
 }
 
-// rotation dials the servers in turn. When they have all failed, it tries one of
-// the addresses that the members have announced, and then the servers again. No
-// more than one, because a client behind a proxy may reach none of those (RS-15).
+// rotation chooses the address for each connection attempt. It goes through the
+// servers, meaning the addresses that Dialer.Servers has returned, one after
+// another.
+//
+// When all servers have failed, it tries one learned address, meaning an
+// address that the members have announced, and then starts over with the
+// servers. It tries only one learned address per round, because a client behind
+// a proxy may be unable to reach any of them (RS-15).
 type rotation struct {
 	Dialer
 	home    *Home
-	servers []string // as discovered last
-	current bool     // a lookup has returned them since the last connection, and none has failed since
+	servers []string // the result of the latest discovery
+	current bool     // a lookup has returned servers since the last connection, and no later lookup has failed
 	next    int
 	strays  strays
-	lookup  *lookup // nil unless one is under way, or its result has not been read
+	lookup  *lookup // nil unless a lookup is running, or its result has not been read
 
 	last       string
-	learned    bool // last is not one of servers
-	remembered bool // Dial has found last, or its IP address, only in its memory
-	tried      int  // servers since the last connection or learned address
-	spares     int  // learned addresses that were tried
+	learned    bool // last is a learned address, and not one of servers
+	remembered bool // Dial used a cached value for last, or for its IP address
+	tried      int  // servers tried since the last connection or learned address
+	spares     int  // number of learned addresses that were tried
 }
 
-// advance moves last on to the next address.
+// advance sets r.last to the next address to try.
 func (r *rotation) advance(ctx context.Context) error {
 	r.learned = r.tried >= len(r.servers) && r.advanceToLearned()
 	if r.learned {
@@ -62,7 +68,8 @@ func (r *rotation) advance(ctx context.Context) error {
 }
 
 func (r *rotation) advanceToLearned() bool {
-	// If the servers lead to another ensemble, that is where the client is meant to go.
+	// If all servers lead to another ensemble, the client is meant to move to
+	// that ensemble, so don't try the addresses of its old one.
 	if r.ServersOnly || len(r.servers) == 0 || r.strays.all(r.servers) {
 		return false
 	}
@@ -77,9 +84,10 @@ func (r *rotation) advanceToLearned() bool {
 	return false
 }
 
-// discover begins a round. It shuffles a new list of servers, so that clients spread
-// over the members. An unchanged one keeps its order, or the degraded members that end
-// one round could begin the next.
+// discover refreshes the list of servers at the start of a round. It shuffles a
+// list that has changed, so that clients spread over the members. An unchanged
+// list keeps its order, because after a reshuffle the degraded members that
+// were tried last in one round could come first in the next.
 func (r *rotation) discover(ctx context.Context) error {
 	found, err := r.lookUp(ctx)
 	if err == nil && len(found) > 0 {
@@ -97,29 +105,32 @@ func (r *rotation) discover(ctx context.Context) error {
 		return nil
 	}
 	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
-	if end := len(list) - 1; list[0] == r.last { // it has just failed
+	if end := len(list) - 1; list[0] == r.last { // don't start with the address that has just failed
 		list[0], list[end] = list[end], list[0]
 	}
 	r.servers = list
 	return nil
 }
 
-// confirmed reports whether the configuration is known to lead to last now. Only
-// such an address says where the client belongs: any other may have been reused.
+// confirmed reports whether the address r.last is known to come from the
+// client's current configuration, through a recent lookup. Only such an address
+// counts as evidence that the client's ensemble was replaced, because a learned
+// or cached address may since have been reused by another ensemble.
 func (r *rotation) confirmed() bool { return r.current && !r.learned && !r.remembered }
 
-// notStray notes that last has not shown that the client belongs elsewhere.
+// notStray records that the attempt on r.last gave no evidence that the
+// client's ensemble was replaced.
 func (r *rotation) notStray() {
 	if !r.learned {
 		r.strays.remove(r.last)
 	}
 }
 
-// reached notes that last has taken the session.
+// reached records that the member at r.last has accepted the session.
 func (r *rotation) reached() {
 	clear(r.strays.byAddr)
 	r.tried, r.current = 0, false
-	if r.learned { // the servers may be gone, so the next move begins with a learned address too
+	if r.learned { // the servers may be gone, so the next reconnect also starts with a learned address
 		r.tried = len(r.servers)
 	}
 }

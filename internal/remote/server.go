@@ -18,10 +18,10 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// Limits on what one client can cost its member.
+// These limits bound the resources that one client can use on its member.
 const (
 	maxViews  = 1024
-	maxWaits  = 1024 // syncs, and as many feeds
+	maxWaits  = 1024 // applies to syncs and to feeds separately
 	maxWrites = state.MaxKeptWrites
 )
 
@@ -47,22 +47,24 @@ func Serve(ctx context.Context, nc net.Conn, m *hosted.Manager, known session.Co
 }
 
 // server is the member's end of a client's connection. One goroutine reads the
-// requests and answers those that need not wait.
+// requests, and directly answers those that do not have to wait.
 //
-// Invariant: a request gets a reply only if another member would not do better.
-// Otherwise the connection ends, and the client sends the request again.
+// Invariant: the server replies to a request only if another member would not
+// give a better answer. If the problem lies with this member, the server closes
+// the connection instead, and the client sends the request again after it has
+// reconnected.
 type server struct {
 	conn    *Conn
-	ctx     context.Context // ends with the connection
+	ctx     context.Context // canceled when the connection ends
 	cancel  context.CancelCauseFunc
 	s       *hosted.Session
-	history state.WriteHistory // as of the attach
+	history state.WriteHistory // the session's write outcomes at the time of the attach
 	expired atomic.Bool
-	work    sync.WaitGroup // the goroutines of waits
-	idle    chan struct{}  // capacity 1: no write is in progress
+	work    sync.WaitGroup // the goroutines of requests that wait
+	idle    chan struct{}  // capacity 1; signals that no write is in progress
 
 	replica    *hosted.Replica
-	config     string      // of the ensemble, when the client was last told of the members
+	config     string      // the config znode's data when the client was last sent the members' addresses
 	old        bool        // the client speaks oldVersion
 	confirming atomic.Bool // a renewal waits for the leader
 	announced  atomic.Bool // the client was told that its session has expired
@@ -73,15 +75,16 @@ type server struct {
 	writes, writeBytes         int
 }
 
-// openRequest is what a request has begun. One field is set.
+// openRequest holds the watch, view or wait that a request has started. Exactly
+// one field is set.
 type openRequest struct {
 	watch *watch.Receiver
 	view  *hosted.View
 	wait  context.CancelFunc
 }
 
-// needsFailover reports whether an error is about this member or this
-// connection, and not about the request.
+// needsFailover reports whether an error code indicates a problem with this
+// member or this connection, rather than with the request itself.
 func needsFailover(code state.Code) bool {
 	switch code {
 	case state.ErrSessionExpired, state.ErrSessionMoved, state.ErrClosed, state.ErrUnavailable,
@@ -91,7 +94,8 @@ func needsFailover(code state.Code) bool {
 	return false
 }
 
-// reasonText returns what an error says besides its code.
+// reasonText returns the detail message of err without its code, or "" if there
+// is none.
 func reasonText(err error) string {
 	if e, ok := err.(*zkerr.Error); ok && e.Err != nil {
 		return e.Err.Error()
@@ -120,7 +124,10 @@ func (c *server) serve() error {
 		_, taken := c.open[q.ID]
 		c.mu.Unlock()
 		switch {
-		case err != nil: // a caller can build a step that does not decode, such as an unknown Cmp
+		// The write could not be decoded. This fails only the request, and not
+		// the connection, because a user can build such a step, for example
+		// with an unknown Cmp.
+		case err != nil:
 			c.reply(&Reply{ID: q.ID}, state.ErrMarshalling)
 		case q.Kind == KindRelease:
 			c.release(q.ID)
@@ -136,7 +143,7 @@ func (c *server) serve() error {
 			c.startWait(&q, &c.syncs, maxWaits)
 		case q.Kind == KindChanges:
 			c.startWait(&q, &c.feeds, maxWaits)
-		case q.Kind == KindTurn: // each waiter is an ephemeral, so their limit is added
+		case q.Kind == KindTurn: // each waiter is an ephemeral znode, so allow for the limit on those
 			c.startWait(&q, &c.turns, maxWaits+c.s.Limits.Ephemerals)
 		default:
 			p, began := &Reply{ID: q.ID}, c.begin()
@@ -147,7 +154,8 @@ func (c *server) serve() error {
 	}
 }
 
-// begin counts a request as outstanding, until end gets the time that it returns.
+// begin counts a request as outstanding in the metrics, and returns its start
+// time. The caller must pass that time to end when the request has finished.
 func (c *server) begin() time.Time {
 	c.conn.meter.RequestBegan()
 	return time.Now()
@@ -167,8 +175,9 @@ func (c *server) closeSession() error {
 	return err
 }
 
-// sendEnd tells the client that its session is over, once all its writes have
-// their replies. The client then knows that the others were not applied.
+// sendEnd waits until all writes that the server has accepted have their
+// replies, and then tells the client that its session has ended. The client
+// thus knows that any write without a reply was not applied.
 func (c *server) sendEnd() {
 	ctx, cancel := context.WithTimeout(c.ctx, c.s.Timeout)
 	defer cancel()
@@ -179,8 +188,9 @@ func (c *server) sendEnd() {
 		if writes == 0 && c.ctx.Err() == nil {
 			c.conn.Send(End{})
 			c.conn.Flush()
-			// A restore may wait for the client's word that its lease is over.
-			// Clients of earlier releases just hang up.
+			// A restore may be waiting for the client to confirm that it has
+			// given up its lease, which the client does by sending KindClose.
+			// Clients of earlier releases just close the connection.
 			stop := context.AfterFunc(ctx, c.conn.Abort)
 			c.s.ReleaseClientLease(c.conn.AwaitClose)
 			stop()
@@ -209,10 +219,12 @@ func (c *server) releaseAll() {
 	}
 }
 
-// complete fills in the rest of a reply. It reports false if none is to be sent.
+// complete fills in the error, the zxid and the time of a reply. It returns
+// false if the reply must not be sent, because the session has expired or the
+// client should fail over to another member.
 func (c *server) complete(p *Reply, err error) bool {
 	switch code := state.CodeOf(err); {
-	case code == state.ErrSessionExpired: // sessionEnded is called, and End is the answer
+	case code == state.ErrSessionExpired: // sessionEnded is called too, and the client gets End instead
 		return false
 	case needsFailover(code):
 		c.cancel(err)
@@ -227,7 +239,8 @@ func (c *server) complete(p *Reply, err error) bool {
 	return true
 }
 
-// reply is for the goroutine that reads requests.
+// reply completes and sends a reply. Only the goroutine that reads requests may
+// call it.
 func (c *server) reply(p *Reply, err error) {
 	if c.complete(p, err) {
 		c.conn.Reply(p)
@@ -243,7 +256,7 @@ func (c *server) hold(id uint64, x openRequest) {
 	}
 }
 
-// forget removes what a request holds, and returns it.
+// forget removes the entry for a request from c.open, and returns it.
 func (c *server) forget(id uint64) openRequest {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,8 +279,10 @@ func (c *server) release(id uint64) {
 	}
 }
 
-// startWait answers a request on a goroutine of its own, unless limit of them run.
-// running is the field of c that counts them.
+// startWait answers a request that may block, on a new goroutine. running
+// points to the field of c that counts such goroutines for this kind of
+// request. If limit of them are already running, the request fails with
+// ErrThrottled.
 func (c *server) startWait(q *Request, running *int, limit int) {
 	p := &Reply{ID: q.ID}
 	c.mu.Lock()
@@ -300,5 +315,6 @@ func (c *server) startWait(q *Request, running *int, limit int) {
 	})
 }
 
-// refuse returns the error of a reply. The client adds the operation and the path.
+// refuse builds an error to send in a reply. It omits the operation and the
+// path, which the client adds.
 func refuse(code state.Code, why string) error { return zkerr.Reject("", "", code, why) }

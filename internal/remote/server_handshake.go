@@ -69,7 +69,9 @@ func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*h
 	defer cancel()
 	cfg := sessionConfig(hello, known, m.DefaultLimits())
 	cfg.Events = watch.Func(c.sessionEnded)
-	if err := m.AdmitClient(ctx, "attach", cfg); err != nil { // checkHistory would wait for it to catch up
+	// Reject the client first if this member is behind, because checkHistory
+	// would wait for the member to catch up.
+	if err := m.AdmitClient(ctx, "attach", cfg); err != nil {
 		return nil, err
 	}
 	if err := checkHistory(ctx, m, hello); err != nil {
@@ -81,14 +83,17 @@ func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*h
 	if hello.Session == 0 {
 		return m.Open(ctx, cfg)
 	}
-	if hello.Session>>56 == state.LocalID>>56 { // its writes could not be numbered
+	// A Go client cannot use a local session. Its writes could not be numbered
+	// for deduplication, which needs a record in the replicated state.
+	if hello.Session>>56 == state.LocalID>>56 {
 		return nil, &zkerr.Error{Op: "attach", Code: state.ErrSessionExpired}
 	}
-	if err := m.CheckOpen("attach"); err != nil { // a member that shuts down takes no more clients
+	if err := m.CheckOpen("attach"); err != nil { // a member that is shutting down accepts no more clients
 		return nil, err
 	}
-	// A killed session cannot be attached, but keeps its ephemerals until it
-	// expires. Only then may the client learn that it is over.
+	// A killed session cannot be attached, but it keeps its ephemeral znodes
+	// until it expires. The client must not learn that the session has ended
+	// before then, so it gets ErrUnavailable for now.
 	if m.Killed(hello.Session) {
 		return nil, &zkerr.Error{Op: "attach", Code: state.ErrUnavailable}
 	}
@@ -99,7 +104,8 @@ func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*h
 	return s, err
 }
 
-// awaitFormat fails unless the ensemble's format has clients.
+// awaitFormat returns an error unless the ensemble's data format supports Go
+// clients.
 func awaitFormat(ctx context.Context, m *hosted.Manager) error {
 	hasFormat := func() bool {
 		_, format := m.Replica.Ensemble()
@@ -108,8 +114,9 @@ func awaitFormat(ctx context.Context, m *hosted.Manager) error {
 	if hasFormat() {
 		return nil
 	}
-	// The format rises with a log entry, and an idle ensemble may have had none
-	// since its last member was upgraded.
+	// The format is only raised along with a log entry, and an idle ensemble
+	// may not have written any since its last member was upgraded. Submit an
+	// empty request to trigger the change.
 	_, err := m.Ensemble.Writes.Request(ctx, "new session", &state.Request{Kind: state.ReqLocal})
 	if err == nil && !hasFormat() {
 		err = zkerr.Reject("new session", "", state.ErrUnimplemented, "upgrade all members to use remote sessions")
@@ -117,10 +124,13 @@ func awaitFormat(ctx context.Context, m *hosted.Manager) error {
 	return err
 }
 
-// sessionConfig combines what a client asks for with what its listener knows.
+// sessionConfig builds a session's configuration from what the client requests
+// in its Hello and from known, which holds the settings that the listener has
+// for this client.
 func sessionConfig(hello *Hello, known session.Config, defaults session.Limits) session.Config {
 	atMost := func(asked, limit int) int { return min(cmp.Or(asked, limit), limit) }
-	// The name is never "shared": a member closes those sessions when it restarts.
+	// The prefix ensures that the name is never "shared", because a member
+	// closes the sessions with that name when it restarts.
 	name := strings.Join(strings.Fields("client "+known.Name+" "+hello.Name), " ")
 	cfg := session.Config{
 		Timeout: hello.Timeout, Name: strings.ToValidUTF8(name[:min(len(name), state.MaxSessionName)], ""),
@@ -134,8 +144,8 @@ func sessionConfig(hello *Hello, known session.Config, defaults session.Limits) 
 	return cfg
 }
 
-// checkHistory refuses a client of another ensemble, or one that has seen what
-// this ensemble has lost (RS-12, RS-13).
+// checkHistory rejects a client that belongs to another ensemble, or that has
+// seen changes which this ensemble has since lost (RS-12, RS-13).
 func checkHistory(ctx context.Context, m *hosted.Manager, hello *Hello) error {
 	ours, _ := m.Replica.Ensemble()
 	if hello.Ensemble != "" && ours == "" { // the member has applied nothing yet
@@ -150,7 +160,9 @@ func checkHistory(ctx context.Context, m *hosted.Manager, hello *Hello) error {
 	return m.CheckZxid(ctx, "attach", hello.Seen)
 }
 
-// sessionEnded runs under the member's locks.
+// sessionEnded is called when the hosted session ends, and interrupts the
+// goroutine that reads requests. It runs under the member's locks, so it must
+// not block.
 func (c *server) sessionEnded(ev watch.Event) {
 	c.expired.Store(ev.Expired)
 	c.conn.Interrupt()

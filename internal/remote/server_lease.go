@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// lease returns how long the member's own lease on the session lasts.
+// lease returns the time that is left on the member's own lease for the
+// session, or 0 if the session is not active.
 func (c *server) lease() time.Duration {
 	if c.s.State() != session.Active {
 		return 0
@@ -18,8 +19,10 @@ func (c *server) lease() time.Duration {
 	return time.Until(c.s.Deadline())
 }
 
-// renew answers at once while heartbeats keep the lease fresh. Otherwise it waits
-// for the leader, and a client that gets no answer moves to another member.
+// renew answers a client's request for a new lease. If the member's regular
+// heartbeats have left at least half of its own lease for the session, renew
+// replies immediately. Otherwise it first has the leader confirm the session. A
+// client that gets no reply in time moves to another member.
 func (c *server) renew(id uint64) {
 	c.s.Touch()
 	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {
@@ -27,7 +30,7 @@ func (c *server) renew(id uint64) {
 		return
 	}
 	if c.confirming.Swap(true) {
-		c.cancel(ErrMalformed) // a client has one renewal under way
+		c.cancel(ErrMalformed) // a client may have only one renewal in flight
 		return
 	}
 	if !c.old {
@@ -50,18 +53,21 @@ func (c *server) answerRenewal(p *Reply, err error) {
 		return
 	}
 	p.Stale = c.s.Stale()
-	if !c.old && !c.conn.Drained() { // the reply may overtake events
+	// The reply may overtake queued events, so it must not carry a zxid, which
+	// would tell the client that it has received them.
+	if !c.old && !c.conn.Drained() {
 		p.Zxid = 0
 	}
 	c.conn.SendAhead(p)
 }
 
-// maxMembers is how many addresses a client is told. In a large ensemble each
-// client gets others.
+// maxMembers is the maximum number of member addresses that are sent to a
+// client. In a larger ensemble, each client gets its own random selection.
 const maxMembers = 16
 
-// changedMembers returns where clients reach the members, unless the client
-// knows that already or may not read it.
+// changedMembers returns the addresses at which clients can reach the members.
+// It returns nil if the configuration has not changed since the client was last
+// told, or if the client may not read the config znode.
 func (c *server) changedMembers() (addrs []string) {
 	if c.old {
 		return nil

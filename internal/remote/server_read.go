@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// await answers a request that may wait: KindSync, KindTurn or KindChanges.
+// await answers a request that may block, which is KindSync, KindTurn or
+// KindChanges.
 func (c *server) await(ctx context.Context, q *Request, p *Reply) error {
 	at := session.At("", q.Path)
 	if q.Kind == KindSync {
@@ -35,7 +36,7 @@ func (c *server) await(ctx context.Context, q *Request, p *Reply) error {
 	return err
 }
 
-// read answers a request that need not wait.
+// read answers a request that does not have to wait.
 func (c *server) read(q *Request, p *Reply) error {
 	if q.Kind == KindOpenView {
 		return c.openView(q.ID, p)
@@ -65,7 +66,8 @@ func (c *server) read(q *Request, p *Reply) error {
 	return c.readView(q, p)
 }
 
-// readWatched answers a request that sets a watch for r, unless r is nil.
+// readWatched answers the kinds of request that can set a watch. The watch's
+// events go to r, which is nil if the request sets no watch.
 func (c *server) readWatched(q *Request, p *Reply, r *watch.Receiver) error {
 	at := session.At("", q.Path)
 	switch q.Kind {
@@ -102,7 +104,8 @@ func (c *server) readWatched(q *Request, p *Reply, r *watch.Receiver) error {
 	return err
 }
 
-// tableKinds maps the protocol's kinds of watch to those of a member's table.
+// tableKinds maps the protocol's kinds of watch to the kinds that watch.Table
+// uses.
 var tableKinds = [watchKinds]watch.Kind{
 	WatchNode: watch.Node, WatchSubtree: watch.Subtree, WatchChildSet: watch.ChildSet, WatchCreated: watch.Data,
 	WatchOnceData: watch.OnceData, WatchOnceAbsent: watch.OnceData, WatchOnceChildren: watch.OnceChildren,
@@ -136,7 +139,7 @@ func (c *server) relay(q *Request) *watch.Receiver {
 	r.Sink = watch.Func(func(ev watch.Event) {
 		m := &Event{Watch: id, Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}
 		switch {
-		case ev.Type == watch.EventSession: // End follows, and ends all of the client's watches
+		case ev.Type == watch.EventSession: // the End message will follow, and ends all of the client's watches
 			if ev.Expired && !c.announced.Swap(true) {
 				c.conn.Send(&Event{Type: watch.EventSession})
 			}

@@ -9,7 +9,10 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// write proposes a transaction, unless the session's record has its outcome.
+// write handles a KindWrite request. It proposes the transaction only if the
+// request is newer than the session's last applied write. Otherwise the client
+// is resending the request after a reconnect, and write replies with the
+// outcome from the session's record.
 func (c *server) write(q *Request, size int) {
 	p := &Reply{ID: q.ID}
 	if q.ID > c.history.Last {
@@ -20,7 +23,7 @@ func (c *server) write(q *Request, size int) {
 	}
 	if out, ok := c.history.Outcome(q.ID); ok {
 		c.setOutcome(q, p, out)
-	} else { // no other reply has this code, see call.overtaken
+	} else { // no other reply has this code; see call.overtaken
 		p.Code, p.Reason = state.ErrUnavailable, "a member refused it, and then the connection was lost"
 	}
 	c.reply(p, nil)
@@ -31,7 +34,8 @@ func (c *server) setOutcome(q *Request, p *Reply, out state.Outcome) {
 	p.Reason = p.Outcome.Reason
 }
 
-// propose starts a transaction. Unless it fails, p is sent with the outcome.
+// propose submits a transaction without waiting for it. If propose returns nil,
+// the reply p is sent later, when the outcome is known.
 func (c *server) propose(q *Request, p *Reply, size int) error {
 	if q.N < 0 || q.N > int64(len(q.Ops)) || !state.OnlyChecks(q.Ops[:q.N]) {
 		return refuse(state.ErrBadArguments, "a guard is not a check")
@@ -47,7 +51,10 @@ func (c *server) propose(q *Request, p *Reply, size int) error {
 	w.Late = func(out state.Outcome, err error) {
 		c.end(q.Kind, began)
 		defer c.countWrite(-1, -size)
-		if zkerr.MaybeApplied(err) { // only the session's record can tell
+		// The outcome is unknown, and only the session's record can reveal it.
+		// Close the connection, so that the client attaches again and resends
+		// the write.
+		if zkerr.MaybeApplied(err) {
 			c.cancel(err)
 			return
 		}
@@ -73,11 +80,14 @@ func (c *server) propose(q *Request, p *Reply, size int) error {
 	return err
 }
 
-// countWrite adds to the writes in progress, unless that exceeds their limits.
+// countWrite adds n writes and size bytes to the counts of writes in progress.
+// Both are negative when a write finishes. If a new write would exceed the
+// client's limits, countWrite returns false and changes nothing.
 func (c *server) countWrite(n, size int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A client may send the next write before its reply is counted here.
+	// The limits have some slack, because a client may receive a reply and send
+	// its next write before the finished write has been subtracted here.
 	if n > 0 && (c.writes > maxWrites || c.writeBytes > 2*requestLimit(c.s.Limits)) {
 		return false
 	}

@@ -11,11 +11,12 @@ import (
 	"github.com/zk/zk/internal/watch"
 )
 
-// Watch is a watch that a Link keeps across connections. After a reconnect the
-// new member compares the tree with the last zxid that the client has seen. If
-// the watch may have missed something, it gets an event that says so.
+// Watch is a watch that a Link keeps set across reconnects. After a reconnect,
+// the new member compares the tree with the last zxid that the client has seen.
+// If the watch may have missed a change, it gets an event that says so.
 type Watch struct {
-	// Deliver gets the events in order, on the Link's goroutine. It must not block.
+	// Deliver is called with each event in order, on the Link's goroutine. It
+	// must not block.
 	Deliver func(*Event)
 
 	// Guarded by the Link's mutex.
@@ -23,12 +24,13 @@ type Watch struct {
 	kind  WatchKind
 	path  string
 	token int64
-	since state.Zxid // it has all events up to here; 0 until it was first set
-	live  bool       // it is set on the present connection
-	early []*Event   // that came before the reply that sets it
+	since state.Zxid // the watch has received all events up to this zxid; 0 until it is first set
+	live  bool       // the watch is set on the current connection
+	early []*Event   // events that arrived before the reply to the request that sets the watch
 }
 
-// Watch is Call for a request that sets w. If it fails, no watch is left.
+// Watch is like Call, for a request that sets the watch w. If Watch fails, the
+// watch is not set.
 func (l *Link) Watch(ctx context.Context, q *Request, w *Watch) (*Reply, error) {
 	c, err := l.call(ctx, q, w, nil)
 	if err != nil {
@@ -57,9 +59,11 @@ func (w *Watch) establish(p *Reply) (early []*Event) {
 	return early
 }
 
-// accessChanged sends EventOverflow to the watches with WatchAccess, because the
-// session has other identities now (WT-54). The member cannot do that: it does not
-// know which attach the client heard of last.
+// accessChanged is called when the session's identities have changed in a
+// reconnect. It sends EventOverflow to the watches that have the WatchAccess
+// flag, because the session may now be able to read different znodes (WT-54).
+// The member cannot do this itself, because it does not know which of the
+// session's attaches the client last heard about.
 func (l *Link) accessChanged(zxid state.Zxid) {
 	var events []*Event
 	l.mu.Lock()
@@ -74,8 +78,10 @@ func (l *Link) accessChanged(zxid state.Zxid) {
 	}
 }
 
-// handleEvent holds an event back until its watch is set. If the reply were lost,
-// the read would be repeated, and the event would be older than its result.
+// handleEvent delivers an event to its watch. If the reply to the request that
+// sets the watch has not arrived yet, the event is held back until it does.
+// Should that reply be lost, the read is repeated, and an event that was
+// already delivered would then be older than the read's result.
 func (l *Link) handleEvent(ev *Event) {
 	l.mu.Lock()
 	l.newestEvent = max(l.newestEvent, ev.Zxid)

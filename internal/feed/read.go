@@ -7,33 +7,36 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Now, as Query.After, starts behind the last request.
+// Now is a special value for Query.After, which starts the feed after the most
+// recently applied request.
 const Now state.Zxid = -1
 
-// Query asks for a page of the feed.
+// Query describes which page of the feed to read.
 type Query struct {
-	After state.Zxid // the cursor, or Now
+	After state.Zxid // the cursor: return the changes after this zxid; may be Now
 
-	// Children adds a change of that kind for the parent after each creation
-	// and deletion, if the parent is in the subtree and readable. The child
-	// need not be readable.
+	// Children adds a change of the kind state.Children for the parent after
+	// each creation and deletion, provided that the parent is in the subtree
+	// and the reader may read it. The child itself need not be readable.
 	Children bool
 
-	// Wait asks a backend to wait while the page would tell nothing new. Stale
-	// is what the last page said. The ring ignores both.
+	// Wait asks the session's backend to block until the page has something new
+	// to report. Stale is the Stale flag of the previous page, so that the
+	// backend can tell when the flag changes. The Ring ignores both fields.
 	Wait, Stale bool
 }
 
-// Page is a part of the feed.
+// Page is the result of one read from the feed.
 type Page struct {
-	Changes []Change   // of whole transactions, in order
-	Through state.Zxid // the next cursor; never less than the query's
-	More    bool       // the page ends before the last request
-	Stale   bool       // the backend is not known to be current, so it may lack newer changes
+	Changes []Change   // in order; a transaction is never split across pages
+	Through state.Zxid // the cursor for the next query; never less than this query's
+	More    bool       // the page ends before the most recently applied request
+	Stale   bool       // the backend is not known to be up to date, so it may lack newer changes
 }
 
-// Change is a change that the reader may see. It has only a path if its kind
-// is Children, or if it is the change of an ACL that has locked the reader out.
+// Change is one change to a znode that the reader is allowed to see. Data and
+// Stat are empty if the kind is Children, or if the change is a new ACL that no
+// longer lets the reader read the znode.
 type Change struct {
 	Zxid state.Zxid
 	Kind state.ChangeKind
@@ -42,16 +45,18 @@ type Change struct {
 	Stat state.Stat
 }
 
-// A page ends with the transaction that takes it to PageBytes. Each change
-// counts its path, its data and changeBytes.
+// A page ends with the first transaction that brings its size to PageBytes or
+// more. Each change counts as the length of its path and its data, plus
+// changeBytes.
 const (
 	PageBytes   = 256 << 10
 	changeBytes = 128
 )
 
-// Read returns the next page of the changes at and below path that ids may
-// read. It does not wait. It fails with ErrCompacted if the ring lacks the
-// transaction that would come first.
+// Read returns the next page of the changes at and below path, without
+// blocking. It includes only the changes that the identities ids may read. It
+// fails with ErrCompacted if the ring does not have the first transaction that
+// the page would need.
 func (r *Ring) Read(path string, q Query, ids []state.Identity) (Page, state.Code) {
 	if q.After == Now {
 		return Page{Through: r.Head()}, 0
@@ -83,7 +88,7 @@ func (r *Ring) Read(path string, q Query, ids []state.Identity) (Page, state.Cod
 	}
 }
 
-// pageBuilder filters edits into a page.
+// pageBuilder builds a Page from the edits that the reader may see.
 type pageBuilder struct {
 	root     string
 	children bool
@@ -92,8 +97,9 @@ type pageBuilder struct {
 	bytes    int
 }
 
-// endBefore ends the page at a gap. The reader gets what came before the gap,
-// and the error with its next call.
+// endBefore ends the page where the ring is missing transactions. If the page
+// already has changes, the reader gets those now, and gets the error from its
+// next call.
 func (b *pageBuilder) endBefore(code state.Code) (Page, state.Code) {
 	if len(b.page.Changes) == 0 {
 		return Page{}, code

@@ -12,20 +12,24 @@ import (
 )
 
 const (
-	// The ring drops old edits a segment at a time. A segment has room for at
-	// most segmentEdits, and is closed once it takes 1/minSegments of the limit.
+	// The ring stores edits in segments, and drops old edits a whole segment at
+	// a time. A segment has room for at most segmentEdits edits, and is closed
+	// once it uses 1/minSegments of the ring's size limit. A transaction that
+	// is larger than that gets a segment of its own.
 	segmentEdits = 128
 	minSegments  = 16
 
 	editBytes = int64(unsafe.Sizeof(state.Edit{}))
 )
 
-// lost is the kind of an edit that stands for a transaction which was too
-// large to keep. All of that transaction was at or below the edit's path.
+// lost is the kind of a placeholder edit, which stands for a transaction that
+// was too large to keep. All changes of that transaction were at or below the
+// placeholder's path.
 const lost state.ChangeKind = 0
 
-// Ring holds every transaction in (floor, head] that has changed a znode. One
-// goroutine writes to it, and any number may read.
+// Ring is a size-limited buffer of recent changes. It holds every transaction
+// that has changed a znode and whose zxid is in the range (floor, head]. One
+// goroutine writes to it, and any number of goroutines may read.
 type Ring struct {
 	limit int64
 
@@ -33,13 +37,14 @@ type Ring struct {
 	floor    state.Zxid
 	head     state.Zxid
 	segments []segment // oldest first
-	bytes    int64     // of all segments
+	bytes    int64     // total size of all segments
 	waiting  map[string]*Waiter
-	lengths  state.Lengths // of waiting
+	lengths  state.Lengths // lengths of the paths in waiting
 }
 
-// segment holds whole transactions. Edits are only appended to it, so a reader
-// may use a copy of the slice without the lock.
+// segment holds the edits of one or more whole transactions. Edits are only
+// ever appended, so a reader may use a copy of the slice without holding the
+// lock.
 type segment struct {
 	edits []state.Edit // never empty
 	bytes int64
@@ -47,16 +52,18 @@ type segment struct {
 
 func (s *segment) last() state.Zxid { return s.edits[len(s.edits)-1].Zxid }
 
-// NewRing returns a ring that keeps at most limit bytes alive.
+// NewRing returns an empty Ring that retains at most limit bytes of memory.
 func NewRing(limit int64) *Ring { return &Ring{limit: limit, waiting: map[string]*Waiter{}} }
 
-// Append adds the request at zxid, whose edits are in j. It copies them.
+// Append records the request that was applied at zxid. It copies the request's
+// edits from j.
 func (r *Ring) Append(zxid state.Zxid, j *state.Journal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if edits, bytes := j.Edits, j.Bytes; len(edits) > 0 {
 		if bytes+editBytes*int64(len(edits)) > r.limit/2 {
-			// Keeping it would push out what readers of other paths still need.
+			// Keeping such a large transaction would evict changes that readers
+			// of other paths still need, so store only a placeholder.
 			root := commonRoot(edits)
 			edits, bytes = []state.Edit{{Zxid: zxid, Kind: lost, Path: root}}, int64(len(edits[0].Path))
 		}
@@ -102,8 +109,9 @@ func (r *Ring) storeLocked(edits []state.Edit, bytes int64) {
 	}
 }
 
-// Reset empties the ring, because the state at zxid did not come from the
-// transactions in it.
+// Reset empties the ring and restarts it at zxid. Call it when the state has
+// been replaced, for example by a snapshot, so that it no longer results from
+// the transactions in the ring.
 func (r *Ring) Reset(zxid state.Zxid) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -113,15 +121,17 @@ func (r *Ring) Reset(zxid state.Zxid) {
 	r.floor, r.head, r.segments, r.bytes = zxid, zxid, nil, 0
 }
 
-// Head returns the zxid of the last request.
+// Head returns the zxid of the most recently applied request.
 func (r *Ring) Head() state.Zxid {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.head
 }
 
-// following returns the edits after a zxid, as far as one segment has them,
-// and the head.
+// following returns the edits that come after the given zxid, up to the end of
+// the segment that holds the first of them. It also returns the ring's head. It
+// fails with ErrCompacted if the ring has already dropped edits after that
+// zxid.
 func (r *Ring) following(after state.Zxid) (edits []state.Edit, head state.Zxid, code state.Code) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -7,20 +7,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Waiter stands for all readers that wait for a change at or below one path.
-// A write elsewhere does not wake them, and they do not fall behind by it.
+// Waiter is shared by all readers that wait for a change at or below the same
+// path. A write elsewhere in the tree does not wake these readers. Nor does it
+// make them fall behind, because Leave advances their cursors past it.
 type Waiter struct {
 	path  string
 	woken chan struct{}
 
 	// Guarded by the ring's mutex.
 	readers int
-	quiet   state.Zxid // once woken: nothing happened at the path up to here
+	quiet   state.Zxid // set on waking: nothing changed in the subtree up to this zxid
 }
 
-// Wait registers a reader that has seen everything at or below path up to
-// after. It returns nil if the ring has moved on since. Otherwise the reader
-// must call Leave.
+// Wait registers a reader that has seen all changes at or below path up to the
+// zxid after, and wants to wait for more. It does not block. It returns nil if
+// the ring already has newer requests, in which case the reader should read
+// again. Otherwise, the reader waits for the Waiter's Woken channel, and must
+// then call Leave.
 func (r *Ring) Wait(path string, after state.Zxid) *Waiter {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -37,11 +40,12 @@ func (r *Ring) Wait(path string, after state.Zxid) *Waiter {
 	return w
 }
 
-// Woken is closed when there may be something to read.
+// Woken returns a channel that is closed when there may be something to read.
 func (w *Waiter) Woken() <-chan struct{} { return w.woken }
 
-// Leave ends a reader's wait. It returns the zxid up to which nothing has
-// happened at the path since the reader called Wait.
+// Leave ends a reader's wait. It returns a zxid to which the reader can advance
+// its cursor, because nothing has changed in the subtree between the call to
+// Wait and that zxid.
 func (r *Ring) Leave(w *Waiter) state.Zxid {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,7 +59,8 @@ func (r *Ring) Leave(w *Waiter) state.Zxid {
 	return r.head
 }
 
-// wakeLocked wakes the readers that e concerns. The head is not yet at e.
+// wakeLocked wakes the readers whose subtrees the edit e affects. It must be
+// called before r.head is advanced to e's zxid.
 func (r *Ring) wakeLocked(e *state.Edit) {
 	if e.Kind == lost || e.IsTree() {
 		for path, w := range r.waiting {

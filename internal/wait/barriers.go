@@ -8,18 +8,23 @@ import (
 	"time"
 )
 
-// passTime is how long the others at a barrier get to pass it too. They need a few round trips.
+// passTime is how long a member that shuts down waits after a barrier has
+// opened, so that the other participants can pass the barrier too. They need a
+// few round trips for that.
 const passTime = time.Second
 
-// Barriers knows when a barrier or a latch has last opened for one member (D85). The zero
-// value knows of none.
+// Barriers records when a barrier or a latch recipe last opened for a session
+// of one member. The member's graceful shutdown uses it to let the other
+// participants pass first (D85). The zero value means that none has opened.
 type Barriers struct {
 	opened atomic.Pointer[time.Time]
 }
 
-// WhilePassing returns a context for the part of a shutdown that waits for others to pass.
-// It ends passTime after the last opening, so usually it has ended already. It leaves half of
-// ctx's time to the rest of the shutdown.
+// WhilePassing returns the context for the phase of a shutdown that waits for
+// other participants to pass a barrier. The context expires passTime after a
+// barrier last opened, so it has usually expired already. If ctx has a
+// deadline, this phase gets at most half of the remaining time, which leaves
+// the other half for the rest of the shutdown.
 func (b *Barriers) WhilePassing(ctx context.Context) (context.Context, context.CancelFunc) {
 	var rest time.Duration
 	if opened := b.opened.Load(); opened != nil {
@@ -33,13 +38,15 @@ func (b *Barriers) WhilePassing(ctx context.Context) (context.Context, context.C
 
 type barriersKey struct{}
 
-// WithBarriers returns a context for which BarrierOpened tells b.
+// WithBarriers returns a context that carries b. Calls to BarrierOpened with
+// that context, or one derived from it, are recorded in b.
 func WithBarriers(ctx context.Context, b *Barriers) context.Context {
 	return context.WithValue(ctx, barriersKey{}, b)
 }
 
-// BarrierOpened tells the member of a session that a barrier or a latch opens now. lease is a
-// context of that session. For a client it does nothing.
+// BarrierOpened tells a session's member that a barrier or a latch is opening
+// now. lease is a context of that session. For the session of a client,
+// BarrierOpened does nothing.
 func BarrierOpened(lease context.Context) {
 	if b, ok := lease.Value(barriersKey{}).(*Barriers); ok {
 		b.opened.Store(new(time.Now()))

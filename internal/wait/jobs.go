@@ -7,22 +7,27 @@ import (
 	"sync"
 )
 
-// JobState says whether workers need the quorum. Members send the numbers to each other.
+// JobState says whether the recipes on a member are running jobs, and therefore
+// still need the ensemble to have a quorum. Members send these values to each
+// other, so the numbers must not change.
 type JobState byte
 
-// A later state counts before an earlier one.
+// The job states. If a member's workers are in different states, the highest
+// value counts.
 const (
 	NoJobs JobState = iota
 	RunningJobs
 	FinishingJobs // the workers have been told to stop
 )
 
-// Workers are the recipes that run jobs on one member. The zero value has none.
+// Workers is the set of recipes that run jobs on one member. The zero value is
+// an empty set.
 type Workers struct {
-	states sync.Map // has a *func() JobState for each
+	states sync.Map // the keys are one *func() JobState per worker
 }
 
-// State returns the latest state among the workers.
+// State returns the highest JobState of any worker, or NoJobs if there are no
+// workers.
 func (w *Workers) State() (state JobState) {
 	for of := range w.states.Range {
 		state = max(state, (*of.(*func() JobState))())
@@ -32,13 +37,16 @@ func (w *Workers) State() (state JobState) {
 
 type workersKey struct{}
 
-// WithWorkers returns a context for which AddWorker adds to w.
+// WithWorkers returns a context that carries w. Calls to AddWorker with that
+// context, or one derived from it, add the worker to w.
 func WithWorkers(ctx context.Context, w *Workers) context.Context {
 	return context.WithValue(ctx, workersKey{}, w)
 }
 
-// AddWorker lets the member of a session ask for state until remove. lease is a
-// context of that session. For a client it does nothing.
+// AddWorker registers a recipe that runs jobs with its session's member. Until
+// remove is called, the member can call state to find out whether the recipe
+// still needs a quorum. lease is a context of that session. For the session of
+// a client, AddWorker does nothing.
 func AddWorker(lease context.Context, state func() JobState) (remove func()) {
 	w, ok := lease.Value(workersKey{}).(*Workers)
 	if !ok {

@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// Mutex is a mutex for which a caller can stop waiting. Waiters get it in the
-// order of their arrival. The zero value is unlocked.
+// Mutex is a mutex whose Lock method can be canceled through a context. Waiters
+// get it in arrival order. The zero value is an unlocked mutex.
 type Mutex struct {
 	once sync.Once
 	held chan struct{} // full while the mutex is locked
@@ -25,8 +25,8 @@ func (m *Mutex) TryLock() bool {
 	}
 }
 
-// Lock waits for m. It returns Cause if ctx is done first, but locks a free
-// mutex even then.
+// Lock blocks until it has locked m. If ctx is done first, it returns the error
+// from [Cause]. If m is free, Lock succeeds even if ctx is already done.
 func (m *Mutex) Lock(ctx context.Context) error {
 	if m.TryLock() {
 		return nil
@@ -39,5 +39,5 @@ func (m *Mutex) Lock(ctx context.Context) error {
 	}
 }
 
-// Unlock frees m, which must be locked.
+// Unlock unlocks m, which must be locked.
 func (m *Mutex) Unlock() { <-m.held }

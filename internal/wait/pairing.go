@@ -4,22 +4,29 @@ package wait
 
 import "time"
 
-// maxPatience is how long a lone write waits at most.
+// maxPatience is the longest time for which a single write is delayed to wait
+// for a second write.
 const maxPatience = 500 * time.Microsecond
 
-// Pairing decides whether a lone write waits for a second one. One commit often
-// prompts two writes: the old holder of a lock joins the queue again, and the new
-// one goes on. If the first leaves at once, the second waits for its whole round.
-// So a write waits if the last lone one was closely followed. The zero value lets
-// none wait.
+// Pairing decides whether to delay a single write briefly, so that it can be
+// committed together with a second write that is likely to follow.
+//
+// One commit often triggers two writes. For example, when a lock changes hands,
+// the old holder joins the wait queue again while the new holder makes its next
+// write. If the first write is sent immediately, the second has to wait for the
+// first one's whole commit round. So Pairing delays a single write if the
+// previous single write was closely followed by another.
+//
+// The zero value delays no write.
 type Pairing struct {
 	patience time.Duration
 	likely   bool
 	optional Optional
 }
 
-// Patience returns how long the lone write that has come should wait. Unless that
-// is 0, the caller must report the result to Waited.
+// Patience is called when a single write has arrived, and returns how long that
+// write should wait for a second one. Unless the result is 0, the caller must
+// report the outcome of the wait to Waited.
 func (p *Pairing) Patience() time.Duration {
 	if !p.likely || p.optional.Skip() {
 		return 0
@@ -27,11 +34,13 @@ func (p *Pairing) Patience() time.Duration {
 	return p.patience
 }
 
-// Waited notes whether the second write has come in time.
+// Waited records whether a second write arrived during the wait.
 func (p *Pairing) Waited(came bool) { p.optional.Record(came) }
 
-// WentAlone learns from a round with one write. The next write came gap after the
-// round had begun; if it has not come yet, gap is the round's duration.
+// WentAlone records a commit round that contained only one write. round is the
+// round's duration, and gap is the time from the start of the round until the
+// next write arrived. If no write has arrived yet, the caller passes the
+// round's duration as gap.
 func (p *Pairing) WentAlone(round, gap time.Duration) {
 	p.patience = min(round/2, maxPatience)
 	p.likely = gap < p.patience

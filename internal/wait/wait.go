@@ -19,9 +19,10 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// UntilTick returns the time until the wall clock shows the next multiple of every.
-// Waking an idle process costs far more than most periodic work, and loops that
-// sleep for this long wake together.
+// UntilTick returns the time until the wall clock reaches the next multiple of
+// every. Periodic loops that sleep for this long all wake at the same moment,
+// which saves CPU time, because waking an idle process costs far more than most
+// periodic work does.
 func UntilTick(every time.Duration) time.Duration {
 	now := time.Now()
 	return now.Truncate(every).Add(every).Sub(now)
@@ -30,13 +31,14 @@ func UntilTick(every time.Duration) time.Duration {
 // Tick sleeps for [UntilTick]. It returns false if ctx is canceled first.
 func Tick(ctx context.Context, every time.Duration) bool { return Sleep(ctx, UntilTick(every)) }
 
-// Backoff is the pause before another attempt to find a leader. It grows from
-// 5 ms to 100 ms.
+// Backoff returns how long to pause before another attempt to find a leader.
+// The pause doubles with each attempt, from 5 ms up to 100 ms.
 func Backoff(attempt int) time.Duration {
 	return min(5*time.Millisecond<<min(attempt, 5), 100*time.Millisecond)
 }
 
-// Signal wakes the receiver of a channel of capacity 1. It never blocks.
+// Signal wakes the goroutine that receives from c, which must have capacity 1.
+// It never blocks, and does nothing if a signal is already pending.
 func Signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -44,8 +46,8 @@ func Signal(c chan struct{}) {
 	}
 }
 
-// Cause joins the error of a canceled context and its cause, so that errors.Is
-// finds both.
+// Cause returns an error that wraps both ctx.Err() and context.Cause(ctx), so
+// that errors.Is matches either of them.
 func Cause(ctx context.Context) error {
 	err, cause := ctx.Err(), context.Cause(ctx)
 	if err == nil || errors.Is(cause, err) {
@@ -54,18 +56,21 @@ func Cause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// Optional is a wait that may not pay off. The more often it fails in a row, the
-// more occasions it skips, up to 63. The zero value skips none.
+// Optional decides how often to try a speculative wait, one that may turn out
+// to be useless. Each time the wait fails to pay off, it is skipped on about
+// twice as many of the following occasions, up to 63. A wait that pays off
+// resets the count. The zero value skips nothing.
 type Optional struct{ backoff, skips int }
 
-// Skip counts an occasion, and reports whether to do without the wait.
+// Skip is called on each occasion for the wait, and reports whether to skip the
+// wait this time.
 func (o *Optional) Skip() bool {
 	skip := o.skips > 0
 	o.skips = max(o.skips-1, 0)
 	return skip
 }
 
-// Record notes whether a wait has paid off.
+// Record records whether a wait has paid off.
 func (o *Optional) Record(paid bool) {
 	o.backoff = min(2*o.backoff+1, 63)
 	if paid {

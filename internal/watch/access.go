@@ -8,8 +8,10 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// notifyAccess sends EventACL to the receivers that ask for it, if c begins or
-// ends a refusal of their reads (WT-54). No read of a missing znode is refused.
+// notifyAccess sends EventACL to the receivers that have Access set, if the
+// change c makes their reads of the znode start or stop failing with ErrNoAuth
+// (WT-54). A znode that does not exist counts as readable, so creating or
+// deleting a znode can have this effect too.
 func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 	var before, after *state.AccessList
 	switch c.Kind {
@@ -41,15 +43,18 @@ func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		notify(l.at[c.Path], true)
 	}
-	if c.Kind == state.ACLChanged { // the other kinds would give away the names of closed znodes
+	// Subtree watches further up are told only about ACL changes. Telling them
+	// about creates and deletes would reveal the names of unreadable znodes.
+	if c.Kind == state.ACLChanged {
 		for _, n := range t.subtree.trail(c.Path) {
 			notify(t.subtree.at[c.Path[:n]], false)
 		}
 	}
 }
 
-// IdentitiesChanged sends EventOverflow to the session's receivers that ask for
-// EventACL, because it may read other znodes now (WT-54).
+// IdentitiesChanged is called when a session's identities have changed. It
+// sends EventOverflow to the session's receivers that have Access set, because
+// the session may now be able to read different znodes (WT-54).
 func (t *Table) IdentitiesChanged(w *Watcher, zxid state.Zxid) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,8 +69,9 @@ func changesACL(changes []state.Change) bool {
 	return slices.ContainsFunc(changes, func(c state.Change) bool { return c.Kind == state.ACLChanged })
 }
 
-// ACLChangedAfter reports whether any ACL may have changed after a zxid. The
-// znodes do not record when.
+// ACLChangedAfter reports whether any ACL in the tree may have changed after
+// zxid z. It cannot be more specific, because a znode does not record when its
+// ACL was changed.
 func (t *Table) ACLChangedAfter(z state.Zxid) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -7,21 +7,22 @@ import "github.com/zk/zk/internal/state"
 // EventType says what happened. The values are those of zk.EventType.
 type EventType uint8
 
-// The first four are a state.ChangeKind too.
+// The types of event. The first four have the same values as the corresponding
+// state.ChangeKind.
 const (
 	EventCreated EventType = iota + 1
 	EventDeleted
 	EventChanged
 	EventChildren
 	EventOverflow // events may be missing
-	EventSession  // the session is over; it is the last event
+	EventSession  // the session has ended; no further events follow
 	EventACL      // the session may have gained or lost the right to read
 )
 
 // Event is one change that a watch has seen.
 type Event struct {
 	Type    EventType
-	Expired bool // of EventSession: the session has expired, and was not closed
+	Expired bool // for EventSession: the session has expired, rather than been closed
 	Path    string
 	Zxid    state.Zxid
 }
@@ -29,17 +30,18 @@ type Event struct {
 // Kind says which events a watch gets.
 type Kind uint8
 
-// The first three are those of zk.WatchKind.
+// The kinds of watch. The first three have the same values as in zk.WatchKind.
 const (
-	Node         Kind = iota // created, deleted, changed, children of the path
-	Subtree                  // created, deleted, changed at the path and below
-	ChildSet                 // children of the path
-	Data                     // created, deleted, changed
-	OnceData                 // the first event that Data would get
-	OnceChildren             // the first change of the children, or the deletion
+	Node         Kind = iota // the znode is created, deleted or changed, or its children change
+	Subtree                  // the znode or any descendant is created, deleted or changed
+	ChildSet                 // the znode's children change
+	Data                     // the znode is created, deleted or changed
+	OnceData                 // like Data, but only the first event
+	OnceChildren             // the first change of the znode's children, or its deletion
 )
 
-// Sink takes events. It is called under the state's lock, and must not block.
+// Sink receives events. Send is called under the state's lock, and must not
+// block.
 type Sink interface{ Send(Event) }
 
 // Func is a Sink that calls a function.
@@ -48,8 +50,9 @@ type Func func(Event)
 // Send calls f.
 func (f Func) Send(ev Event) { f(ev) }
 
-// Channel is a Sink that is a buffered channel, or a queue in its place. It is an
-// interface because the element type belongs to package zk.
+// Channel is a Sink that buffers events, in a Go channel or in a queue that
+// replaces the channel. It is an interface because the channel's element type
+// is declared in package zk.
 type Channel interface {
 	Sink
 	Len() int
@@ -57,6 +60,7 @@ type Channel interface {
 	Close()
 }
 
-// Reserve is how many places of a persistent watch's Channel are kept for the
-// overflow marker and for the end of the session.
+// Reserve is the number of slots in a persistent watch's Channel that ordinary
+// events may not use. One slot is for the overflow marker, and one for the
+// final EventSession.
 const Reserve = 2

@@ -8,9 +8,9 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Fire notifies the watchers of a request's changes. The caller holds the
-// state's write lock, so each event is delivered before a read can show its
-// change (WT-20).
+// Fire sends the events for the changes that one request has made. The caller
+// holds the state's write lock, so each event is delivered before any read can
+// see the change (WT-20).
 func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -26,9 +26,10 @@ func (t *Table) Fire(changes []state.Change, zxid state.Zxid) {
 	}
 }
 
-// FireDifferences notifies every watcher of what changed between two states
-// when a snapshot replaces the tree. Changes in between collapse (WT-34), but
-// none is lost.
+// FireDifferences is called when a snapshot replaces the tree. It notifies
+// every watcher of the differences between the previous state, old, and the new
+// state, now. Several changes to the same znode are collapsed (WT-34), but no
+// change is lost.
 func (t *Table) FireDifferences(old, now *state.State) {
 	t.AnnounceExpiry(now)
 	t.EndGrants(now)
@@ -44,13 +45,17 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	}
 	slices.Sort(paths)
 	paths = slices.DeleteFunc(slices.Compact(paths), func(p string) bool {
-		above := t.subtree.trail(p) // The walk for an ancestor's recursive watch covers this path.
+		above := t.subtree.trail(p) // skip p if the walk for an ancestor's subtree watch covers it
 		return len(above) > 1 || len(above) == 1 && above[0] < len(p)
 	})
-	// What is below comes first: a znode's own event before its parent's Children (WT-10).
+	// Visit descendants before their ancestors, so that a znode's own event
+	// precedes its parent's EventChildren (WT-10).
 	for _, p := range slices.Backward(paths) {
 		now.Differences(old, p, t.subtree.at[p] != nil, func(c state.Change, silent bool) {
-			if silent { // clients of the port do not expect it (WT-6)
+			// Children were created and deleted again, which no other event
+			// reports. Only subtree watches get this extra event, and not those
+			// of ZooKeeper clients, which do not expect it (WT-6).
+			if silent {
 				t.notifyAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
 			} else {
 				t.fireLocked(c, now.Zxid)
@@ -59,9 +64,13 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	}
 }
 
-// AnnounceExpiry sends EventSession early to the clients' watches on data whose session is missing from now.
-// The watches go on. It must precede the other events of a restore or a recovery, so that a client which gets
-// one of those knows its cause, even if it never hears from a member again (RS-17).
+// AnnounceExpiry gives Go clients early notice that a restore or a recovery has
+// ended their sessions. It sends EventSession to each client's data watch whose
+// session is missing from the new state, now. The watches stay set.
+//
+// It must be called before the other events of the restore or recovery are
+// sent. A client that receives one of those events then already knows the
+// cause, even if it never hears from a member again (RS-17).
 func (t *Table) AnnounceExpiry(now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,9 +83,14 @@ func (t *Table) AnnounceExpiry(now *state.State) {
 	}
 }
 
-// EndGrants reports each grant's znode that is missing from now as deleted. It must precede the other events
-// of a restore or a recovery, which delete the znodes of a lock's holder and of its waiters at once. A
-// client that heard of its predecessor first would take the lock, while the holder's lease may still run.
+// EndGrants sends EventDeleted to each receiver that has Grant set and whose
+// znode is missing from the new state, now. It then ends those receivers.
+//
+// It must be called before the other events of a restore or a recovery are
+// sent, because these delete the znodes of a lock's holder and of its waiters
+// at the same time. A waiter on a client has to learn first that its own znode
+// is gone. If it first saw its predecessor disappear, it would take the lock
+// while the holder's lease may still be running.
 func (t *Table) EndGrants(now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -127,17 +141,19 @@ func (t *Table) fireLocked(c state.Change, zxid state.Zxid) {
 	}
 }
 
-// droppedAbove reports whether all subtree watches at path and above it drop
-// the rest of this batch.
+// droppedAbove reports whether all subtree watches at path and above it are
+// dropping the remaining events of the current batch, so that those events need
+// not be generated.
 func (t *Table) droppedAbove(path string) bool {
 	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool {
 		return t.subtree.at[path[:n]].missed != t.batch
 	})
 }
 
-// isUnwatched reports whether only subtree watches further up can match a
-// change. It checks only changes in a deleted tree, where one lookup serves a
-// whole directory.
+// isUnwatched reports whether the change c can match no watch other than a
+// subtree watch on an ancestor. It is an optimization for the deletion of a
+// whole tree, where one lookup answers the question for all znodes in a
+// directory. It does not check any other changes.
 func (t *Table) isUnwatched(c *state.Change) bool {
 	d := &t.dirs
 	switch {
@@ -157,8 +173,8 @@ func (t *Table) notifyAbove(ev Event, path string, acl *state.AccessList) (notif
 	return notified
 }
 
-// notifyAt delivers ev to the entries that l has at path, and returns how many
-// receivers it notified.
+// notifyAt delivers ev to the watches in l that are set on path, and returns
+// how many receivers it has notified.
 func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) (notified int) {
 	c := l.at[path]
 	if c == nil || c.missed == t.batch {
@@ -177,7 +193,8 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 			t.releaseLocked(e)
 		}
 		if e.kind != ChildSet || ev.Type == EventChildren {
-			// A filtered one-shot watch is consumed all the same (WT-24).
+			// A one-shot watch is used up even if the session may not read the
+			// znode, and therefore gets no event (WT-24).
 			readable := r.Grant || r.watcher.mayRead(acl)
 			wanted := ev.Type != EventChildren || e.kind != Subtree || r.wantsSubtreeChildren()
 			if readable && wanted && r.serial != t.serial {
@@ -185,7 +202,9 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 				t.deliver(r, ev)
 				notified++
 			}
-			if !readable && r.Once && r.Relay { // a client would not learn that its watch has ended
+			// Without an event, a Go client would not learn that its watch has
+			// ended.
+			if !readable && r.Once && r.Relay {
 				t.deliver(r, Event{Type: EventOverflow, Path: path, Zxid: ev.Zxid})
 			}
 		}
@@ -200,7 +219,8 @@ func (t *Table) notifyAt(l *list, path string, ev Event, acl *state.AccessList) 
 	return notified
 }
 
-// deliver hands one event to a receiver, and counts an overflow.
+// deliver passes one event to a receiver. If the receiver's buffer overflows,
+// deliver counts and reports the overflow.
 func (t *Table) deliver(r *Receiver, ev Event) {
 	if r.Receive(ev) {
 		t.overflows++

@@ -9,9 +9,12 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Lifetimes ends receivers with their contexts. Those of one context share one
-// context.AfterFunc, because each of those starts a goroutine, and thousands of
-// them would queue for the receivers' lock ahead of the next write or event.
+// Lifetimes ends receivers when their contexts are canceled.
+//
+// All receivers with the same context share one context.AfterFunc registration.
+// Each registration starts a goroutine on cancellation, so with one per
+// receiver, thousands of goroutines could queue for the receivers' lock ahead
+// of the next write or event.
 type Lifetimes struct {
 	end func(*Receiver)
 
@@ -19,21 +22,24 @@ type Lifetimes struct {
 	byDone map[<-chan struct{}]*lifetime
 }
 
-// NewLifetimes returns the Lifetimes of the receivers that mu guards. end is
-// called with mu held, and must finish the receiver.
+// NewLifetimes returns a Lifetimes for receivers that are guarded by mu. When a
+// receiver's context is canceled, end is called with mu held, and must call the
+// receiver's Finish method.
 func NewLifetimes(mu *sync.Mutex, end func(*Receiver)) *Lifetimes {
 	return &Lifetimes{end: end, mu: mu, byDone: map[<-chan struct{}]*lifetime{}}
 }
 
-// lifetime has the receivers that end with one context.
+// lifetime is the linked list of the receivers that end when one particular
+// context is canceled.
 type lifetime struct {
 	of     *Lifetimes
 	done   <-chan struct{}
 	newest *Receiver
-	detach func() bool // from the context; nil until that is known
+	detach func() bool // stops the context.AfterFunc; nil until EndWith has registered it
 }
 
-// EndWith ends r when ctx is canceled. No goroutine waits for that.
+// EndWith arranges for r to end when ctx is canceled. It needs no goroutine
+// while it waits.
 func (ls *Lifetimes) EndWith(ctx context.Context, r *Receiver) {
 	done := ctx.Done()
 	if done == nil {
@@ -43,7 +49,7 @@ func (ls *Lifetimes) EndWith(ctx context.Context, r *Receiver) {
 	if l == nil {
 		return
 	}
-	detach := context.AfterFunc(ctx, l.end) // not under the lock: ctx may be the program's code
+	detach := context.AfterFunc(ctx, l.end) // called without the lock, because ctx may be implemented by user code
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	l.detach = detach
@@ -52,7 +58,8 @@ func (ls *Lifetimes) EndWith(ctx context.Context, r *Receiver) {
 	}
 }
 
-// join adds r to a lifetime, and returns that if it is new.
+// join adds r to the lifetime for the context whose Done channel is done. It
+// returns the lifetime if it had to create it, and nil otherwise.
 func (ls *Lifetimes) join(done <-chan struct{}, r *Receiver) (created *lifetime) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
@@ -70,7 +77,8 @@ func (ls *Lifetimes) join(done <-chan struct{}, r *Receiver) (created *lifetime)
 	return created
 }
 
-// leaveLocked takes r out of l, which ends with its last receiver.
+// leaveLocked removes r from l. If r was the last receiver, l is discarded and
+// stops watching its context.
 func (l *lifetime) leaveLocked(r *Receiver) {
 	if r.older != nil {
 		r.older.newer = r.newer
@@ -89,7 +97,8 @@ func (l *lifetime) leaveLocked(r *Receiver) {
 	}
 }
 
-// end ends the receivers of l, a few at a time.
+// end ends all receivers of l. It releases the lock after every few receivers,
+// so that it does not block events for long.
 func (l *lifetime) end() {
 	for more := true; more; {
 		l.of.mu.Lock()

@@ -7,22 +7,23 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// key identifies an entry among those of its receiver.
+// key identifies one entry among the entries of a receiver.
 type key struct {
 	path  string
 	kind  Kind
-	child bool // it is in the list for changes of children
+	child bool // the entry is in Table.child, the list for changes of children
 }
 
-// keys returns the entries of a watch. A Node watch has two, and the others one.
+// keys returns the keys of the n entries that make up a watch of this kind. A
+// Node watch has two entries, and every other kind has one.
 func (k Kind) keys(path string) (keys [2]key, n int) {
-	if k == Node { // its first entry is the same as that of a Data watch
+	if k == Node { // the first entry is the same as for a Data watch
 		return [2]key{{path, Data, false}, {path, Data, true}}, 2
 	}
 	return [2]key{{path, k, k == ChildSet || k == OnceChildren}}, 1
 }
 
-// entry is one receiver's interest in one path, in one list.
+// entry subscribes one receiver to one path in one of the Table's lists.
 type entry struct {
 	key
 	to         *Receiver
@@ -30,18 +31,18 @@ type entry struct {
 	prev, next *entry
 }
 
-// list maps paths to the entries on them, the oldest first.
+// list maps each watched path to its entries, oldest first.
 type list struct {
 	at      map[string]*chain
 	lengths state.Lengths // the lengths of the paths in at
-	above   state.Trail   // of at
+	above   state.Trail   // caches the watched ancestors of the last path; see trail
 	dirs    *watchedDirs
 }
 
-// chain has the entries of one path.
+// chain is the linked list of the entries for one path.
 type chain struct {
 	first, last *entry
-	missed      uint64 // the batch whose further events all these entries drop
+	missed      uint64 // all these entries drop the remaining events of this Table.batch
 }
 
 func (l *list) add(e *entry) {
@@ -83,7 +84,8 @@ func (l *list) remove(e *entry) {
 	e.list, e.prev, e.next = nil, nil, nil
 }
 
-// trail returns the lengths of the watched paths at and above path.
+// trail finds the watched paths among path and its ancestors. It returns their
+// lengths, so that path[:n] is watched for each n in the result.
 func (l *list) trail(path string) []int {
 	if len(l.at) == 0 {
 		return nil
@@ -91,17 +93,19 @@ func (l *list) trail(path string) []int {
 	return l.above.Follow(path, func(path string) bool { return l.lengths.MayHave(path) && l.at[path] != nil })
 }
 
-// watchedDirs knows in which directories something is watched. When a large
-// tree is deleted most have nothing, and one lookup serves all their znodes.
+// watchedDirs tracks which directories contain a watched path. This speeds up
+// the deletion of a large tree: most of its directories contain no watched
+// path, and a single lookup then rules out all znodes in the directory.
 type watchedDirs struct {
-	paths  map[string]int // how many, over all lists
+	paths  map[string]int // number of watched paths in each directory, over all lists
 	last   string         // the directory that was looked up last
-	empty  bool           // it has no watched path
-	unread bool           // no watch is on its children
-	missed uint64         // the batch whose further events all subtree watches above it drop
+	empty  bool           // last contains no watched path
+	unread bool           // last has no watch on its children
+	missed uint64         // all subtree watches above last drop the remaining events of this Table.batch
 }
 
-// changed notes that a list has gained or lost a path.
+// changed records that a list has gained a path, if by is 1, or lost a path, if
+// by is -1.
 func (d *watchedDirs) changed(path string, by int) {
 	d.last = ""
 	dir := zkpath.Parent(path)

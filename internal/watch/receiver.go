@@ -8,39 +8,42 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Receiver is where the events of one or more watches go. Set the exported
-// fields before its first use. On a member the Table's lock guards it, and on a
-// client the session's.
+// Receiver is the destination for the events of one or more watches. Set its
+// exported fields before the first use. On a member it is guarded by the
+// Table's lock, and on a client by the session's watch lock.
 type Receiver struct {
 	Sink   Sink
-	Prefix string // events show paths below it
-	Once   bool   // the first event is the last
-	Relay  bool   // Sink passes events to a client, which may have a Channel
-	Grant  bool   // it is for ContextWhile: it waits only for a deletion, and needs no permission to read
-	Access bool   // it gets EventACL
+	Prefix string // removed from the paths of events
+	Once   bool   // the receiver ends after its first event
+	Relay  bool   // Sink forwards events to a Go client, which may buffer them in a Channel
+	Grant  bool   // used by ContextWhile: waits only for a deletion, and needs no read permission
+	Access bool   // the receiver also gets EventACL
 
-	dropping bool // since an overflow marker was sent
+	dropping bool // an overflow marker was sent, and events are dropped until the Channel is empty
 	ended    bool
-	lost     bool  // it ended with its session
-	last     Event // sent to a Channel
+	lost     bool  // the receiver ended because its session did
+	last     Event // the last event that was sent to a Channel
 
-	life         *lifetime // of the context that ends it; may be nil
-	older, newer *Receiver // in life
+	life         *lifetime // the list for the context that ends the receiver; may be nil
+	older, newer *Receiver // neighbours in that list
 
-	// These belong to the Table.
+	// These fields are managed by the Table.
 	watcher *Watcher
-	one     *entry // the only watch of most receivers; many is nil then
+	one     *entry // the entry, if there is only one, as for most receivers; many is nil then
 	many    map[key]*entry
-	serial  uint64 // of the last change it got: one change, one event (WT-13)
-	missed  uint64 // the last batch it dropped; a read after the marker shows all of that batch
+	serial  uint64 // Table.serial of the last change received, so that a change yields one event (WT-13)
+	missed  uint64 // the last Table.batch that was dropped; a read after the marker reflects all of it
 }
 
-// Receive takes one event, and reports whether it had to send the overflow
-// marker instead. It never blocks, because the caller may hold the state's lock.
+// Receive passes one event to the receiver's Sink. If the Sink is a Channel
+// that has just become full, Receive sends the overflow marker instead, and
+// returns true. It never blocks, because the caller may hold the state's lock.
 func (r *Receiver) Receive(ev Event) (overflowed bool) {
 	ev.Path = state.TrimPrefix(r.Prefix, ev.Path)
 	ch, buffered := r.Sink.(Channel)
-	if !buffered || r.Once { // such a Channel has one place: for this event, or the end of the session
+	// The Channel of a one-shot receiver cannot overflow. It has one slot,
+	// which gets either this event or the end of the session.
+	if !buffered || r.Once {
 		r.Sink.Send(ev)
 		return false
 	}
@@ -50,7 +53,9 @@ func (r *Receiver) Receive(ev Event) (overflowed bool) {
 		return false
 	}
 	if waiting > 0 && ev.Type == r.last.Type && ev.Path == r.last.Path {
-		return false // merge with the equal event that is still unread; a read then shows both changes
+		// Merge the event with the identical event that is still unread. The
+		// read that the consumer makes after that event reflects both changes.
+		return false
 	}
 	if waiting >= ch.Cap()-Reserve {
 		r.dropping = true
@@ -61,8 +66,9 @@ func (r *Receiver) Receive(ev Event) (overflowed bool) {
 	return r.dropping
 }
 
-// Finish ends the receiver and closes its Channel. Unless last is nil, the
-// session is over, and the receiver gets that event first.
+// Finish ends the receiver, and closes its Channel if it has one. A non-nil
+// last means that the session has ended, and is sent to the receiver as its
+// final event.
 func (r *Receiver) Finish(last *Event) {
 	r.ended = true
 	if last != nil {
@@ -81,9 +87,10 @@ func (r *Receiver) Finish(last *Event) {
 // session was the reason.
 func (r *Receiver) Ended() (ended, lost bool) { return r.ended, r.lost }
 
-// wantsSubtreeChildren reports whether a Subtree watch gets the EventChildren
-// that stands for children which a snapshot has hidden. Clients of the
-// ZooKeeper port do not expect it (WT-6).
+// wantsSubtreeChildren reports whether the receiver's Subtree watches get
+// EventChildren. That event is sent only after a snapshot was installed, if
+// children were created and deleted again without the watch having seen them.
+// ZooKeeper clients do not expect it on such a watch (WT-6).
 func (r *Receiver) wantsSubtreeChildren() bool {
 	_, buffered := r.Sink.(Channel)
 	return buffered || r.Relay
@@ -96,7 +103,7 @@ func (r *Receiver) find(k key) *entry {
 	return r.many[k]
 }
 
-// path returns the path of a receiver that has one watch.
+// path returns the watched path of a receiver that has exactly one watch.
 func (r *Receiver) path() string {
 	for k := range r.many {
 		return k.path
@@ -123,33 +130,34 @@ func (r *Receiver) remove(e *entry) {
 	}
 }
 
-// Watcher is a session as the Table sees it. The Table's lock guards it.
+// Watcher represents a session in a Table. The Table's lock guards it.
 type Watcher struct {
-	Bounds state.Bounds // of the paths that can fire; set before the Watcher is in use
+	Bounds state.Bounds // decides which paths are valid and can fire; set before the Watcher is in use
 
 	id    state.SessionID
 	limit int
 	ids   *atomic.Pointer[[]state.Identity]
 
 	receivers map[*Receiver]struct{}
-	weight    int        // of its watches
-	endedBy   state.Code // why the session is over, or 0
-	lastACL   struct {   // mayRead's last answer
+	weight    int        // sum of state.Weight over the paths of its entries
+	endedBy   state.Code // why the session has ended, or 0
+	lastACL   struct {   // caches the last result of mayRead
 		acl *state.AccessList
 		ids *[]state.Identity
 		may bool
 	}
 }
 
-// NewWatcher returns a Watcher whose watches may weigh up to limit. ids has the
-// session's present identities.
+// NewWatcher returns the Watcher for a session. limit is the maximum total
+// weight of the session's watches, where a watch on a long path counts more
+// than once (see state.Weight). ids points to the session's current identities.
 func NewWatcher(id state.SessionID, limit int, ids *atomic.Pointer[[]state.Identity]) Watcher {
 	return Watcher{id: id, limit: limit, ids: ids}
 }
 
-// Adopt makes r end with the session, even while it has no watch. The Table calls
-// Adopt for the first watch of r. Other code may call Adopt only before the Watcher
-// is in use.
+// Adopt ties r to the session, so that r ends when the session does, even if r
+// has no watch at that time. The Table calls Adopt when r gets its first watch.
+// Other code may call Adopt only before the Watcher is in use.
 func (w *Watcher) Adopt(r *Receiver) {
 	if w.receivers == nil {
 		w.receivers = map[*Receiver]struct{}{}
@@ -157,8 +165,8 @@ func (w *Watcher) Adopt(r *Receiver) {
 	w.receivers[r], r.watcher = struct{}{}, w
 }
 
-// mayRead reports whether acl lets the session read. It caches the last answer,
-// because the znodes of a large change share few ACLs.
+// mayRead reports whether acl lets the session read a znode. It caches the last
+// result, because the many znodes of a large change share only a few ACLs.
 func (w *Watcher) mayRead(acl *state.AccessList) bool {
 	if acl == nil {
 		return true

@@ -8,7 +8,7 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// Set has the watches that a client of the ZooKeeper port sets again after a
+// Set lists the paths of the watches that a ZooKeeper client sets again after a
 // reconnect.
 type Set struct {
 	Data, Exist, Child, Persistent, Recursive []string
@@ -23,8 +23,9 @@ func (s *Set) weight() (sum int) {
 	return sum
 }
 
-// next takes the first watch off the set. If t shows that the watch has missed
-// a change after since, it returns that change's type too.
+// next removes the first watch from the set and returns it. ok is false if the
+// set is empty. If the state t shows that the watch has missed a change after
+// the zxid since, missed is the type of the event for that change.
 func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, missed EventType, ok bool) {
 	take := func(paths *[]string) bool {
 		if ok = len(*paths) > 0; ok {
@@ -60,10 +61,15 @@ func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, mi
 	return path, kind, missed, ok
 }
 
-// Resume sets watches again. A one-shot watch that has missed a change after
-// since gets its event at once, with zxid -1. read runs a function under the
-// state's read lock; Resume calls it repeatedly, to let writes in between. The
-// codes are those of Register, and after ErrThrottled nothing has happened.
+// Resume sets a ZooKeeper client's watches again after a reconnect. If a
+// one-shot watch has missed a change after the zxid since, it fires immediately
+// instead, with zxid -1 in the event.
+//
+// read must call its argument under the state's read lock. Resume works in
+// steps and calls read for each step, so that writes can proceed in between.
+//
+// Resume returns the same codes as Register. If it returns ErrThrottled, it has
+// set no watch and sent no event.
 func (t *Table) Resume(
 	w *Watcher, r *Receiver, since state.Zxid, set Set, read func(func(*state.State)),
 ) (code state.Code) {
@@ -78,7 +84,7 @@ func (t *Table) Resume(
 			code = state.ErrThrottled
 		}
 		needed = 0             // the first step has checked the limit for all watches
-		if st.Skipped(since) { // it is of another history, so every znode counts as changed
+		if st.Skipped(since) { // since is from another history, so every znode counts as changed
 			since = -1
 		}
 		for n := 0; n < stepSize && more && code == 0; n++ {

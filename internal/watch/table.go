@@ -14,32 +14,35 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// stepSize is how many watches the Table handles while it holds up writes.
+// stepSize is the maximum number of watches that the Table processes in one
+// step, during which writes are blocked.
 const stepSize = 16 * state.Chunk
 
-// Table has the watches of one member's sessions. It is safe for concurrent
-// use. Take the state's lock before calling it, never inside a Sink.
+// Table holds the watches of all sessions on one member. It is safe for
+// concurrent use. The state's lock comes before the Table's lock, so a caller
+// that needs the state's lock must take it before calling the Table, and a Sink
+// must never take it.
 type Table struct {
 	*Lifetimes
 	overflowed func(path string, id state.SessionID)
 	spawn      func(func()) bool
 
 	mu        sync.Mutex // guards the fields below, and the Watchers and Receivers
-	data      *list      // created, changed, deleted
-	child     *list      // children changed, deleted
-	subtree   *list      // at or below the path
+	data      *list      // watches for the creation, change or deletion of a znode
+	child     *list      // watches for a change of a znode's children, or its deletion
+	subtree   *list      // watches for changes at or below a path
 	dirs      watchedDirs
-	serial    uint64     // counts changes
-	batch     uint64     // counts the changes that become visible together as one
-	aclZxid   state.Zxid // of the last change of an ACL, or of the last snapshot
+	serial    uint64     // incremented for each change
+	batch     uint64     // incremented for each group of changes that become visible atomically
+	aclZxid   state.Zxid // zxid of the last ACL change, or of the last installed snapshot
 	count     int
 	overflows int64
-	notified  [EventChildren + 1]measure.Recorder[int64] // watchers notified of each change, by its type
+	notified  [EventChildren + 1]measure.Recorder[int64] // watchers notified per change, by event type
 }
 
-// NewTable returns an empty Table. It calls overflowed under its lock when a
-// Channel gets the overflow marker. spawn runs a function on a goroutine, and
-// reports false if it cannot.
+// NewTable returns an empty Table. Whenever a Channel gets the overflow marker,
+// the Table calls overflowed with its lock held. spawn must run a function on a
+// new goroutine, or return false if it cannot.
 func NewTable(overflowed func(path string, id state.SessionID), spawn func(func()) bool) *Table {
 	t := &Table{overflowed: overflowed, spawn: spawn, dirs: watchedDirs{paths: map[string]int{}}}
 	t.Lifetimes = NewLifetimes(&t.mu, func(r *Receiver) { t.endLocked(r, nil) })
@@ -48,13 +51,17 @@ func NewTable(overflowed func(path string, id state.SessionID), spawn func(func(
 	return t
 }
 
-// neverFires begins the path of a watch that no znode can match.
+// neverFires is the prefix that Watcher.Path gives to the substitute for an
+// invalid path. No znode's path begins with it.
 const neverFires = "!"
 
-// Path returns what to give a Table for a path that may be invalid. ZooKeeper
-// accepts a watch on any text (WT-5). On an invalid path it can never fire, but
-// the client may check or remove it. A hash is enough for that, and stays small
-// if the path has a megabyte.
+// Path returns the path under which a Table stores a watch on path, which may
+// be invalid. A valid path is returned unchanged.
+//
+// ZooKeeper accepts a watch on any string (WT-5). A watch on an invalid path
+// can never fire, but the client can still check for it or remove it. A hash of
+// the path is enough for that, so Path returns a hash, which stays small even
+// if the path is a megabyte long.
 func (w *Watcher) Path(path string) string {
 	if w.Bounds.BadPath(path) == "" {
 		return path
@@ -63,10 +70,14 @@ func (w *Watcher) Path(path string) string {
 	return neverFires + string(sum[:])
 }
 
-// Register adds a watch, unless r has it already (WT-3). The caller holds the
-// state's read lock, so that no change slips between its read and the watch
-// (CG-13). The code is that of EndSession if the session is over, and
-// ErrThrottled if it may have no more watches. r must not have ended before its session.
+// Register adds a watch for the receiver r, unless r already has the same watch
+// (WT-3). The caller holds the state's read lock, so that no change can happen
+// between the caller's read and the registration (CG-13). r must not have
+// ended, unless its session has ended too.
+//
+// If the session has ended, Register returns the code that was passed to
+// EndSession. If the session has reached its limit on watches, Register returns
+// ErrThrottled.
 func (t *Table) Register(w *Watcher, r *Receiver, path string, kind Kind) state.Code {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,7 +121,7 @@ func (t *Table) addLocked(w *Watcher, r *Receiver, path string, kind Kind) {
 	}
 }
 
-// Has reports whether r has a watch.
+// Has reports whether r has a watch of this kind on path.
 func (t *Table) Has(r *Receiver, path string, kind Kind) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -133,7 +144,8 @@ func (t *Table) Remove(r *Receiver, path string, kind Kind) (found bool) {
 	return found
 }
 
-// releaseLocked takes an entry out of its list and out of the counts.
+// releaseLocked removes an entry from its list, and subtracts it from the
+// Table's count and from its session's weight.
 func (t *Table) releaseLocked(e *entry) {
 	if e.list != nil {
 		e.list.remove(e)
@@ -149,7 +161,7 @@ func (t *Table) End(r *Receiver) {
 	t.endLocked(r, nil)
 }
 
-// Ended is Receiver.Ended under the Table's lock.
+// Ended calls r.Ended while holding the Table's lock.
 func (t *Table) Ended(r *Receiver) (ended, lost bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -173,9 +185,12 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 	r.Finish(last)
 }
 
-// EndSession ends every receiver of a session with an EventSession (D30). The
-// caller may hold the state's lock, so many watches are removed on another
-// goroutine. They get no more events meanwhile.
+// EndSession sends EventSession to every receiver of a session, and ends the
+// receivers (D30).
+//
+// The caller may hold the state's lock. To avoid holding that lock for long,
+// EndSession removes the watches on another goroutine if the session has many
+// of them. They get no further changes in the meantime.
 func (t *Table) EndSession(w *Watcher, why state.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -212,20 +227,21 @@ func (t *Table) endInSteps(w *Watcher, last Event) {
 	}
 }
 
-// Counts returns the number of entries, of which a Node watch has two, and how
-// often a Channel has overflowed.
+// Counts returns the number of watches, where a Node watch counts twice, and
+// the number of times that a Channel has overflowed.
 func (t *Table) Counts() (watches int, overflows int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.count, t.overflows
 }
 
-// Notified summarizes how many watchers each change of a type has reached.
+// Notified returns statistics on how many watchers were notified per change,
+// for changes of the given type.
 func (t *Table) Notified(of EventType) measure.Summary[int64] { return t.notified[of].Summary() }
 
-// Each calls fn for every watch, under the Table's lock, and reports a Node
-// watch as Data. It takes a few at a time, so a watch that is set or removed
-// meanwhile may or may not show.
+// Each calls fn for every watch, with the Table's lock held. A Node watch is
+// reported with the kind Data. Each releases the lock after every few paths, so
+// a watch that is set or removed concurrently may or may not be reported.
 func (t *Table) Each(fn func(path string, id state.SessionID, kind Kind)) {
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		t.mu.Lock()

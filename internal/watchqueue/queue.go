@@ -1,15 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package watchqueue gives the watch of a recipes.Cache room for a burst of events.
+// Package watchqueue provides a growable event buffer for the watch of a
+// recipes.Cache, so that the watch can absorb a burst of events.
 //
-// A transaction sends all of its events at once, so no consumer is fast enough for
-// one that is larger than its buffer. An overflow makes a Cache read everything
-// again. A channel with room for a burst would take that memory in every idle Cache.
-// A [Queue] takes memory only for the events that wait. In all other ways the watch
-// is an ordinary one: it merges equal events, overflows, and ends with Close.
+// A transaction sends all of its events at once. If they do not fit into the
+// watch's buffer, the watch overflows no matter how fast its consumer is, and
+// the Cache has to read everything again. A channel that is large enough for
+// such a burst would occupy that memory in every idle Cache, whereas a [Queue]
+// only uses memory for the unread events.
 //
-// The Cache passes its Queue to Session.Watch in the context. WatchFunc has no overflow, so
-// with that a large DeleteTree would call each Cache for every znode under the state's lock.
+// The Cache passes its Queue to Session.Watch through the context (see
+// [NewContext]). In all other respects the watch is an ordinary one: it merges
+// identical events, can overflow, and ends by closing the Queue.
+//
+// The Cache does not use WatchFunc instead, because WatchFunc never overflows.
+// A large DeleteTree would then call each Cache once for every deleted znode,
+// while holding the state's lock.
 package watchqueue
 
 import (
@@ -20,19 +26,28 @@ import (
 )
 
 const (
-	// maxRoom is four of the largest transactions that the defaults allow. Writers wait
-	// while a Queue fills, so it does not grow with the copy.
+	// maxRoom is the usual capacity of a Queue, which is enough for four of the
+	// largest transactions that the default limits allow. It does not grow with
+	// the size of the Cache, because other writes are blocked while a Queue is
+	// being filled.
 	maxRoom = 4096
 
-	// buffers lets a lowered zk.Config.WatchBuffer lower the room too.
+	// buffers limits the capacity to this multiple of zk.Config.WatchBuffer, so
+	// that lowering WatchBuffer lowers the capacity too.
 	buffers = 32
 )
 
-// Room returns how many events may wait in a Queue. It is never less than a channel has.
+// Room returns how many unread events a Queue may hold, given the value of
+// zk.Config.WatchBuffer. The result is never less than watchBuffer, the
+// capacity of an ordinary watch.
 func Room(watchBuffer int) int { return max(watchBuffer, min(buffers*watchBuffer, maxRoom)) }
 
-// Queue has the unread events of one watch, which keeps them within [Room]. It is
-// safe for concurrent use, with one consumer. E is zk.Event: that package imports this one.
+// Queue holds the unread events of one watch. The Queue itself has no limit,
+// but the watch keeps it within [Room]. It is safe for concurrent use with a
+// single consumer.
+//
+// E is always zk.Event. It is a type parameter because package zk imports this
+// package.
 type Queue[E any] struct {
 	ready chan struct{}
 
@@ -46,15 +61,16 @@ func New[E any]() *Queue[E] { return &Queue[E]{ready: make(chan struct{}, 1)} }
 
 type contextKey struct{}
 
-// NewContext returns a context with which zk.Session.Watch sends its events to q.
-// That watch has no channel.
+// NewContext returns a context that carries q. If the context is passed to
+// zk.Session.Watch, the watch sends its events to q, and has no channel.
 func NewContext[E any](ctx context.Context, q *Queue[E]) context.Context {
 	return context.WithValue(ctx, contextKey{}, q)
 }
 
-// FromContext returns the Queue of NewContext, or nil.
+// FromContext returns the Queue that NewContext has stored in ctx, or nil if
+// there is none.
 func FromContext[E any](ctx context.Context) *Queue[E] {
-	if ctx == nil { // the session rejects it
+	if ctx == nil { // the session rejects a nil context later
 		return nil
 	}
 	q, _ := ctx.Value(contextKey{}).(*Queue[E])
@@ -71,14 +87,14 @@ func (q *Queue[E]) Put(ev E) {
 	}
 }
 
-// Len returns how many events wait.
+// Len returns the number of unread events.
 func (q *Queue[E]) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.events)
 }
 
-// Close says that the watch has ended.
+// Close tells the consumer that the watch has ended.
 func (q *Queue[E]) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -86,10 +102,12 @@ func (q *Queue[E]) Close() {
 	wait.Signal(q.ready)
 }
 
-// Ready yields when Take may have something new.
+// Ready returns a channel that receives a value when Take may have something
+// new to return.
 func (q *Queue[E]) Ready() <-chan struct{} { return q.ready }
 
-// Take removes all events, and reports whether they are the last. It does not wait.
+// Take removes and returns all unread events, without blocking. closed is true
+// if the watch has ended, so that no further events will follow.
 func (q *Queue[E]) Take() (events []E, closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -15,25 +15,28 @@ import (
 	"github.com/zk/zk"
 )
 
-// Access is how much a caller may do. Each level includes those before it.
+// Access is the level of permission that a [Caller] has. The levels are Read,
+// Write and Operate, and each level includes the ones before it.
 type Access uint8
 
 const (
-	// Read lets callers see sessions, members and metrics, and what access control
-	// lists let them see.
+	// Read lets a caller see sessions, members and metrics, and read the znodes
+	// whose access control lists (ACLs) allow it.
 	Read Access = iota
-	// Write lets callers change znodes, within access control lists, and hold
-	// locks.
+	// Write also lets a caller hold locks, and change the znodes whose ACLs
+	// allow it.
 	Write
-	// Operate lets callers do what no access control list guards: end sessions,
-	// change members, back up and restore everything.
+	// Operate also lets a caller perform the administrative operations, which
+	// no ACL protects: ending sessions, adding and removing members, backing up
+	// and restoring the whole tree, and recovering the quorum.
 	Operate
 
-	// accessPublic is the access level of a route that is open to everybody.
+	// accessPublic marks a route that anyone may use without authentication.
 	accessPublic Access = 255
 )
 
-// String names the level.
+// String returns "read", "write" or "operate", or "unknown" for any other
+// value.
 func (a Access) String() string {
 	if a <= Operate {
 		return [...]string{"read", "write", "operate"}[a]
@@ -41,11 +44,15 @@ func (a Access) String() string {
 	return "unknown"
 }
 
-// Caller says who makes a request, and what they may do.
+// Caller describes who has sent an HTTP request and what they may do.
+// [Handler.Auth] returns a Caller for each request that it accepts.
 type Caller struct {
-	Name string // shown in the console, in the audit log, and as the name of the caller's sessions
-	// The caller's identities for access control lists; without any, the caller
-	// may do what everybody may.
+	// Name identifies the caller in the console, in the audit log and in the
+	// names of the caller's sessions.
+	Name string
+
+	// Auth lists the identities that are checked against the ACLs of znodes. A
+	// caller without identities can do only what an ACL grants to everyone.
 	Auth   []zk.Auth
 	Access Access
 }
@@ -61,13 +68,16 @@ var (
 	}
 )
 
-// Local lets in callers from this host only. It refuses requests with a proxy's
-// headers, such as X-Forwarded-For, and those that use a name under which a
-// page from elsewhere could reach this host.
+// Local returns a function for [Handler.Auth] that grants the given access to
+// requests from this machine, and rejects all others. It also rejects a request
+// that has a proxy header such as X-Forwarded-For. To keep web pages from other
+// sites out, it rejects a TCP request whose Host header is neither a localhost
+// name nor a loopback address.
 //
-// Do not use it, not even within [Any], if a proxy, a tunnel or a service mesh
-// sidecar on this host forwards to the handler. Many of them add no header, so
-// all their callers look local. Use [Password] or a function of your own there.
+// Do not use Local, not even inside [Any], if a proxy, a tunnel or a service
+// mesh sidecar on this machine forwards requests to the handler. Many of them
+// add no header, so all of their callers appear to be local. Use [Password] or
+// your own function instead.
 func Local(access Access) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (Caller, error) {
 		if !isLocal(r) {
@@ -101,15 +111,20 @@ func isLocal(r *http.Request) bool {
 	return err == nil && addr.Unmap().IsLoopback()
 }
 
-// Password lets in callers who give this name and password with HTTP's basic
-// authentication, as c. Use it over TLS. If password is a file's text, callers may
-// leave out its byte order mark and its final line ends. An empty one lets nobody in.
+// Password returns a function for [Handler.Auth] that accepts requests with the
+// given name and password in HTTP basic authentication, and treats them as
+// coming from c. If c.Name is empty, it defaults to name. Serve the handler
+// over TLS when you use Password.
+//
+// You can pass the contents of a file as the password: callers may omit a
+// leading byte order mark and trailing newlines. If password is empty, every
+// request is rejected.
 func Password(name, password string, c Caller) func(*http.Request) (Caller, error) {
 	if c.Name == "" {
 		c.Name = name
 	}
 	typed := cmp.Or(strings.TrimRight(strings.TrimPrefix(password, "\ufeff"), "\r\n"), password)
-	want := sha256.Sum256([]byte(name + ":" + password)) // a name has no colon, see RFC 7617
+	want := sha256.Sum256([]byte(name + ":" + password)) // unambiguous, because a name has no colon (RFC 7617)
 	wantTyped := sha256.Sum256([]byte(name + ":" + typed))
 	return func(r *http.Request) (Caller, error) {
 		n, p, ok := r.BasicAuth()
@@ -122,8 +137,10 @@ func Password(name, password string, c Caller) func(*http.Request) (Caller, erro
 	}
 }
 
-// Any asks several functions one after the other, and lets in a caller as the
-// first one says that accepts it. If none does, the error is that of the last.
+// Any combines several functions for [Handler.Auth]. For each request, it tries
+// the functions in order, and returns the Caller from the first function that
+// accepts the request. If all of them reject the request, it returns the last
+// function's error.
 func Any(auth ...func(*http.Request) (Caller, error)) func(*http.Request) (Caller, error) {
 	return func(r *http.Request) (c Caller, err error) {
 		err = errNotLocal

@@ -16,21 +16,24 @@ import (
 	"unicode/utf8"
 )
 
-// The size limits of a body: for a znode's data, and for a transaction in JSON.
-// The member may have a lower limit for data.
+// maxData limits the size of a request body that holds a znode's data, and
+// maxTxn limits the size of a JSON body, such as a transaction. The member may
+// enforce a lower limit on data.
 const (
 	maxData = 3 << 19
 	maxTxn  = 4 << 20
 )
 
-// checkHeaders rejects a change whose headers would be misread: a compressed or
-// partial body would be stored as if it were the data.
+// checkHeaders rejects a write request whose headers the handler would
+// misinterpret. For example, a compressed or partial body would be stored as if
+// it were the complete data.
 func (c *call) checkHeaders() error {
 	if c.route.method == http.MethodGet {
 		return nil
 	}
 	for _, coding := range c.r.Header.Values("Content-Encoding") {
-		// Some clients put their charset here. It does not change the bytes.
+		// Some clients put their charset in Content-Encoding. Accept "utf-8",
+		// because it does not change the bytes.
 		if coding != "" && !strings.EqualFold(coding, "identity") && !strings.EqualFold(coding, "utf-8") {
 			c.w.Header().Set("Accept-Encoding", "identity")
 			detail := fmt.Sprintf("Content-Encoding %q is not supported: send the body as it is", coding)
@@ -62,8 +65,9 @@ func (c *call) readBody(limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// rejectBody is for routes whose callers may put parameters into a body, where
-// they would have no effect.
+// rejectBody returns an error if the request has a body other than {} or null.
+// Routes that take no body call it, so that parameters which a caller has put
+// in the body by mistake are not silently ignored.
 func (c *call) rejectBody() error {
 	b, err := c.readBody(maxData)
 	if text := string(bytes.TrimSpace(b)); text != "" && text != "{}" && text != "null" {
@@ -72,7 +76,9 @@ func (c *call) rejectBody() error {
 	return err
 }
 
-// decodeBody reads a body that is one JSON object.
+// decodeBody decodes the request body, which must be a single JSON object. It
+// is stricter than encoding/json, and rejects unknown fields, duplicate fields
+// and invalid Unicode.
 func (c *call) decodeBody(to any) error {
 	b, err := c.readBody(maxTxn)
 	if err != nil {
@@ -99,8 +105,9 @@ func (c *call) decodeBody(to any) error {
 	return checkDuplicates(json.NewDecoder(bytes.NewReader(b)))
 }
 
-// checkSurrogates rejects valid JSON that escapes half of a surrogate pair,
-// which encoding/json would replace by U+FFFD.
+// checkSurrogates returns an error if b contains a \u escape for an unpaired
+// UTF-16 surrogate, which encoding/json would silently replace with U+FFFD. b
+// must be valid JSON.
 func checkSurrogates(b []byte) error {
 	escaped := func(i int) rune {
 		if !bytes.HasPrefix(b[i:], []byte(`\u`)) {
@@ -124,8 +131,10 @@ func checkSurrogates(b []byte) error {
 	return nil
 }
 
-// checkDuplicates reads one valid value, and rejects an object that has a field
-// twice. encoding/json would take the last, and ignores case.
+// checkDuplicates reads one valid JSON value from d, and returns an error if an
+// object in it has the same field twice. encoding/json would silently use the
+// last value. Field names are compared without regard to case, as in
+// encoding/json.
 func checkDuplicates(d *json.Decoder) error {
 	token, _ := d.Token()
 	if token != json.Delim('{') && token != json.Delim('[') {

@@ -14,16 +14,18 @@ import (
 	"github.com/zk/zk"
 )
 
-// ZooKeeper is what the handler needs from a *wire.Server.
+// ZooKeeper is the part of a *wire.Server that the handler uses to serve
+// ZooKeeper's metrics and the commands of ZooKeeper's AdminServer. See
+// [Handler.ZooKeeper].
 type ZooKeeper interface {
-	// Figures yields ZooKeeper's metrics by their names.
+	// Figures yields the name and the value of each of ZooKeeper's metrics.
 	Figures(ctx context.Context) iter.Seq2[string, any]
 
-	// Commands lists the AdminServer's commands.
+	// Commands returns the names of the AdminServer commands.
 	Commands() []string
 
-	// Command answers one of them with the fields of its JSON. Only if change is
-	// set may it change something.
+	// Command runs the named AdminServer command, and returns the fields of its
+	// JSON response. The command may modify state only if change is true.
 	Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any
 }
 
@@ -49,8 +51,8 @@ func listCommands(c *call) error {
 	return nil
 }
 
-// wholeTree lists the commands that send or replace the whole tree, in the
-// format of Member.Backup.
+// wholeTree has the handlers of the AdminServer commands that download or
+// replace the whole tree. These commands use the format of Member.Backup.
 var wholeTree = map[string]func(*call) error{
 	"snapshot": getBackup, "snap": getBackup, "restore": restoreBackup, "rest": restoreBackup,
 }
@@ -80,8 +82,9 @@ func runCommand(c *call) error {
 	return nil
 }
 
-// auditCommand records a command that may have changed the server. The member does not
-// see those.
+// auditCommand writes an audit record for an AdminServer command that may have
+// changed the server's state. Such commands bypass the member, so the member
+// cannot record them itself.
 func auditCommand(c *call, name string, failed bool) {
 	var outcome error
 	if failed {

@@ -16,12 +16,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// Conditional requests, as in section 13 of RFC 9110.
+// This file implements conditional requests (If-Match and If-None-Match), as in
+// section 13 of RFC 9110.
 //
-// The ETag of a znode's data is "VERSION-CZXID-DIGEST". Version and czxid alone
-// would repeat after a restore. The ETag of an answer in JSON has a fourth
-// part, because that answer also shows the children's count. A write compares
-// the first three parts, so a new child does not make it fail.
+// The ETag of a znode's data is "VERSION-CZXID-DIGEST". The digest is needed
+// because the same version and czxid can occur again with different data after
+// a restore.
+//
+// A JSON response also shows the number of children, so its ETag has a fourth
+// part that covers the rest of the Stat. A write compares only the first three
+// parts, so that it does not fail just because a child was added.
 
 // digest returns a short hash of the texts.
 func digest(texts ...string) string {
@@ -33,15 +37,16 @@ func digest(texts ...string) string {
 	return fmt.Sprintf("%.12x", sum.Sum(nil))
 }
 
-// validator identifies states of a znode. Its zero czxid, its empty digest and
-// zk.AnyVersion stand for any.
+// validator is a parsed ETag or version, which identifies one or more states of
+// a znode. Each field has a wildcard value that matches any state:
+// zk.AnyVersion for version, zero for czxid, and "" for digest.
 type validator struct {
 	version int32
 	czxid   zk.Zxid
 	digest  string
 }
 
-// anyState is what "*" stands for.
+// anyState matches every state of a znode. It is the parsed form of "*".
 var anyState = validator{version: zk.AnyVersion}
 
 func dataValidator(st zk.Stat, data string) validator {
@@ -67,14 +72,15 @@ func (v validator) jsonETag(st zk.Stat) string {
 	return strings.TrimSuffix(v.etag(), `"`) + "-" + digest(shown)[:12] + `"`
 }
 
-// covers reports whether state is one of those that v identifies.
+// covers reports whether state matches v, taking the wildcards of v into
+// account.
 func (v validator) covers(state validator) bool {
 	return (v.version == zk.AnyVersion || v.version == state.version) &&
 		(v.czxid == 0 || v.czxid == state.czxid) && (v.digest == "" || v.digest == state.digest)
 }
 
-// parseValidator reads an ETag without its quotes, or one of the short forms
-// that callers build from a Stat: VERSION, VERSION-CZXID and *-CZXID.
+// parseValidator parses an ETag without its quotes. It also accepts the short
+// forms that callers can build from a Stat: VERSION, VERSION-CZXID and *-CZXID.
 func parseValidator(text string) (v validator, ok bool) {
 	if text == "*" || text == "-1" {
 		return anyState, true
@@ -106,10 +112,12 @@ func parseValidator(text string) (v validator, ok bool) {
 	return v, true
 }
 
-// namesVersion is false for the two values that callers send when they mean none.
+// namesVersion reports whether the version field of a JSON body asks for a
+// specific version. It is false for 0 and -1, which callers send when they do
+// not mean to give a version.
 func namesVersion(v int32) bool { return v != 0 && v != zk.AnyVersion }
 
-// etagList is the value of If-Match or If-None-Match.
+// etagList is the parsed value of an If-Match or If-None-Match header.
 type etagList struct {
 	given  bool
 	star   bool
@@ -117,8 +125,9 @@ type etagList struct {
 	states []validator // parsed from the ETags that have this package's form
 }
 
-// parseETags reads a header. It takes a weak ETag as a strong one, because
-// proxies that compress mark ETags as weak, and their callers have no other.
+// parseETags parses the named header, which is If-Match or If-None-Match. It
+// treats a weak ETag as a strong one, because compressing proxies mark ETags as
+// weak, so a caller behind such a proxy never sees a strong ETag.
 func parseETags(header http.Header, name string) (list etagList, err error) {
 	lines, given := header[name]
 	if !given {
@@ -159,19 +168,21 @@ func parseETags(header http.Header, name string) (list etagList, err error) {
 	return list, nil
 }
 
-// covers reports whether the list identifies one of the states.
+// covers reports whether any ETag in the list matches any of the given states.
 func (l etagList) covers(states ...validator) bool {
 	return slices.ContainsFunc(l.states, func(v validator) bool { return slices.ContainsFunc(states, v.covers) })
 }
 
-// conditions are the preconditions of a request. All of them have to hold.
+// conditions holds the preconditions of a request. The request proceeds only if
+// all of them are met.
 type conditions struct {
 	match, noneMatch etagList
-	version          validator // of ?version=
+	version          validator // from the query parameter version
 }
 
-// readConditions fills in c.conditions. It evaluates them for a route that has
-// no ETags; the other routes do that themselves.
+// readConditions parses the request's preconditions into c.conditions. If the
+// route has no ETags, readConditions also evaluates the preconditions. Routes
+// that have ETags evaluate them later, when they know the current ETag.
 func (c *call) readConditions() (err error) {
 	k := &c.conditions
 	if k.match, err = parseETags(c.r.Header, "If-Match"); err != nil {
@@ -203,7 +214,8 @@ func preconditionFailed(detail string) error {
 	return reject(http.StatusPreconditionFailed, "PreconditionFailed", detail)
 }
 
-// checkWithoutETag evaluates the conditions for something that has no ETag.
+// checkWithoutETag evaluates the request's preconditions for a resource that
+// has no ETag.
 func (c *call) checkWithoutETag() error {
 	switch k := &c.conditions; {
 	case k.match.given && !k.match.star:
@@ -214,17 +226,21 @@ func (c *call) checkWithoutETag() error {
 	return nil
 }
 
-// checkRead sends the ETag, and evaluates the conditions of a GET. If done is
-// set, the caller must not send a body. If-Match may name one of the states.
+// checkRead evaluates the preconditions of a GET request against the resource's
+// current ETag, and sets the ETag header. If-Match is also met if it matches
+// one of the given states.
+//
+// If done is true, the calling route must not write a body, because either the
+// precondition has failed or checkRead has responded with 304 Not Modified.
 func (c *call) checkRead(etag string, states ...validator) (done bool, err error) {
 	k := &c.conditions
 	if k.match.given && !k.match.star && !slices.Contains(k.match.etags, etag) && !k.match.covers(states...) {
 		return true, preconditionFailed("If-Match does not hold: the ETag is " + etag)
 	}
 	c.w.Header().Set("ETag", etag)
-	c.w.Header().Set("Cache-Control", "no-cache") // a cache has to validate each time
+	c.w.Header().Set("Cache-Control", "no-cache") // makes caches revalidate on every request
 	same := k.noneMatch.star || slices.Contains(k.noneMatch.etags, etag)
-	if c.has("raw") { // this URL has only the data, so the ETag from a PUT is valid too
+	if c.has("raw") { // a raw response has only the data, so the ETag that a PUT returned is valid too
 		same = same || slices.ContainsFunc(states, func(v validator) bool {
 			return slices.Contains(k.noneMatch.states, v)
 		})
@@ -235,15 +251,16 @@ func (c *call) checkRead(etag string, states ...validator) (done bool, err error
 	return same, nil
 }
 
-// hasVersion reports whether a condition names a version.
+// hasVersion reports whether any precondition names a specific version.
 func (k *conditions) hasVersion() bool {
 	return slices.ContainsFunc(slices.Concat(k.match.states, k.noneMatch.states, []validator{k.version}),
 		func(v validator) bool { return v.version != zk.AnyVersion })
 }
 
-// onlyVersion returns the version if the conditions ask only that the znode
-// exists and has that version. The write can check that by itself, so its caller
-// needs no permission to read.
+// onlyVersion reports whether the preconditions require no more than that the
+// znode exists with a certain version, and returns that version. A write can
+// check such a precondition by itself, so the znode does not have to be read
+// first, and the HTTP caller needs no read permission.
 func (k *conditions) onlyVersion() (version int32, ok bool) {
 	v := k.version
 	if k.match.given {
@@ -255,12 +272,12 @@ func (k *conditions) onlyVersion() (version int32, ok bool) {
 	return v.version, !k.noneMatch.given && v.czxid == 0 && v.digest == ""
 }
 
-// checkWrite evaluates the conditions against the states of the znode at path.
-// There are none if it does not exist.
+// checkWrite evaluates the preconditions of a write against the current state
+// of the znode at path. Pass no states if the znode does not exist.
 func (k *conditions) checkWrite(path string, states ...validator) error {
 	if k.match.given && !k.match.covers(states...) ||
 		k.version != anyState && !slices.ContainsFunc(states, k.version.covers) {
-		code := zk.ErrGuard // it is gone, or another znode has its name
+		code := zk.ErrGuard // the znode was deleted, and may have been created again
 		for _, v := range append(k.match.states, k.version) {
 			if v != anyState && len(states) > 0 && (v.czxid == 0 || v.czxid == states[0].czxid) {
 				code = zk.ErrBadVersion
@@ -275,7 +292,8 @@ func (k *conditions) checkWrite(path string, states ...validator) error {
 	return nil
 }
 
-// subject says what a write changes.
+// subject says which part of a znode a write changes, and therefore which
+// version the write can check.
 type subject uint8
 
 const (
@@ -284,12 +302,14 @@ const (
 	subjectOther                // the write checks no version
 )
 
-// writeIf calls write so that it takes effect only while the conditions of the
-// request hold for the znode at path.
+// writeIf calls write in such a way that the write takes effect only if the
+// request's preconditions hold for the znode at path.
 //
-// The ensemble cannot compare digests. So writeIf reads the znode, evaluates
-// the conditions, and guards the write with the czxid and version that it read.
-// Only a restore between that read and the write can get past these guards.
+// An ETag contains a digest, which the ensemble cannot compare as part of a
+// write. writeIf therefore reads the znode, evaluates the preconditions itself,
+// and makes the write conditional on the czxid and version that it has read. If
+// the znode has changed in the meantime, writeIf starts again. The only change
+// that can go unnoticed is a restore between the read and the write.
 func (k *conditions) writeIf(
 	ctx context.Context, s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error,
 ) error {
@@ -314,8 +334,10 @@ func (k *conditions) writeIf(
 			if err != nil {
 				return err
 			}
-			// For an ACL, a short form names the aversion. Only a whole ETag may refer
-			// to the data.
+			// When an ACL is written, the version in a short form such as
+			// VERSION-CZXID means the ACL's version (aversion). Compare with
+			// the state of the data only if the caller has sent the data's
+			// complete ETag.
 			if !slices.Contains(k.match.states, states[0]) {
 				states[0] = aclValidator(st, acl)
 			}
@@ -332,7 +354,8 @@ func (k *conditions) writeIf(
 	}
 }
 
-// applyIf is writeIf for one operation.
+// applyIf is like writeIf, but for a write that consists of the single
+// operation that op returns.
 func (k *conditions) applyIf(
 	ctx context.Context, s *zk.Session, path string, of subject, op func(version int32) zk.Op,
 ) (r zk.Result, err error) {

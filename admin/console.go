@@ -11,17 +11,19 @@ import (
 	"strings"
 )
 
-// The console is static files, with no build step.
+// ui holds the web console, which consists of static files and needs no build
+// step.
 //
 //go:embed ui/index.html ui/*.js ui/style.css ui/icon.svg
 var ui embed.FS
 
-// policy is the Content-Security-Policy. A page may load only our files, and
-// runs no inline script.
+// policy is the console's Content-Security-Policy. It lets the page load files
+// only from its own origin, and forbids inline scripts.
 const policy = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; object-src 'none'"
 
-// serveConsole sends the console's only page. Its links are relative, so the URL
-// must end with a slash.
+// serveConsole sends the console's only HTML page. The page's links are
+// relative, so a request whose URL does not end with a slash is first
+// redirected to the URL with a slash.
 func serveConsole(c *call) error {
 	requested, _, _ := strings.Cut(c.r.RequestURI, "?")
 	if last := path.Base(requested); !strings.HasSuffix(requested, "/") && last != "." {
@@ -32,8 +34,8 @@ func serveConsole(c *call) error {
 	return serveFile(c, "index.html")
 }
 
-// types has the content types by extension, because the host's own table may
-// differ.
+// types maps file extensions to content types. The console does not use package
+// mime, whose table may differ from machine to machine.
 var types = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
 	".svg": "image/svg+xml",

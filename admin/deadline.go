@@ -12,18 +12,19 @@ import (
 	"github.com/zk/zk"
 )
 
-// leaderTimeout is how long a change waits while the member knows no leader.
+// leaderTimeout is how long a write request waits while the member knows no
+// leader.
 const leaderTimeout = 10 * time.Second
 
 var errNoLeader = fmt.Errorf("timed out waiting for a leader: %w", context.DeadlineExceeded)
 
-// withLeaderTimeout returns a context that is canceled when the member has had
-// no leader for the timeout. With a leader it sets no limit, because a restore
-// or a new member may take long.
+// withLeaderTimeout returns a context that is canceled once the member has been
+// without a leader for the given timeout. There is no time limit while a leader
+// is known, because restoring a backup or adding a member may take a long time.
 func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration) (context.Context, func()) {
 	const interval = time.Second
 	ctx, cancel := context.WithCancelCause(ctx)
-	poll := time.AfterFunc(interval, func() { // most requests end sooner, and need no goroutine
+	poll := time.AfterFunc(interval, func() { // most requests finish sooner, and never start this goroutine
 		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		for waited := interval; ctx.Err() == nil; waited += interval {
@@ -44,8 +45,10 @@ func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration)
 	}
 }
 
-// runRoute runs the route in its caller's name. A change that has no ?wait= of its own
-// fails when the member has had no leader for the timeout.
+// runRoute calls the route's handler with the caller's name in the context, for
+// the audit log. A write request fails once the member has been without a
+// leader for the given timeout, unless its route takes a ?wait= parameter,
+// which then sets the time limit.
 func (c *call) runRoute(timeout time.Duration) error {
 	c.r = c.r.WithContext(zk.WithCaller(c.r.Context(), c.caller.Name))
 	if c.route.method != http.MethodGet && !c.route.waits() {
@@ -56,8 +59,9 @@ func (c *call) runRoute(timeout time.Duration) error {
 	return c.route.serve(c)
 }
 
-// closeSession closes s, but waits no longer than ctx lasts. The close then
-// goes on, until the session's timeout has passed or the member stops.
+// closeSession closes s, but returns early if ctx is done. In that case the
+// close continues in the background until the session's timeout has passed or
+// the member stops.
 func closeSession(ctx context.Context, s *zk.Session) error {
 	closed := make(chan error, 1)
 	go func() { closed <- s.Close() }()
@@ -72,8 +76,10 @@ func closeSession(ctx context.Context, s *zk.Session) error {
 var errShutdown = reject(http.StatusServiceUnavailable, "ShuttingDown",
 	"the server is shutting down: try another member")
 
-// shutdowns tracks the servers that the handler runs in. http.Server.Shutdown
-// waits for requests without canceling them, so a stream would block it.
+// shutdowns detects when the HTTP servers that use the handler shut down, so
+// that long-running requests can be ended. http.Server.Shutdown waits for
+// requests without canceling them, so an open event stream would otherwise
+// block it.
 type shutdowns struct {
 	mu      sync.Mutex
 	servers map[*http.Server]context.Context
@@ -99,8 +105,9 @@ func (s *shutdowns) contextOf(r *http.Request) context.Context {
 	return s.servers[server]
 }
 
-// untilShutdown returns the request's context, which is also canceled when the
-// server begins to shut down. Only a route that waits may call it.
+// untilShutdown returns a context derived from the request's context, which is
+// also canceled when the server begins to shut down. Only routes that take a
+// ?wait= parameter may call it, because c.serving is nil for the others.
 func (c *call) untilShutdown() (context.Context, func()) {
 	ctx, cancel := context.WithCancel(c.r.Context())
 	stop := context.AfterFunc(c.serving, cancel)
@@ -110,12 +117,13 @@ func (c *call) untilShutdown() (context.Context, func()) {
 	}
 }
 
-// lastWriteTimeout is how long a stream may still write after it was canceled.
+// lastWriteTimeout is how long an event stream may keep writing after its
+// context was canceled.
 const lastWriteTimeout = time.Second
 
-// interruptWrites makes writes fail soon after ctx is canceled, because a
-// caller who does not read would block them forever. The handler has to call
-// stop before it returns.
+// interruptWrites makes writes to the response fail soon after ctx is canceled.
+// Without this, an HTTP client that has stopped reading would block a write
+// forever. The route must call stop before it returns.
 func (c *call) interruptWrites(ctx context.Context) (stop func()) {
 	set := make(chan struct{})
 	cancel := context.AfterFunc(ctx, func() {

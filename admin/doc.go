@@ -1,83 +1,117 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package admin shows a member to people and programs over HTTP, and lets
-// authorized callers control it. It is one [Handler], which you mount under
-// a prefix:
+// Package admin provides an HTTP handler for monitoring and operating a zk
+// member. It serves health checks, Prometheus metrics, a web console and a REST
+// API. Mount the [Handler] under a prefix:
 //
 //	mux.Handle("/zk/", &admin.Handler{Member: m})
 //
-// Some routers and prefixes need [http.StripPrefix]: see [Handler]. Below the prefix
-// there are:
+// Some routers and prefixes need [http.StripPrefix], as [Handler] explains. The
+// handler serves these paths below the prefix:
 //
-//   - the console, a page for people;
-//   - livez, readyz and startupz, for Kubernetes;
-//   - joinedz, for platforms that replace unhealthy instances;
-//   - metrics, for Prometheus;
-//   - commands, which are those of ZooKeeper's AdminServer;
-//   - api/v1: znodes, transactions, changes as they happen, locks,
-//     elections, job queues, and the ensemble itself. openapi.json there has
-//     all routes;
-//   - znodes/v1 and sessions/v1, for clients of ZooKeeper's own REST gateway.
+//   - The prefix itself is the web console.
+//   - livez, readyz and startupz are health checks for Kubernetes probes.
+//   - joinedz is a health check for platforms that replace unhealthy instances.
+//   - metrics has the Prometheus metrics.
+//   - commands has the commands of ZooKeeper's AdminServer.
+//   - api/v1 is the REST API for znodes, transactions, change streams, locks,
+//     elections, job queues and the ensemble itself. api/v1/openapi.json lists
+//     all routes.
+//   - znodes/v1 and sessions/v1 serve existing clients of ZooKeeper's own REST
+//     gateway.
 //
-// Everybody who reaches the handler gets health and metrics. Everything else is
-// for callers from this host, who may only read, unless [Handler.Auth] says
-// otherwise. Set it if a proxy on this host forwards to the handler, because
-// all callers of that proxy can look local.
+// Anyone who can reach the handler can read the health checks and the metrics.
+// By default, the other paths are read-only, and available only to requests
+// from the same machine. Set [Handler.Auth] to change this. Always set it if a
+// proxy on the same machine forwards requests to the handler, because all
+// callers of that proxy can appear to be local.
 //
 // # Errors of the API
 //
-// An error is application/problem+json with a code. InTheWay means that a
-// persistent znode blocks a lock: detail names it, and you can delete it.
-// OtherHistory means that the write of Zk-Min-Zxid was lost, or made in another
-// ensemble. Deleting a running job gets Claimed, and redriving one without a
-// recorded source gets Mismatch.
+// An error response has the content type application/problem+json, and its
+// field "code" identifies the error. These codes need explanation:
 //
-// These get 400 before anything changes:
+//   - InTheWay: a persistent znode blocks a lock. The field "detail" names the
+//     znode, which you can delete.
+//   - OtherHistory: the request's Zk-Min-Zxid header refers to a write that was
+//     lost, or that was made in another ensemble.
+//   - Claimed: the job is running, so it cannot be deleted.
+//   - Mismatch: a queue's znodes do not fit the request. For example, you tried
+//     to redrive a job (move it back from a dead-letter queue), but its source
+//     queue is not recorded.
 //
-//   - A malformed query, or a parameter with two different values.
-//   - A boolean other than true, 1, yes, on and their opposites. A boolean
-//     without a value is true.
-//   - Any other empty value, except those of after, from and match.
-//   - An unknown parameter on a change. Reads ignore one, unless it looks like
-//     a misspelling.
-//   - A JSON field that is unknown, missing, duplicated, or not valid for its
-//     op.
-//   - JSON that is not UTF-8. Send other bytes with "encoding":"base64".
+// A request is rejected with status 400, before anything is changed, if it has
+// any of the following:
 //
-// A compressed body gets 415. A GET never changes anything, and neither does a
-// cross-site request.
+//   - A malformed query, or a query parameter with two different values.
+//   - A boolean parameter whose value is not true, t, 1, yes, y, on or one of
+//     their opposites. A boolean parameter without a value is true.
+//   - Any other parameter with an empty value, except for after, from and
+//     match.
+//   - An unknown query parameter, if the request is a write. A read ignores an
+//     unknown parameter, unless it looks like a misspelling of a known one.
+//   - A JSON field that is unknown, missing, duplicated, or not valid for the
+//     operation ("op") that it belongs to.
+//   - JSON that is not valid UTF-8. To send binary data, use
+//     "encoding":"base64".
+//
+// A request with a compressed body is rejected with status 415. GET requests
+// and cross-site requests never change anything.
 //
 // # Conditional and repeated requests
 //
-// A znode's data has an ETag, and so does its ACL. An ETag is never reused for
-// other data, not even after a restore. If-Match and If-None-Match accept lists
-// and *. A weak ETag counts as a strong one, because compressing proxies weaken
-// them. On a change, new children do not count. With ?create, "If-Match: *"
-// only changes a znode, and "If-None-Match: *" only creates one. On a resource
-// without an ETag, "If-Match: ETAG" gets 412.
+// To make a request conditional on the state of a znode, send an ETag in the
+// If-Match or If-None-Match header. A znode's data and its ACL each have an
+// ETag. An ETag is never reused for different data, not even after a backup is
+// restored. These rules apply:
 //
-// If-Match also accepts VERSION, VERSION-CZXID and *-CZXID, with the czxid in
-// hexadecimal. Versions repeat after a restore, so prefer the ETag. A version
-// alone needs no read permission. A recursive delete accepts only * and
-// *-CZXID.
+//   - Both headers accept a list of ETags, or *.
+//   - A weak ETag is treated as a strong one, because compressing proxies mark
+//     ETags as weak.
+//   - A conditional write does not fail just because the znode has gained
+//     children.
+//   - A PUT with ?create normally updates or creates the znode. With "If-Match:
+//     *" it only updates, and with "If-None-Match: *" it only creates.
+//   - "If-Match: ETAG" on a resource that has no ETag fails with status 412.
 //
-// A member remembers an Idempotency-Key for 10 minutes, or until it stops, and
-// replays the first response. A repeated request for a lock or a session renews
-// it, or gets 410 if it was lost.
+// Instead of an ETag, If-Match also accepts values from the znode's Stat, in
+// the forms VERSION, VERSION-CZXID and *-CZXID, with the czxid in hexadecimal.
+// Prefer the ETag, because versions can repeat after a restore. The form
+// VERSION works without permission to read the znode. A recursive delete
+// accepts only * and *-CZXID.
+//
+// To retry a write safely, send the same Idempotency-Key header with each try.
+// The member remembers the key for 10 minutes, or until it stops, and replays
+// the first response instead of repeating the write. Repeating a request that
+// acquired a lock or opened a session also renews the lock or session, or fails
+// with status 410 if it has been lost. The header is ignored by the routes of
+// ZooKeeper's REST gateway, and by the routes that require [Operate].
 //
 // # Timeouts
 //
-// A change or a linearizable read gets 504 after 10 s without a leader. A
-// change with an Idempotency-Key that started under a leader waits up to a
-// minute to learn its outcome. A lock request returns within about 2 s after
-// its wait: 409 if the lock is held, and 503 or 504 if there is no leader. When
-// the server shuts down, requests that wait get 503 with the code ShuttingDown.
+// A write or a linearizable read fails with status 504 after 10 s without a
+// leader. However, if a write has an Idempotency-Key and a leader was known
+// when it began, it waits up to a minute to learn its outcome.
+//
+// A request that cannot acquire a lock returns within about 2 s after the time
+// in its wait parameter has passed. Its status is 409 if someone else holds the
+// lock, and 503 or 504 if there is no leader.
+//
+// When the HTTP server shuts down, waiting requests fail with status 503 and
+// the code ShuttingDown.
 //
 // # Queues and schedules
 //
-// A producer's MaxItems is not stored, so it does not apply here. A redrive,
-// a run-now or a purge runs for at most its wait, a minute by default, and its
-// error says how many jobs were changed. Looking up or canceling a job needs a
-// quorum. A limit or a pause gets 200 with a warning, and not 204, if no job or
-// worker is at the path. A schedule that no instance has ever run gets 404.
+//   - A limit that producers have set with recipes.Queue.MaxItems does not
+//     apply to jobs that are enqueued through the API, because that limit is
+//     not stored in the tree.
+//   - A redrive, run-now or purge request runs for at most the time in its wait
+//     parameter, which defaults to a minute. If it fails, the error says how
+//     many jobs it had already changed.
+//   - Looking up or canceling a job needs a quorum.
+//   - Limiting or pausing a queue normally returns status 204. If there is no
+//     job or worker at the path, which may be misspelled, the status is 200 and
+//     the body has a warning.
+//   - A request about a schedule that no instance has ever run fails with
+//     status 404.
 package admin

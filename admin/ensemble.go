@@ -12,8 +12,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// sumJSON is the count and the sum, in seconds, of the measurements since the
-// member was opened. The difference of two samples gives the mean between them.
+// sumJSON summarizes the durations that were measured since the member was
+// opened. Sum and P99 are in seconds. To get the mean over an interval, a
+// client fetches two samples and divides the difference in Sum by the
+// difference in Count.
 type sumJSON struct {
 	Count int64   `json:"count"`
 	Sum   float64 `json:"sum"`
@@ -28,7 +30,7 @@ func showTimes(s zk.Summary[time.Duration]) sumJSON {
 type statusJSON struct {
 	Now      time.Time `json:"now"`
 	Member   string    `json:"member"`
-	Ensemble string    `json:"ensemble"` // its id
+	Ensemble string    `json:"ensemble"` // the ensemble's ID
 	Version  string    `json:"version"`
 	Role     zk.Role   `json:"role"`
 	Leader   string    `json:"leader"`
@@ -55,7 +57,7 @@ type statusJSON struct {
 	LogWrites      sumJSON `json:"logWrites"`
 
 	SizeBytes      int64  `json:"sizeBytes"`
-	SizeLimitBytes int64  `json:"sizeLimitBytes"` // -1 if there is none
+	SizeLimitBytes int64  `json:"sizeLimitBytes"` // -1 if there is no limit
 	SpaceWarning   string `json:"spaceWarning"`
 
 	Slow     []slowJSON `json:"slow"`
@@ -68,7 +70,8 @@ type slowJSON struct {
 	Detail string `json:"detail"`
 }
 
-// showSlow returns the slow disks and links. m may be nil.
+// showSlow returns the slow disks and network links that m knows of. m may be
+// nil.
 func showSlow(m *zk.Member) []slowJSON {
 	list := []slowJSON{}
 	if m == nil {
@@ -80,7 +83,8 @@ func showSlow(m *zk.Member) []slowJSON {
 	return list
 }
 
-// showWarnings returns what needs an operator. m may be nil.
+// showWarnings returns the text of each of m's warnings, which describe
+// problems that need an operator's attention. m may be nil.
 func showWarnings(m *zk.Member) (details []string) {
 	if m != nil {
 		for _, w := range m.Warnings() {
@@ -122,7 +126,7 @@ type memberJSON struct {
 	Answers    bool       `json:"answers"`
 	ShutDown   bool       `json:"shutDown,omitempty"`
 	Applied    string     `json:"applied,omitempty"`
-	Lag        int64      `json:"lag"` // the requests that it has yet to apply, as far as we know
+	Lag        int64      `json:"lag"` // writes that the member is known not to have applied yet
 	LastSeen   *time.Time `json:"lastSeen,omitempty"`
 	ClientAddr string     `json:"clientAddr,omitempty"`
 	Zone       string     `json:"zone,omitempty"`
@@ -162,8 +166,9 @@ func addMember(c *call) error {
 	}))
 }
 
-// removeMember removes a member. Without ?force it refuses if the ensemble could
-// then no longer write.
+// removeMember removes a member from the ensemble. Unless ?force is given, it
+// rejects the request if the remaining voters that respond would not form a
+// quorum.
 func removeMember(c *call) error {
 	if err := c.rejectBody(); err != nil {
 		return err
@@ -199,10 +204,11 @@ func transferLeadership(c *call) error {
 	return c.writeNoContent(c.h.Member.TransferLeadership(c.r.Context(), body.ID))
 }
 
-// takeSnapshot compacts the log.
+// takeSnapshot makes the member write a snapshot and compact its log.
 func takeSnapshot(c *call) error { return c.writeNoContent(c.h.Member.Compact(c.r.Context())) }
 
-// getBackup sends the tree as of one zxid, in the format of Member.Backup.
+// getBackup sends a consistent copy of the whole tree, in the format of
+// Member.Backup.
 func getBackup(c *call) error {
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")
@@ -223,23 +229,25 @@ func getBackup(c *call) error {
 	return err
 }
 
-// throttledWriter slows a backup down, so that writers hardly notice it. After
-// each part it pauses for a multiple of the time that the part took to make. It
-// also records whether anything was written.
+// throttledWriter slows a backup down so that it has little effect on
+// concurrent writes to the tree. After each chunk, it pauses for a multiple of
+// the time that it took to produce the chunk. It also records whether anything
+// has been written.
 type throttledWriter struct {
 	to    io.Writer
 	ctx   context.Context
-	last  time.Time // when the previous part was sent
+	last  time.Time // when the previous Write returned
 	began bool
 }
 
-// pauseFactor is how much longer a backup pauses than it works, so that it
-// takes a twentieth of one processor.
+// pauseFactor is the ratio of a backup's pauses to its working time. With 19, a
+// backup uses a twentieth of one CPU.
 const pauseFactor = 19
 
 func (g *throttledWriter) Write(b []byte) (int, error) {
 	g.began = true
-	// Cap the time, because other goroutines may have used most of it.
+	// Cap the measured working time, because other goroutines may have had the
+	// CPU for most of it.
 	t := time.NewTimer(pauseFactor * min(time.Since(g.last), 20*time.Millisecond))
 	defer t.Stop()
 	n, err := g.to.Write(b)
@@ -251,8 +259,9 @@ func (g *throttledWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// restoreBackup replaces all znodes. The caller must name the ensemble's id, so
-// that it cannot restore the wrong ensemble by mistake.
+// restoreBackup replaces all znodes with the backup in the request body. The
+// request must give the ensemble's ID in ?ensemble=, so that an operator cannot
+// overwrite the wrong ensemble by mistake.
 func restoreBackup(c *call) error {
 	if c.r.Method != http.MethodPost {
 		return badRequest("a restore requires POST")
@@ -260,7 +269,7 @@ func restoreBackup(c *call) error {
 	if id := c.h.Member.ClusterID(); c.query.Get("ensemble") != id {
 		return badRequest("a restore replaces all znodes: confirm it with ?ensemble=" + strings.TrimSpace(id))
 	}
-	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // the upload may take long too
+	http.NewResponseController(c.w).SetReadDeadline(time.Time{}) // a large upload may exceed ReadTimeout
 	c.clearWriteDeadline()
 	return c.writeNoContent(c.h.Member.Restore(c.r.Context(), c.r.Body))
 }

@@ -15,7 +15,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// serveMetrics answers in Prometheus' text format, 0.0.4.
+// serveMetrics responds with the metrics in version 0.0.4 of Prometheus' text
+// format.
 func serveMetrics(c *call) error {
 	var b bytes.Buffer
 	if err := c.h.WriteMetrics(c.r.Context(), &b); err != nil {
@@ -25,9 +26,10 @@ func serveMetrics(c *call) error {
 	return c.writeBody(b.Bytes())
 }
 
-// WriteMetrics writes the same as the path metrics, in Prometheus' text format.
-// Package zkprom, which is a module of its own, makes a prometheus.Collector of
-// it.
+// WriteMetrics writes the member's metrics to w in Prometheus' text format. The
+// output is the same as that of the handler's metrics path. To add the metrics
+// to your own Prometheus registry, use the separate module zkprom, which wraps
+// this method in a prometheus.Collector.
 func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 	if h.Member == nil {
 		return errNotStarted
@@ -45,8 +47,8 @@ func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// exposition returns metrics in the text format. Those with the same name must
-// be adjacent.
+// exposition encodes metrics in Prometheus' text format. Metrics with the same
+// name must be adjacent in list.
 func exposition(list []metric) []byte {
 	var b bytes.Buffer
 	line := func(name string, labels []label, value float64) {
@@ -88,8 +90,9 @@ func exposition(list []metric) []byte {
 
 var labelText = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
 
-// zooKeeperMetrics returns ZooKeeper's own metrics as its exporter does. Times
-// are in ms, and a metric of a namespace has that in the label "key" (OP-21).
+// zooKeeperMetrics returns ZooKeeper's own metrics in the form that ZooKeeper's
+// Prometheus exporter uses: durations are in milliseconds, and a per-namespace
+// metric has the namespace in the label "key" (OP-21).
 func zooKeeperMetrics(ctx context.Context, z ZooKeeper) (list []metric) {
 	for name, value := range z.Figures(ctx) {
 		m := metric{name: name, kind: untyped}
@@ -114,7 +117,7 @@ func zooKeeperMetrics(ctx context.Context, z ZooKeeper) (list []metric) {
 				list = append(list, summarize(metric{name: name, labels: []label{{"key", key}}}, v[key], 1))
 			}
 			continue
-		default: // text
+		default: // a text value, which cannot be a metric
 			continue
 		}
 		list = append(list, m)

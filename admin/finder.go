@@ -20,12 +20,15 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Recipes do not register anywhere, so the finder recognizes them by the names
-// of their znodes. Those in use are found through their ephemerals, however
-// large the tree is. The others, such as a queue without a worker, need a
-// scan of the tree.
+// This file finds the locks, queues and other recipes in the tree, for the
+// console, the REST API and the metrics. Recipes do not register anywhere, so
+// the finder recognizes them by the names of their znodes.
+//
+// A recipe that is in use is found through its ephemeral znodes, which works
+// however large the tree is. Finding an idle recipe, such as a queue without a
+// worker, takes a scan of the tree.
 
-// The bounds of a search.
+// These constants limit how much work one search for recipes does.
 const (
 	maxEphemerals = 100_000 // ephemerals that a search looks at
 	maxVisited    = 50_000  // znodes that a scan looks at
@@ -33,21 +36,22 @@ const (
 	maxSampled    = 64      // children that classify looks at
 )
 
-// place is a directory and the kind of recipe that it is.
+// place is the path of a recipe's directory, together with the kind of that
+// recipe.
 type place struct{ path, kind string }
 
-// finder looks for recipes in one view of the tree.
+// finder looks for recipes in one consistent view of the tree.
 type finder struct {
 	m       *zk.Member
 	s       *zk.Session
 	v       *zk.View
 	names   map[zk.SessionID]zk.SessionInfo
-	kinds   map[string]string // the results of classify
+	kinds   map[string]string // caches the results of classify, by path
 	visited int
-	closed  []place // queues and schedules that search knows of, but may not read
+	closed  []place // queues and schedules that search has found, but that an ACL hides
 }
 
-// withFinder calls fn with a finder that sees what s may read.
+// withFinder calls fn with a finder that sees only the znodes that s may read.
 func withFinder(ctx context.Context, m *zk.Member, s *zk.Session, fn func(*finder) error) error {
 	return s.View(ctx, func(v *zk.View) error {
 		list, err := m.Sessions(ctx)
@@ -62,15 +66,18 @@ func withFinder(ctx context.Context, m *zk.Member, s *zk.Session, fn func(*finde
 	})
 }
 
-// search returns the recipes of those kinds at or below root, sorted by path.
-// caller identifies the session's rights. complete is false if a bound was
-// reached.
+// search returns the recipes of the given kinds at or below root, sorted by
+// path. complete is false if the search reached one of its limits, and so may
+// have missed some recipes.
+//
+// caller must identify the permissions of the finder's session. It is part of
+// the key under which the result of a scan is cached.
 func (f *finder) search(
 	ctx context.Context, cache *recipeCache, caller, root string, kinds []string,
 ) (found []place, complete bool, err error) {
 	dirs, all := f.occupiedDirs(ctx, kinds)
 	for recipe, kind := range map[timings.Recipe]string{timings.Job: kindQueue, timings.Cron: kindSchedule} {
-		for _, path := range timings.Of(f.m).Paths(recipe) { // this process's own, which a scan may miss
+		for _, path := range timings.Of(f.m).Paths(recipe) { // used by this process; a scan may miss them
 			dirs.add(path, kind)
 		}
 	}
@@ -105,7 +112,8 @@ func (f *finder) search(
 	return found, all && last.complete, nil
 }
 
-// isClosed reports whether an ACL hides a queue or a schedule that is expected at dir.
+// isClosed reports whether an ACL keeps the finder from reading the queue or
+// schedule at dir. expected is the kind of recipe that is believed to be there.
 func (f *finder) isClosed(dir, expected string) bool {
 	refused := func(path string) bool {
 		_, err := f.v.Get(path)
@@ -115,14 +123,16 @@ func (f *finder) isClosed(dir, expected string) bool {
 		expected == kindQueue && (refused(dir) || refused(zkpath.Join(dir, layout.QueueEntries)))
 }
 
-// candidates are directories that may be recipes, each with the kind to expect, or "".
+// candidates maps the path of each directory that may be a recipe to the kind
+// of recipe that is expected there, or to "" if the kind is unknown.
 type candidates map[string]string
 
 func (c candidates) add(dir, kind string) { c[dir] = cmp.Or(kind, c[dir]) }
 
-// occupiedDirs returns the directories that may be recipes of those kinds,
-// judging by the ephemerals of their holders, waiters and consumers. all is
-// false if there are too many ephemerals.
+// occupiedDirs returns the directories that may be recipes of the given kinds,
+// judging by the ephemeral znodes of holders, waiters and consumers. all is
+// false if it stopped early because there are more than maxEphemerals ephemeral
+// znodes.
 func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candidates, all bool) {
 	locks := slices.ContainsFunc(kinds, func(k string) bool { return k != kindQueue && k != kindSchedule })
 	dirs, left := candidates{}, maxEphemerals
@@ -153,8 +163,8 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candida
 	return dirs, true
 }
 
-// internalDirs names the directories that recipes have below their path, each
-// with the kind of its recipe.
+// internalDirs maps the name of each subdirectory that a recipe creates below
+// its own path to the kind of that recipe.
 var internalDirs = map[string]string{
 	layout.QueueEntries:     kindQueue,
 	layout.QueueClaims:      kindQueue,
@@ -169,7 +179,8 @@ var internalDirs = map[string]string{
 	layout.CronRunners:      kindSchedule,
 }
 
-// isInternal reports whether a directory is a part of its parent's recipe.
+// isInternal reports whether dir is a subdirectory of the recipe at its
+// parent's path, and therefore not a recipe of its own.
 func (f *finder) isInternal(dir string) bool {
 	owner := internalDirs[zkpath.Base(dir)]
 	if owner == "" {
@@ -179,19 +190,22 @@ func (f *finder) isInternal(dir string) bool {
 	return kind == owner
 }
 
-// scanResult is where a scan has found recipes.
+// scanResult lists the recipes that one scan of the tree has found.
 type scanResult struct {
 	places   []place
 	complete bool
 	at       time.Time
 }
 
-// scan looks for recipes, in the narrow branches first. So a directory for each user
-// does not use up the scan before it has reached a program's few queues.
+// scan walks the tree below root and looks for recipes. It visits a limited
+// number of znodes, and takes the branches with few children first. Otherwise a
+// wide branch, such as one with a directory for each user, could exhaust the
+// limit before the scan has reached the program's few queues.
 func (f *finder) scan(root string) (scanResult, error) {
 	r := scanResult{complete: true, at: time.Now()}
-	// The directories still to list, by their width: the logarithm of their number of
-	// children, plus their parent's width.
+	// left holds the directories that remain to be listed, indexed by their
+	// width. The width of a directory is the logarithm of its number of
+	// children plus the width of its parent.
 	var left [][]place
 	visit := func(dir string, width int) error {
 		if dir == "/zookeeper" || f.isInternal(dir) {
@@ -237,15 +251,15 @@ func (f *finder) scan(root string) (scanResult, error) {
 	return r, nil
 }
 
-// branches returns the children of dir that have children. all is false if dir has too
-// many to look at.
+// branches returns those children of dir that have children of their own. all
+// is false if it stopped early because dir has more than maxBranch children.
 func (f *finder) branches(dir place) (list []zk.Znode, all bool, err error) {
 	seen := 0
 	for name, err := range f.v.Children(dir.path) {
 		if errors.Is(err, zk.ErrViewExpired) {
 			return nil, false, err
 		}
-		if err != nil || dir.kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip its contenders or jobs
+		if err != nil || dir.kind != "" && recipes.PartOf(name) != recipes.PartNone { // skip contenders and jobs
 			break
 		}
 		if seen == maxBranch {
@@ -260,7 +274,8 @@ func (f *finder) branches(dir place) (list []zk.Znode, all bool, err error) {
 	return list, true, nil
 }
 
-// classify returns the kind of recipe that a directory is, or "".
+// classify returns the kind of the recipe at dir, or "" if dir is not a recipe.
+// It decides by the names of the first maxSampled children.
 func (f *finder) classify(dir string) (string, error) {
 	if kind, ok := f.kinds[dir]; ok {
 		return kind, nil
@@ -291,7 +306,9 @@ func (f *finder) classify(dir string) (string, error) {
 	case parts[recipes.PartTimed] != "":
 		kind = kindTimedLease
 	case parts[recipes.PartItem] != "":
-		// Claims have the names of their entries, but are ephemeral.
+		// A directory of claims is not a queue, although claims have the same
+		// names as the queue entries that they claim. The difference is that
+		// claims are ephemeral.
 		if z, err := f.v.Get(zkpath.Join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
 			kind = kindQueue
 		}
@@ -302,7 +319,8 @@ func (f *finder) classify(dir string) (string, error) {
 	case names[layout.CronStatus]:
 		kind = kindSchedule
 	case queued != "":
-		// A plain name such as block-0000000001 may also be data.
+		// A name such as block-0000000001 may belong to ordinary data as well
+		// as to a lock's contender, so require the znode to be ephemeral.
 		if z, err := f.v.Get(zkpath.Join(dir, queued)); err == nil && z.Stat.EphemeralOwner != 0 {
 			kind = kindLock
 		}
@@ -311,9 +329,10 @@ func (f *finder) classify(dir string) (string, error) {
 	return kind, nil
 }
 
-// isQueue reports whether a directory with those children is a queue in kazoo's
-// layout. One without jobs may have only its controls, its idle workers, or the
-// outcomes that it keeps.
+// isQueue reports whether dir, whose children have the given names, is a queue
+// in kazoo's layout. A queue without jobs may consist only of the znode with
+// its limit and pause settings, the znodes of its idle workers, or the stored
+// outcomes of finished jobs.
 func (f *finder) isQueue(dir string, names map[string]bool) bool {
 	isWaiter := func(z zk.Znode) bool {
 		return z.Stat.EphemeralOwner != 0 && strings.HasPrefix(zkpath.Base(z.Path), layout.WaiterPrefix)
@@ -326,8 +345,8 @@ func (f *finder) isQueue(dir string, names map[string]bool) bool {
 		names[layout.QueueOutcomes] && isOutcome(f.firstChild(zkpath.Join(dir, layout.QueueOutcomes)))
 }
 
-// firstChild returns the first child of a directory; the zero value if there is
-// none that the caller may read.
+// firstChild returns the first child of dir. It returns the zero value if dir
+// has no children, or if the finder's session may not read that child.
 func (f *finder) firstChild(dir string) (z zk.Znode) {
 	for name, err := range f.v.Children(dir) {
 		if err == nil {
@@ -338,7 +357,8 @@ func (f *finder) firstChild(dir string) (z zk.Znode) {
 	return z
 }
 
-// hasPart reports whether the first child of a directory is such a part.
+// hasPart reports whether the name of the first child of dir identifies that
+// child as the given part of a recipe.
 func (f *finder) hasPart(dir string, part recipes.Part) bool {
 	for name, err := range f.v.Children(dir) {
 		return err == nil && recipes.PartOf(name) == part
@@ -346,16 +366,17 @@ func (f *finder) hasPart(dir string, part recipes.Part) bool {
 	return false
 }
 
-// recipeCache remembers where scans have found recipes. The console and
-// Prometheus poll, and scanning a large tree each time would disturb writers.
-// The recipes themselves are always read again, with the caller's permissions.
+// recipeCache remembers the paths at which recent scans have found recipes. The
+// console and Prometheus poll the handler, and scanning a large tree for each
+// request would slow down writes. Only the paths and kinds are cached: the
+// state of each recipe is always read again, with the caller's permissions.
 type recipeCache struct {
 	mu    sync.Mutex
 	scans map[[2]string]scanResult // by caller and root
 }
 
 const (
-	cheapScan      = 2_000 // a scan of fewer znodes is not remembered
+	cheapScan      = 2_000 // a scan is cached only if it visited more znodes than this
 	maxCachedScans = 16
 	rescanInterval = 30 * time.Second
 )

@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// eventJSON is an event of a stream or a long poll.
+// eventJSON is an event in an event stream or in the response to a long poll.
 type eventJSON struct {
 	Type     string    `json:"type"`
 	Path     string    `json:"path"`
@@ -22,27 +22,31 @@ type eventJSON struct {
 	Stat     *statJSON `json:"stat,omitempty"`
 }
 
-// reservedPath has no change feed.
+// reservedPath is the root of ZooKeeper's system znodes, which the change feed
+// does not cover.
 const reservedPath = "/zookeeper"
 
-// follower turns the change feed of a path into events. It uses a watch for
-// what has no feed: /zookeeper, and a member that keeps none.
+// follower produces the events for one event stream or long poll. It normally
+// reads the change feed of the requested path. It uses a watch where no feed is
+// available, which is the case for /zookeeper and on a member that keeps no
+// feed.
 type follower struct {
 	s        *zk.Session
 	path     string
 	kind     zk.WatchKind
 	withData bool
 
-	feed  *zk.Feed  // or nil
-	watch *zk.Watch // or nil
+	feed  *zk.Feed  // nil if only a watch is used
+	watch *zk.Watch // nil if only a feed is used
 
-	cursor   zk.Zxid // next has returned all events up to here
-	caughtUp bool    // the feed has delivered all that the member had when it was opened
+	cursor   zk.Zxid // next has returned all events up to this zxid
+	caughtUp bool    // the feed has delivered all changes that the member had when the feed was opened
 	stale    bool
 }
 
-// open starts after a cursor, or now if that is 0. If it cannot resume, it
-// starts now and reports that changes were missed.
+// open starts following the changes after the given zxid, or from now on if
+// after is 0. If it cannot resume at that zxid, it starts from now and sets
+// missed.
 func (f *follower) open(ctx context.Context, after zk.Zxid) (missed bool, err error) {
 	if !zkpath.Within(f.path, reservedPath) {
 		missed, err = f.openFeed(ctx, after)
@@ -83,16 +87,18 @@ func (f *follower) close() {
 	}
 }
 
-// notice returns an event that is about the stream, and not about a znode.
+// notice returns an event that describes the stream itself, such as "resync",
+// instead of a change to a znode.
 func (f *follower) notice(name string) eventJSON {
 	return eventJSON{Type: name, Zxid: f.cursor.String()}
 }
 
-// errTimerFired is the error of next when its timer fires first.
+// errTimerFired is returned by next if the timer fires before a change arrives.
 var errTimerFired = errors.New("the timer has fired")
 
-// next waits for a change, and returns the events of at most one transaction.
-// There are none if only the follower's fields have changed.
+// next waits for the next update, and returns the events of at most one
+// transaction. It returns no events if the update affected only the follower's
+// own state, such as its cursor.
 func (f *follower) next(ctx context.Context, timer <-chan time.Time) ([]eventJSON, error) {
 	var updates <-chan zk.Update
 	var events <-chan zk.Event
@@ -129,7 +135,8 @@ func (f *follower) next(ctx context.Context, timer <-chan time.Time) ([]eventJSO
 	}
 }
 
-// eventsOf returns the changes of an update that the caller has asked for.
+// eventsOf converts the changes in u to events, and leaves out the changes that
+// the request did not ask for.
 func (f *follower) eventsOf(u zk.Update) (events []eventJSON) {
 	for _, c := range u.Changes {
 		ev := eventJSON{Type: c.Type.String(), Path: c.Path, Zxid: u.Zxid.String(), More: true}

@@ -19,23 +19,29 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// znodes/v1 and sessions/v1 are the REST gateway of ZooKeeper's contrib folder,
-// specification 2, for its existing clients. New programs use api/v1, which has
-// more. The specification's JSONP callback is left out, because it would let
-// other sites read znodes.
+// This file implements the routes znodes/v1 and sessions/v1, which are
+// compatible with the REST gateway in ZooKeeper's contrib folder (version 2 of
+// its specification). They exist for that gateway's clients. New programs
+// should use api/v1, which has more features.
+//
+// The specification's JSONP callback is not supported, because it would let
+// other web sites read znodes.
 
-// element is a named value of an answer: a text, a number, or a list of texts, in JSON or XML.
+// element is a named value in a gateway response, which is encoded as JSON or
+// XML. The value is a string, a number or a list of strings.
 type element struct {
 	name  string
 	value any
 }
 
-// isGatewayPath reports whether the route belongs to the gateway.
+// isGatewayPath reports whether a route's path belongs to ZooKeeper's REST
+// gateway.
 func isGatewayPath(path string) bool {
 	return strings.HasPrefix(path, "znodes/v1") || strings.HasPrefix(path, "sessions/v1")
 }
 
-// writeElements answers in JSON or XML, whichever the caller accepts.
+// writeElements writes a response in XML if the request's Accept header names
+// application/xml, and in JSON otherwise.
 func writeElements(c *call, status int, root string, list ...element) error {
 	if c.accepts("application/xml") {
 		c.w.Header().Set("Content-Type", "application/xml")
@@ -66,13 +72,14 @@ func writeElements(c *call, status int, root string, list ...element) error {
 	return c.writeJSON(status, all)
 }
 
-// notXML reports whether XML forbids a character, even escaped.
+// notXML reports whether XML forbids the character r even in escaped form.
 func notXML(r rune) bool {
 	return r < ' ' && r != '\t' && r != '\n' && r != '\r' || r == 0xFFFE || r == 0xFFFF
 }
 
-// xmlText escapes a text, and replaces what XML cannot hold. A parser would
-// turn a bare carriage return into a line feed.
+// xmlText escapes s for XML, and replaces the characters that XML forbids with
+// U+FFFD. It escapes carriage returns too, because a parser would turn a
+// literal one into a line feed.
 func xmlText(s string) string {
 	return strings.ReplaceAll(html.EscapeString(strings.Map(func(r rune) rune {
 		if notXML(r) {
@@ -82,7 +89,8 @@ func xmlText(s string) string {
 	}, strings.ToValidUTF8(s, "\uFFFD"))), "\r", "&#13;")
 }
 
-// writeGatewayError is writeError with the gateway's statuses and formats.
+// writeGatewayError is like writeError, but uses the status codes and formats
+// of ZooKeeper's REST gateway.
 func writeGatewayError(c *call, err error) {
 	p := problemOf(err)
 	switch {
@@ -117,13 +125,16 @@ func selfURL(r *http.Request) string {
 	return scheme + "://" + r.Host + strings.TrimSuffix(path, "/")
 }
 
-// noSession returns the error for an unknown session. Callers pass 401 if the
-// request needs that session, and 404 if the request is about it.
+// noSession returns the error for an unknown gateway session. The status should
+// be 401 if the request was to run in that session, and 404 if the session
+// itself is the requested resource.
 func noSession(status int) error {
 	return reject(status, "NoSession", "no such session")
 }
 
-// gatewaySession returns the session that ?session= names, or else the caller's.
+// gatewaySession returns the session that the ?session= parameter names.
+// Without that parameter, it returns the caller's usual session (see
+// call.session).
 func gatewaySession(c *call) (*zk.Session, error) {
 	id := c.query.Get("session")
 	if id == "" {
@@ -137,8 +148,8 @@ func gatewaySession(c *call) (*zk.Session, error) {
 
 func gatewayKey(caller Caller, id string) string { return caller.identity() + " gateway " + id }
 
-// gatewayChange is what a change is about: a znode, its new data, and the
-// session that makes the change.
+// gatewayChange holds the arguments of a gateway write request: the znode's
+// path, its new data, and the session that makes the write.
 type gatewayChange struct {
 	path string
 	data []byte
@@ -225,8 +236,9 @@ func gatewayGet(c *call) error {
 	if data != nil && format == "utf8" {
 		shown = append(shown, element{"dataUtf8", string(data)})
 	}
-	// As in ZooKeeper's gateway, dataUtf8 has U+FFFD for what is not text. Then
-	// data64 has the exact bytes.
+	// As in ZooKeeper's gateway, dataUtf8 contains U+FFFD in place of bytes
+	// that cannot be sent as text. In that case, also send the exact bytes in
+	// data64.
 	lossy := !utf8.Valid(data) || c.accepts("application/xml") && bytes.ContainsFunc(data, notXML)
 	if data != nil && (format == "base64" || lossy) {
 		shown = append(shown, element{"data64", base64.StdEncoding.EncodeToString(data)})
@@ -247,7 +259,7 @@ func gatewayPut(c *call) error {
 	return writeElements(c, http.StatusOK, "stat", statElements(c, o.path, done.Stat)...)
 }
 
-// gatewayCreate creates a child of the path.
+// gatewayCreate creates a child of the znode that the request's path names.
 func gatewayCreate(c *call) error {
 	q := c.query
 	if op := q.Get("op"); op != "" && op != "create" {
@@ -278,7 +290,8 @@ func gatewayCreate(c *call) error {
 		c.w.WriteHeader(http.StatusCreated)
 		return c.writeBody([]byte(made.Path))
 	}
-	// The uri is the parent's, as the gateway's clients expect.
+	// The element uri has the URL of the parent and not that of the new znode,
+	// because the gateway's clients expect it.
 	return writeElements(c, http.StatusCreated, "path", element{"path", made.Path}, element{"uri", selfURL(c.r)})
 }
 
@@ -292,8 +305,9 @@ func gatewayDelete(c *call) error {
 	return c.writeNoContent(err)
 }
 
-// gatewayOpenSession opens a session with a timeout of ?expire= seconds. Only
-// this member can find it by its UUID.
+// gatewayOpenSession opens a session with a timeout of ?expire= seconds, and
+// responds with a UUID that identifies the session. The UUID is valid only on
+// this member.
 func gatewayOpenSession(c *call) error {
 	q := c.query
 	if q.Get("op") != "create" {

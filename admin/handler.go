@@ -16,45 +16,60 @@ import (
 	"github.com/zk/zk"
 )
 
-// Handler answers HTTP requests about one member. Set Member, and whatever else
-// you want to change, before the first request, and do not change it
-// afterwards. It has nothing to close. Its streams and waits end when
-// [http.Server.Shutdown] is called.
+// Handler is an [http.Handler] that serves the health checks, metrics, web
+// console and REST API of one member:
 //
-// It reads its prefix from the pattern of an [http.ServeMux]. It needs
-// [http.StripPrefix] under gorilla/mux or a nested chi router, and under a prefix
-// that begins like one of its own routes, such as /ui/zk/. Its links work behind a
-// proxy that changes the path.
+//	mux.Handle("/zk/", &admin.Handler{Member: m})
 //
-// Auth may be called more than once for a request, but only when that begins. So a
-// stream goes on after Auth has begun to refuse its caller.
+// Set Member and any other fields before the first request, and do not change
+// them afterwards. A Handler does not need to be closed. Its event streams and
+// waiting requests end when [http.Server.Shutdown] is called.
+//
+// Under an [http.ServeMux], the handler works out its prefix from the pattern
+// with which it was registered. Wrap it in [http.StripPrefix] if you use
+// gorilla/mux or a nested chi router, or if the prefix begins like one of the
+// handler's own routes, such as /ui/zk/. The console's links keep working
+// behind a proxy that rewrites the path.
+//
+// The Auth function may be called more than once for a request, but only at the
+// start of the request. An event stream therefore stays open even if Auth would
+// now reject its caller.
 type Handler struct {
-	// Member is the member to show. As long as it is nil, requests are told that
-	// it has not started.
+	// Member is the member that the handler serves. If it is nil, the handler
+	// responds that the member has not started.
 	Member *zk.Member
 
-	// Auth says who makes a request, and what they may do. If it returns an error,
-	// the request is refused. With zk.ErrAuthFailed the browser asks for a name
-	// and a password. Auth is not called for health and metrics, which are for
-	// everybody. Nil means Local(Read), which is not safe behind a proxy on the
-	// same host: see [Local], [Password] and [Any].
+	// Auth authenticates a request, and returns who sent it and what they may
+	// do. If Auth returns an error, the request is rejected. Return
+	// zk.ErrAuthFailed to make a browser prompt for a user name and password.
+	// Auth is not called for the health checks and the metrics, which are open
+	// to everyone.
 	//
-	// Before a query parameter is rejected as unknown, Auth is called again
-	// without it. If that changes the result, the parameter is Auth's own.
+	// If Auth is nil, Local(Read) is used, which is not safe behind a proxy on
+	// the same machine. See [Local], [Password] and [Any].
+	//
+	// Auth may read a query parameter of its own, such as a token. Before the
+	// handler rejects a parameter as unknown, it calls Auth again without that
+	// parameter, and accepts the parameter if the result is different.
 	Auth func(*http.Request) (Caller, error)
 
-	// ZooKeeper is a *wire.Server of the same member, or nil. It adds the commands
-	// of ZooKeeper's AdminServer below commands/, and ZooKeeper's metrics to ours.
-	// The server need not serve.
+	// ZooKeeper is optional. Set it to a *wire.Server of the same member to
+	// serve the commands of ZooKeeper's AdminServer below commands/, and to add
+	// ZooKeeper's metrics to those of zk. The wire.Server does not have to be
+	// listening on a port.
 	ZooKeeper ZooKeeper
 
-	// MetricsAuth has the identities with which the metrics read queues and schedules.
-	// Without any they read only what everybody may. Metrics need no login, so all who
-	// reach the handler see the paths and counts of what these identities may read.
-	// An invalid identity fails the scrape.
+	// MetricsAuth lists the identities with which the handler reads queues and
+	// schedules for its metrics. If it is empty, the metrics cover only the
+	// queues and schedules that everyone may read. If an identity is invalid,
+	// the scrape fails.
+	//
+	// The metrics need no login, so anyone who can reach the handler sees the
+	// paths and counts of the queues and schedules that these identities may
+	// read.
 	MetricsAuth []zk.Auth
 
-	sites       http.CrossOriginProtection // refuses changes that another site's page asks for
+	sites       http.CrossOriginProtection // rejects write requests from other sites' pages
 	sessions    sessionTable
 	recipeCache recipeCache
 	queuesSeen  queuesSeen
@@ -62,41 +77,43 @@ type Handler struct {
 	shutdowns   shutdowns
 }
 
-// call is one request and its response. Each route has a handler function, which
-// reads the call and writes to it.
+// call holds the state of one HTTP request and its response. It is passed to
+// the handler function of the request's route.
 type call struct {
 	h       *Handler
 	w       http.ResponseWriter
 	r       *http.Request
 	route   *route
-	gateway bool   // the path is in ZooKeeper's REST gateway, even if no route matches
-	rest    string // the part of the path that matches the route's star
+	gateway bool   // the path belongs to ZooKeeper's REST gateway, even if no route has the method
+	rest    string // the part of the path that matches the * in the route's path
 	caller  Caller
 
 	query      url.Values
 	enabled    []string // the boolean parameters that are true
 	conditions conditions
 
-	// serving is canceled when the server begins to shut down. It is only set
-	// for a route that waits.
+	// serving is canceled when the HTTP server begins to shut down. It is set
+	// only for routes that take a ?wait= parameter.
 	serving context.Context
 
-	// reconfirm is set by a route whose answer promises a lease. It renews the
-	// lease before that answer is replayed for an Idempotency-Key.
+	// reconfirm is set by routes whose response promises that a session or lock
+	// stays valid for some time. It is called to renew that session or lock
+	// before the response is replayed for a repeated Idempotency-Key.
 	reconfirm func(*call) error
 }
 
-// route is a method and a path, with the function that serves them. A star at
-// the end of its path stands for whatever follows.
+// route maps an HTTP method and a path to the function that serves them. A * at
+// the end of the path matches the rest of the request's path.
 type route struct {
 	method string // GET includes HEAD
 	path   string
 	needs  Access
 	serve  func(*call) error
-	query  []parameter // without consistency, which all routes of api/v1 take
+	query  []parameter // omits consistency, which all routes of api/v1 accept
 }
 
-// waits reports whether the caller decides how long the route takes.
+// waits reports whether the route takes a ?wait= parameter, with which the
+// caller chooses how long the request may take.
 func (r *route) waits() bool { return slices.Contains(r.query, parameter{name: "wait"}) }
 
 var routes = []route{
@@ -167,7 +184,7 @@ var routes = []route{
 	{"POST", "api/v1/restore", Operate, restoreBackup, takes("ensemble")},
 }
 
-// ServeHTTP answers a request.
+// ServeHTTP implements [http.Handler].
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := &call{h: h, w: w, r: r}
 	head := w.Header()
@@ -186,7 +203,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// authorize checks that the caller may take the route.
+// authorize authenticates the caller, and checks that the caller has the access
+// level that the route requires. It also rejects cross-site write requests.
 func (c *call) authorize() error {
 	if c.route.needs == accessPublic {
 		return nil
@@ -216,14 +234,16 @@ func (c *call) authorize() error {
 	return nil
 }
 
-// catchUpTime is how long a request waits for a zxid that its caller has seen on
-// another member.
+// catchUpTime is how long a request waits for this member to apply the zxid in
+// the request's Zk-Min-Zxid header.
 const catchUpTime = 5 * time.Second
 
-// catchUp waits until this member has applied the zxid in the header
-// Zk-Min-Zxid. Callers copy that from an earlier response's Zk-Zxid, and so read
-// their own writes on any member. With ?consistency=linearizable it also waits
-// for what the leader has committed.
+// catchUp waits until this member has applied the zxid in the request's
+// Zk-Min-Zxid header. A caller copies that value from the Zk-Zxid header of an
+// earlier response, so that it can read its own writes on any member.
+//
+// With ?consistency=linearizable, catchUp also waits until this member has
+// applied everything that the leader has committed.
 func (c *call) catchUp() error {
 	if c.route.needs == accessPublic {
 		return nil
@@ -236,7 +256,7 @@ func (c *call) catchUp() error {
 		ctx, cancel := context.WithTimeout(c.r.Context(), catchUpTime)
 		defer cancel()
 		if err := c.h.Member.CheckZxid(ctx, zk.Zxid(z)); err != nil {
-			if errors.Is(err, zk.ErrOtherHistory) { // send a valid zxid for the next request
+			if errors.Is(err, zk.ErrOtherHistory) { // give the caller a valid zxid for its next request
 				c.w.Header().Set("Zk-Zxid", c.h.Member.Applied().String())
 			}
 			return err
@@ -251,7 +271,7 @@ func (c *call) catchUp() error {
 
 func (c *call) syncIfAsked() error {
 	how, err := c.choice("consistency", "local", "linearizable")
-	if err != nil || how == "local" || c.route.needs != Read { // a change goes through the leader anyway
+	if err != nil || how == "local" || c.route.needs != Read { // a write goes through the leader anyway
 		return err
 	}
 	s, err := c.session()
@@ -271,7 +291,10 @@ func (c *call) findRoute() error {
 	}
 	switch {
 	case c.route != nil:
-		if c.route.waits() { // before Auth, which may be slow: a server reports no shutdown that has begun
+		// Register for the server's shutdown before calling Auth, which may be
+		// slow. An http.Server does not report a shutdown that began before the
+		// registration.
+		if c.route.waits() {
 			c.serving = c.h.shutdowns.contextOf(c.r)
 		}
 		return nil
@@ -282,8 +305,9 @@ func (c *call) findRoute() error {
 	return reject(http.StatusNotFound, "NoRoute", "no such route")
 }
 
-// match looks for the route of an escaped path. If the path has routes only for
-// other methods, it returns those methods.
+// match looks up the route for the request's method and the given escaped path,
+// and sets c.route and c.rest. If the path has routes only for other methods,
+// match returns those methods.
 func (c *call) match(path string) (allowed string) {
 	for i := range routes {
 		r := &routes[i]
@@ -307,8 +331,8 @@ func (c *call) match(path string) (allowed string) {
 	return allowed
 }
 
-// unmounted removes the prefix that an http.ServeMux has matched from the path.
-// So the handler works there without http.StripPrefix.
+// unmounted strips the prefix that an http.ServeMux pattern has matched from
+// path, so that the handler works under a ServeMux without http.StripPrefix.
 func unmounted(pattern, path string) string {
 	_, at, _ := strings.Cut(pattern, "/") // a method and a host may come first
 	left := path
@@ -321,7 +345,8 @@ func unmounted(pattern, path string) string {
 	return left
 }
 
-// argument returns what follows the route's path, unescaped.
+// argument returns the unescaped part of the request's path that matches the *
+// in the route's path.
 func (c *call) argument() string {
 	rest, _ := url.PathUnescape(c.rest) // net/http has checked the escapes
 	return rest
@@ -330,9 +355,10 @@ func (c *call) argument() string {
 // sessions returns the sessions of the request's caller.
 func (c *call) sessions() callerSessions { return callerSessions{&c.h.sessions, c.h.Member, c.caller} }
 
-// session returns the session in which the caller reads and changes znodes. That
-// is the one in the header Zk-Session, or else a local session, which costs no
-// write.
+// session returns the session in which the request reads and writes znodes. If
+// the request has a Zk-Session header, it is the session that the header names.
+// Otherwise it is the caller's local session, which only this member knows, so
+// that opening it costs no write.
 func (c *call) session() (*zk.Session, error) {
 	if token := c.r.Header.Get("Zk-Session"); token != "" {
 		return c.sessions().attach(c.r.Context(), token)
@@ -340,8 +366,8 @@ func (c *call) session() (*zk.Session, error) {
 	return c.sessions().local()
 }
 
-// clearWriteDeadline lifts the server's WriteTimeout, which would cut off a
-// stream or a long wait.
+// clearWriteDeadline disables the HTTP server's WriteTimeout for this request,
+// because the timeout would cut off a stream or a long wait.
 func (c *call) clearWriteDeadline() { http.NewResponseController(c.w).SetWriteDeadline(time.Time{}) }
 
 // writeBody writes the body of the response.

@@ -46,7 +46,7 @@ func serveStartupz(c *call) error {
 	if c.h.Member == nil {
 		return writeHealth(c, nil, newCheck("started", errNotStarted))
 	}
-	return writeHealth(c, nil, newCheck("started", nil)) // zk.Open returns when log and snapshot were read
+	return writeHealth(c, nil, newCheck("started", nil)) // Open has loaded the log and snapshot
 }
 
 // linearTime bounds how long readyz waits for the leader to answer.
@@ -67,9 +67,13 @@ func serveReadyz(c *call) error {
 	return writeHealth(c, m, checks...)
 }
 
-// writeHealth sends the checks as one word, as a line each, or as JSON. It adds
-// the slow members and warnings of m, unless that is nil. They do not change the
-// status: one slow disk must not cost an ensemble all its traffic.
+// writeHealth responds with the results of the checks. The body is JSON if the
+// caller accepts it. Otherwise it has one line for each check, or just "ok" if
+// all checks have passed and ?verbose is not given.
+//
+// Unless m is nil, the detailed forms also list the slow members and warnings
+// that m reports. These do not affect the status code, because one slow disk
+// must not make a load balancer take all members out of service.
 func writeHealth(c *call, m *zk.Member, checks ...check) error {
 	slow, warnings := showSlow(m), showWarnings(m)
 	status, word := http.StatusOK, "ok"

@@ -9,20 +9,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// The upper bounds of the buckets, as powers of two of a nanosecond. A zk.Histogram has
-// the same bounds, so the counts are exact. Users' queries may name them: do not move one.
+// These are the upper bounds of the histograms' buckets. An entry n stands for
+// 2^n nanoseconds. A zk.Histogram also has its bounds at powers of two, so the
+// exported counts are exact. Do not change a bound, because users' queries may
+// refer to it.
 var (
 	writeBounds = []int{18, 20, 21, 22, 23, 24, 25, 26, 27, 28, 30, 32, 34} // 0.26 ms to 17 s
 	runBounds   = []int{20, 22, 24, 26, 28, 30, 32, 34, 36, 38, 40, 42, 44} // 1 ms to 4.9 hours
 )
 
-// bucket counts all measurements up to a bound.
+// bucket is a cumulative histogram bucket: it counts all measurements up to its
+// upper bound, which is in seconds.
 type bucket struct {
 	seconds float64
 	count   int64
 }
 
-// histogram fills in a histogram.
+// histogram returns a copy of the metric to, filled in as a histogram of h with
+// the given bucket bounds.
 func histogram(to metric, h zk.Histogram[time.Duration], bounds []int) metric {
 	to.kind, to.value = bucketed, h.Sum.Seconds()
 	for i, n := range h.Counts {

@@ -17,54 +17,57 @@ import (
 	"github.com/zk/zk"
 )
 
-// A request that changes znodes may carry an Idempotency-Key. A caller that
-// gets no response sends it again with the same key, to the same member. The
-// handler then replays the first response instead of making the change twice.
+// This file implements the Idempotency-Key header. If a caller gets no response
+// to a write request, it can send the request again with the same key to the
+// same member. The handler then replays the first response instead of making
+// the write twice.
 
 const (
-	// responseTTL is how long an answer is kept after it was given.
+	// responseTTL is how long a response is stored after it was first sent.
 	responseTTL = 10 * time.Minute
 
-	// maxResponseBytes bounds the answers that are kept, in bytes. Beyond it
-	// requests with new keys are refused.
+	// maxResponseBytes limits the total size of the stored responses. While the
+	// limit is exceeded, requests with new keys are rejected.
 	maxResponseBytes = 64 << 20
 
-	// outcomeTimeout is how long a request may continue after its caller has
-	// disconnected, so that its outcome is known.
+	// outcomeTimeout is how long a request keeps running after its caller has
+	// disconnected, so that a retry can learn the outcome.
 	outcomeTimeout = time.Minute
 
 	maxKey = 255
 )
 
-// responseCache keeps responses for callers that retry.
+// responseCache stores the responses to requests with an Idempotency-Key, so
+// that they can be replayed when a caller retries.
 type responseCache struct {
 	mu    sync.Mutex
 	of    map[string]*response // by caller and key
-	given []*response          // the oldest first
+	given []*response          // the completed responses, oldest first
 	bytes int
 }
 
-// response is the answer to a request with a key. It is an http.ResponseWriter
-// that records what is written to it.
+// response is the recorded response to a request with an Idempotency-Key. It
+// implements http.ResponseWriter, so a route writes to it as it would to the
+// connection.
 type response struct {
 	http.ResponseWriter // the first request's writer, which is used only to set deadlines
 	key                 string
 	requestHash         [sha256.Size]byte
 	done                chan struct{} // closed when the fields below are set
 	until               time.Time
-	status              int // 0 if there is nothing to keep
+	status              int // 0 if the response was discarded
 	head                http.Header
 	body                bytes.Buffer
 	reconfirm           func(*call) error // see call.reconfirm
 }
 
-// Header is that of the answer.
+// Header returns the headers of the recorded response.
 func (a *response) Header() http.Header { return a.head }
 
-// WriteHeader notes the status.
+// WriteHeader records the status code.
 func (a *response) WriteHeader(status int) { a.status = status }
 
-// Write keeps what the answer says.
+// Write appends p to the recorded body.
 func (a *response) Write(p []byte) (int, error) {
 	a.status = cmp.Or(a.status, http.StatusOK)
 	return a.body.Write(p)
@@ -75,15 +78,16 @@ func (a *response) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
 func (a *response) size() int { return 512 + len(a.key) + a.body.Len() }
 
-// writeTo sends the answer.
+// writeTo sends the recorded response to w.
 func (a *response) writeTo(w http.ResponseWriter) {
 	maps.Copy(w.Header(), a.head)
 	w.WriteHeader(a.status)
 	w.Write(a.body.Bytes())
 }
 
-// begin returns the response for a key, and reports whether it is new, so that
-// the caller must fill it in.
+// begin returns the response for key. If the key is new, begin creates an empty
+// response and sets first, and the calling function must then fill in the
+// response and call end.
 func (s *responseCache) begin(
 	key string, hash [sha256.Size]byte, w http.ResponseWriter,
 ) (a *response, first bool, err error) {
@@ -113,7 +117,10 @@ func (s *responseCache) begin(
 	return a, true, nil
 }
 
-// end stores a response, unless a retry of the request may succeed.
+// end marks a response as complete, and wakes the requests that wait for it.
+// The response is stored only if keep is true. keep is false if the request has
+// failed with a temporary error and is known not to have been applied, so that
+// a retry runs the request again.
 func (s *responseCache) end(a *response, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,8 +136,9 @@ func (s *responseCache) end(a *response, keep bool) {
 	close(a.done)
 }
 
-// serveOnce serves a request. If its key is known, it replays the first response
-// instead.
+// serveOnce runs the request's route. If the request has an Idempotency-Key
+// that the same caller has used before, serveOnce replays the first response
+// instead, and waits for that response if the first request is still running.
 func serveOnce(c *call) error {
 	key := c.r.Header.Get("Idempotency-Key")
 	if key == "" || c.gateway || c.route.needs != Write {
@@ -179,8 +187,10 @@ func serveOnce(c *call) error {
 	}
 }
 
-// serveFirst runs a request and keeps its response. It continues after the
-// caller has disconnected, because the caller will retry.
+// serveFirst runs the first request with a given Idempotency-Key, and records
+// its response in a. The request keeps running for up to outcomeTimeout after
+// the caller has disconnected, because the caller's retry will need the
+// outcome.
 func serveFirst(c *call, a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()
@@ -192,7 +202,7 @@ func serveFirst(c *call, a *response, data []byte) error {
 	inner.r.Body = io.NopCloser(bytes.NewReader(data))
 	timeout := leaderTimeout
 	if _, ok := c.h.Member.Leader(); ok {
-		timeout = outcomeTimeout // the change will be sent, and the key is there to learn its outcome
+		timeout = outcomeTimeout // the write will reach the leader, so wait longer to learn its outcome
 	}
 	if err := inner.runRoute(timeout); err != nil {
 		p := problemOf(err)

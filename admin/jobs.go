@@ -16,7 +16,7 @@ func showJob(job recipes.Job[[]byte]) jobjson.Job {
 	return jobjson.Of(job, func(data string) (*string, string) { return showData(data, "") })
 }
 
-// openJob returns the queue and the id that the request is about.
+// openJob returns the queue and the job ID that the request refers to.
 func openJob(c *call) (q *rawQueue, id string, err error) {
 	if !c.query.Has("id") {
 		return nil, "", badRequest("the parameter id is missing")
@@ -30,7 +30,7 @@ func getJob(c *call) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout) // the read is linearizable
+	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout) // a linearizable read needs a leader
 	defer cancel()
 	job, err := q.Job(ctx, id)
 	if err != nil {

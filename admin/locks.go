@@ -15,22 +15,24 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A grant is a lock or a leadership of package recipes. It has a session of its
-// own, which lives as long as the caller renews it on any member. Closing that
-// session releases the grant.
+// This file serves locks and elections, which are built on package recipes. The
+// word grant stands for either a held lock or a leadership. Each grant has its
+// own session, which stays alive as long as the HTTP caller keeps renewing it,
+// on any member. Closing that session releases the grant.
 
-// grantJSON is the response to a caller that holds a lock or leads.
+// grantJSON is the response to a caller that holds a lock or has won an
+// election.
 type grantJSON struct {
 	Path string `json:"path"`
 	tokenJSON
-	Lock  string `json:"lock,omitempty"` // the secret that proves who holds it, for the header Zk-Lock
-	TTLMs int64  `json:"ttlMs"`          // the leader keeps it for so long without a renewal
+	Lock  string `json:"lock,omitempty"` // the holder's secret, which it sends back in the header Zk-Lock
+	TTLMs int64  `json:"ttlMs"`          // how long the grant lasts without a renewal
 }
 
 // tokenJSON is a fencing token, which strictly increases from holder to holder.
 type tokenJSON struct {
-	Fencing zk.Token `json:"fencingToken,omitempty"` // in decimal, as Go prints it and $ZK_TOKEN has it
-	Token   string   `json:"token,omitempty"`        // the same as a zxid, in hex
+	Fencing zk.Token `json:"fencingToken,omitempty"` // in decimal, as in Go and in $ZK_TOKEN
+	Token   string   `json:"token,omitempty"`        // the same number in hexadecimal, like a zxid
 }
 
 func showToken(t zk.Token) tokenJSON {
@@ -40,7 +42,7 @@ func showToken(t zk.Token) tokenJSON {
 	return tokenJSON{t, zk.Zxid(t).String()}
 }
 
-// grantKind is the recipe behind a route.
+// grantKind holds the operations that differ between locks and elections.
 type grantKind struct {
 	acquire    func(ctx context.Context, s *zk.Session, path string, data []byte) (*recipes.Held, error)
 	contenders func(ctx context.Context, s *zk.Session, path string) ([]recipes.Contender, error)
@@ -71,17 +73,21 @@ var electionGrant = grantKind{
 func takeLock(c *call) error { return acquireGrant(c, lockGrant) }
 func campaign(c *call) error { return acquireGrant(c, electionGrant) }
 
-// noWait is the shortest wait, because even a free lock takes a write to acquire.
+// noWait is the minimum time that a request gets to acquire a grant, even with
+// ?wait=0, because acquiring a free lock still takes a write.
 const noWait = 500 * time.Millisecond
 
-// minOpenTime is how long a session may take to open, however short the wait is.
+// minOpenTime is the minimum time that a request gets to open the grant's
+// session, however short its ?wait= is.
 const minOpenTime = 2 * time.Second
 
-// withdrawTime is how long a contender that gives up waits for the leader to
-// confirm that.
+// withdrawTime is how long a request that has failed to get the grant waits for
+// the leader to confirm that the request's session is closed.
 const withdrawTime = 2 * time.Second
 
-// acquireGrant waits for a lock or a leadership.
+// acquireGrant serves a request to acquire a lock or to win an election. It
+// opens a session for the grant, waits for up to ?wait=, and responds with the
+// fencing token and the session's secret.
 func acquireGrant(c *call, kind grantKind) error {
 	path, err := c.path()
 	if err != nil {
@@ -116,22 +122,26 @@ func acquireGrant(c *call, kind grantKind) error {
 	defer cancel()
 	var held *recipes.Held
 	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
-		// The member knows the parent's latest ACL, because it has just opened the session.
+		// The scheme ACLForLock makes the member derive the new znode's ACL
+		// from the parent's ACL. The member's copy of the parent's ACL is up to
+		// date, because the member has just opened the session.
 		held, err = kind.acquire(ctx, s.WithACL(zk.ACL{Scheme: layout.ACLForLock}), path, data)
 		return err
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
-		// The recipe would release the lock when this member's lease ends, a little
-		// before the caller's time is over. Attach again, so that the recipe cannot
-		// release the lock.
+		// The recipe would release the lock as soon as the session's lease on
+		// this member runs out, which is slightly earlier than the caller was
+		// promised. Attaching the session again invalidates the *zk.Session
+		// that the recipe uses, so the recipe can no longer release the lock.
 		var anew *zk.Session
 		if anew, err = c.sessions().attachAnew(context.WithoutCancel(serving), secret); err == nil {
 			s = anew
 		}
 	}
 	if err == nil {
-		// The last heartbeat may be old after a wait, and ttlMs counts from now.
+		// Renew the session, because the ttlMs in the response counts from now,
+		// and the last heartbeat may be old after a wait.
 		err = c.reconfirm(c)
 	}
 	if err != nil {
@@ -141,7 +151,7 @@ func acquireGrant(c *call, kind grantKind) error {
 		switch {
 		case !errors.Is(err, recipes.ErrNotAcquired) || c.serving.Err() != nil:
 			return notGranted(c, err)
-		case unconfirmed != nil: // without a leader this member cannot know the holder
+		case unconfirmed != nil: // without a leader, this member cannot tell who holds the lock
 			return notGranted(c, unconfirmed)
 		}
 		return heldError(c, kind, path)
@@ -151,8 +161,9 @@ func acquireGrant(c *call, kind grantKind) error {
 	})
 }
 
-// notGranted is the error of a request for a grant. Its outcome is never
-// unknown: without the secret the caller holds nothing, and may try again.
+// notGranted converts err to the error response for a failed request to acquire
+// a grant. The response never reports an unknown outcome: the caller has not
+// received the secret, so it holds nothing and can safely try again.
 func notGranted(c *call, err error) error {
 	if c.serving.Err() != nil {
 		return errShutdown
@@ -162,7 +173,8 @@ func notGranted(c *call, err error) error {
 	return p
 }
 
-// heldError is the error for a caller that did not get the grant. It names the holder.
+// heldError returns the 409 error for a request that did not get the grant
+// because someone else holds it. The error names the holder if possible.
 func heldError(c *call, kind grantKind, path string) error {
 	p := &problem{Title: "held by another", Status: http.StatusConflict, Code: "Held", Path: path}
 	if s, err := c.session(); err == nil {
@@ -175,7 +187,8 @@ func heldError(c *call, kind grantKind, path string) error {
 	return p
 }
 
-// confirmHolder renews a session, and checks that it still holds path.
+// confirmHolder renews the session with the given secret, and checks that the
+// session still holds the lock or leadership at path.
 func confirmHolder(c *call, path, secret string) error {
 	s, err := c.sessions().attachAndRenew(c.r.Context(), secret)
 	if err == nil {
@@ -184,8 +197,9 @@ func confirmHolder(c *call, path, secret string) error {
 	return err
 }
 
-// findGrant returns the session of the grant that the caller holds at the path,
-// and its fencing token.
+// findGrant finds the session that the request's Zk-Lock header names, and
+// checks that the session holds the grant at the request's path. It returns the
+// session and a description of the grant, including its fencing token.
 func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err error) {
 	if grant.Path, err = c.path(); err != nil {
 		return nil, grant, err
@@ -203,9 +217,9 @@ func findGrant(c *call, attach attachFunc) (s *zk.Session, grant grantJSON, err 
 	return s, grant, err
 }
 
-// fencingToken returns the session's token if the recipe at path has it as its
-// holder. It tries locks and elections, because the routes of both accept a
-// session's secret.
+// fencingToken returns the fencing token of s if s holds the lock or leadership
+// at path, and a 410 error otherwise. It checks for both a lock and an
+// election, because the routes for either kind accept the secret of any grant.
 func fencingToken(ctx context.Context, s *zk.Session, path string) (tokenJSON, error) {
 	for _, kind := range [...]grantKind{lockGrant, electionGrant} {
 		list, err := kind.contenders(ctx, s, path)

@@ -26,24 +26,25 @@ const (
 
 type label struct{ name, value string }
 
-// metric is one value, or the summary or histogram of many measurements. Times
-// are in seconds.
+// metric is one Prometheus series: either a single value, or a summary or
+// histogram of many measurements. Durations are in seconds.
 type metric struct {
 	name   string
 	help   string
 	kind   kind
 	labels []label
-	value  float64 // of a summary or a histogram, the sum
+	value  float64 // for a summary or a histogram, the sum of the measurements
 
-	count     int64               // of a summary or a histogram
-	buckets   []bucket            // of a histogram
-	quantiles [len(ranks)]float64 // of a summary since the member was opened
+	count     int64               // for a summary or a histogram
+	buckets   []bucket            // for a histogram
+	quantiles [len(ranks)]float64 // for a summary; they cover the time since the member was opened
 }
 
 var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 
-// collectMetrics returns a member's metrics, sorted by name. A leader also asks
-// the other members for their progress, and waits a second at most.
+// collectMetrics returns a member's metrics, sorted by name. If the member is
+// the leader, it also asks the other members for their progress, and waits at
+// most a second for their replies.
 func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	st := m.Stats()
 	list := []metric{
@@ -157,7 +158,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	return list
 }
 
-// summarize fills in a summary. It divides the measurements by unit.
+// summarize returns a copy of the metric to, filled in as a summary of s. It
+// divides the measurements by unit.
 func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	to.kind, to.count, to.value = summed, s.Count, float64(s.Sum)/unit
 	for i, q := range [...]T{s.P50, s.P95, s.P99, s.P999} {
@@ -166,8 +168,9 @@ func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	return to
 }
 
-// peerMetrics describes the other members, if this one is the leader. It leaves
-// out observers that have shut down, so that a scale-down raises no alert.
+// peerMetrics returns metrics about the other members if m is the leader, and
+// nil otherwise. It leaves out observers that have shut down, so that scaling
+// down raises no alert.
 func peerMetrics(ctx context.Context, m *zk.Member) (list []metric) {
 	if m.Role() != zk.RoleLeader {
 		return nil
@@ -197,8 +200,9 @@ func peerMetrics(ctx context.Context, m *zk.Member) (list []metric) {
 	return list
 }
 
-// countMembers counts the members in the config znode, which is empty while
-// there has only been one.
+// countMembers counts the voters and observers that the znode /zookeeper/config
+// lists. That znode is empty as long as the ensemble has only ever had one
+// member, so the result is always at least one voter.
 func countMembers(ctx context.Context, m *zk.Member) (voters, observers int) {
 	text := ""
 	m.View(ctx, func(v *zk.View) error {
@@ -225,7 +229,7 @@ func version() string {
 	return info.Main.Version
 }
 
-// oneIf returns the value of a gauge that is true or false.
+// oneIf returns 1 if is is true, and 0 otherwise.
 func oneIf(is bool) float64 {
 	if is {
 		return 1

@@ -12,20 +12,20 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// problem is an error as RFC 9457 has it.
+// problem is an error response in the format of RFC 9457 (problem details).
 type problem struct {
 	Title  string  `json:"title"`
 	Status int     `json:"status"`
-	Code   string  `json:"code"`           // for programs
-	ZK     zk.Code `json:"zk,omitempty"`   // ZooKeeper's number
-	Path   string  `json:"path,omitempty"` // the znode
+	Code   string  `json:"code"`           // a name that programs can match on
+	ZK     zk.Code `json:"zk,omitempty"`   // ZooKeeper's numeric error code
+	Path   string  `json:"path,omitempty"` // the znode that the error is about
 	Detail string  `json:"detail,omitempty"`
-	Step   *int    `json:"failedIndex,omitempty"` // of a transaction
-	Moved  int     `json:"moved,omitempty"`       // by a redrive, before it failed
-	Count  int     `json:"count,omitempty"`       // of the jobs that a run-now or a purge has changed, before it failed
+	Step   *int    `json:"failedIndex,omitempty"` // the index of a transaction's failed operation
+	Moved  int     `json:"moved,omitempty"`       // jobs that a redrive moved before it failed
+	Count  int     `json:"count,omitempty"`       // jobs that a run-now or a purge changed before it failed
 	Zxid   string  `json:"zxid,omitempty"`
 
-	MaybeApplied bool `json:"maybeApplied,omitempty"` // the outcome of the change is unknown
+	MaybeApplied bool `json:"maybeApplied,omitempty"` // the outcome of the write is unknown
 }
 
 func (p *problem) Error() string { return p.Title + ": " + p.Detail }
@@ -37,8 +37,8 @@ func reject(status int, code, detail string) error {
 
 func badRequest(detail string) error { return reject(http.StatusBadRequest, "BadRequest", detail) }
 
-// statuses has the HTTP status of each result code. Any other code is an
-// internal error.
+// statuses maps each zk.Code to its HTTP status and to its name in error
+// responses. Any other code is reported as an internal server error.
 var statuses = map[zk.Code]struct {
 	status int
 	name   string
@@ -76,7 +76,8 @@ var statuses = map[zk.Code]struct {
 	zk.ErrNoSpace:                 {507, "NoSpace"},
 }
 
-// conflicts are the errors of package recipes that callers can do something about.
+// conflicts lists the errors of package recipes that an HTTP caller can do
+// something about. They are reported with status 409.
 var conflicts = [...]struct {
 	err         error
 	name, title string
@@ -88,7 +89,7 @@ var conflicts = [...]struct {
 // problemOf converts an error to a problem with an HTTP status.
 func problemOf(err error) *problem {
 	if p, ok := errors.AsType[*problem](err); ok {
-		return new(*p) // callers change it, and requests share errors such as errShutdown
+		return new(*p) // a copy, because it gets modified and errors such as errShutdown are shared
 	}
 	code := zk.CodeOf(err)
 	p := &problem{
@@ -118,10 +119,11 @@ func problemOf(err error) *problem {
 	return p
 }
 
-// challenge asks for a name and a password.
+// challenge is the value of the WWW-Authenticate header, which makes a browser
+// prompt for a user name and password.
 const challenge = `Basic realm="zk", charset="UTF-8"`
 
-// writeError answers with an error.
+// writeError writes the error response for err.
 func (c *call) writeError(err error) {
 	if c.gateway {
 		writeGatewayError(c, err)

@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// This file reads query parameters and headers. It refuses what it cannot
-// understand.
+// This file parses query parameters and headers. Input that cannot be
+// understood is rejected instead of being ignored.
 
 // parameter is a query parameter of a route.
 type parameter struct {
@@ -26,8 +26,8 @@ type parameter struct {
 	boolean bool
 }
 
-// takes makes a route's parameters from their names, with spaces between them.
-// The name of a boolean ends in ":bool".
+// takes builds a route's list of query parameters from their space-separated
+// names. The suffix ":bool" marks a boolean parameter.
 func takes(names string) (list []parameter) {
 	for word := range strings.FieldsSeq(names) {
 		name, boolean := strings.CutSuffix(word, ":bool")
@@ -36,7 +36,8 @@ func takes(names string) (list []parameter) {
 	return list
 }
 
-// All routes of ZooKeeper's gateway take the same names. Those of sessions read no boolean.
+// All routes of ZooKeeper's REST gateway accept the same parameter names. The
+// session routes do not read any boolean parameter, so their list marks none.
 var (
 	gatewayZnodeQuery = takes(
 		"view dataformat callback version null:bool op name sequence:bool ephemeral:bool session expire")
@@ -51,21 +52,23 @@ func (r *route) parameters() (names []string) {
 	return names
 }
 
-// isBoolean reports whether a parameter is a boolean for any method of the route's
-// path. So a GET, which ignores unknown parameters, still refuses recursive=perhaps.
+// isBoolean reports whether any route with the same path as r, for any method,
+// has a boolean parameter of this name. As a result, even a GET, which ignores
+// unknown parameters, rejects a value such as recursive=perhaps.
 func (r *route) isBoolean(name string) bool {
 	return slices.ContainsFunc(routes, func(other route) bool {
 		return other.path == r.path && slices.Contains(other.query, parameter{name, true})
 	})
 }
 
-// mayBeEmpty are the parameters, besides booleans, whose empty value has a
-// meaning. Elsewhere it is most likely a variable that a script has not set.
+// mayBeEmpty lists the non-boolean parameters for which an empty value is
+// meaningful. For any other parameter, an empty value most likely comes from an
+// unset variable in a script, so it is rejected.
 var mayBeEmpty = []string{"after", "from", "match", "name", "callback"}
 
-// checkQuery reads the boolean parameters before the route runs. It refuses a
-// query that has no single meaning, since net/url would drop a malformed
-// parameter, and with it perhaps the condition of a write.
+// checkQuery parses the query into c.query and c.enabled before the route runs.
+// It rejects a query that is malformed or ambiguous. net/url would silently
+// drop a malformed parameter, which might be the precondition of a write.
 func (c *call) checkQuery() error {
 	query, err := url.ParseQuery(c.r.URL.RawQuery)
 	if err != nil {
@@ -85,7 +88,7 @@ func (c *call) checkQuery() error {
 		}
 		switch strings.ToLower(values[0]) {
 		case "":
-			if !c.gateway { // ZooKeeper's gateway takes a bare name as false
+			if !c.gateway { // ZooKeeper's gateway treats a name without a value as false
 				c.enabled = append(c.enabled, name)
 			}
 		case "true", "t", "1", "yes", "y", "on":
@@ -98,9 +101,10 @@ func (c *call) checkQuery() error {
 	return nil
 }
 
-// checkParameter rejects a parameter of api/v1 that is empty or unknown. A read
-// may have unknown ones, because callers add them to get past caches. It still
-// rejects those that look like misspellings.
+// checkParameter rejects a query parameter of api/v1 or of the gateway that is
+// empty or unknown. GET requests may have unknown parameters, because callers
+// add such parameters to bypass caches. Even a GET is rejected if the name
+// looks like a misspelling of a known parameter.
 func (c *call) checkParameter(name string) error {
 	if !c.gateway && !strings.HasPrefix(c.route.path, "api/v1/") {
 		return nil
@@ -119,8 +123,8 @@ func (c *call) checkParameter(name string) error {
 	return badRequest(fmt.Sprintf("unknown parameter %q: this request takes %s", name, strings.Join(known, ", ")))
 }
 
-// resembles reports whether a and b differ by at most one letter, or by two
-// that are swapped.
+// resembles reports whether a and b differ by at most one inserted, deleted or
+// replaced letter, or by two adjacent letters that are swapped.
 func resembles(a, b string) bool {
 	for a != "" && b != "" && a[0] == b[0] {
 		a, b = a[1:], b[1:]
@@ -131,7 +135,9 @@ func resembles(a, b string) bool {
 	return len(a) <= 1 && len(b) <= 1 || len(a) == 2 && len(b) == 2 && a[0] == b[1] && a[1] == b[0]
 }
 
-// authUses reports whether Handler.Auth depends on a parameter, such as a token.
+// authUses reports whether Handler.Auth depends on the named query parameter,
+// such as an access token. It finds out by calling Auth again without the
+// parameter.
 func (c *call) authUses(name string) bool {
 	if c.h.Auth == nil {
 		return false
@@ -143,10 +149,13 @@ func (c *call) authUses(name string) bool {
 	return err != nil || !reflect.DeepEqual(caller, c.caller)
 }
 
-// has reports whether a boolean parameter is true. Its route must take it as one.
+// has reports whether the named boolean parameter is true. The route must
+// declare the parameter as a boolean.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
-// number reads a count from 1 to highest. It also allows 0 if that is the default.
+// number parses the named parameter as an integer from 1 to highest, and
+// returns the default, otherwise, if the parameter is absent. If the default is
+// 0, it accepts 0 too.
 func (c *call) number(name string, otherwise, highest int) (int, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -159,8 +168,9 @@ func (c *call) number(name string, otherwise, highest int) (int, error) {
 	return n, nil
 }
 
-// duration reads a parameter that is a duration such as 30s, or a number of
-// seconds.
+// duration parses the named parameter as a duration such as 30s, or as a number
+// of seconds. It returns the default, otherwise, if the parameter is absent,
+// and rejects a negative value.
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
 	d, err := c.signedDuration(name, otherwise)
 	if d < 0 {
@@ -169,7 +179,7 @@ func (c *call) duration(name string, otherwise time.Duration) (time.Duration, er
 	return d, err
 }
 
-// signedDuration is duration for a parameter that may be negative.
+// signedDuration is like duration, but accepts a negative value.
 func (c *call) signedDuration(name string, otherwise time.Duration) (time.Duration, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -185,8 +195,8 @@ func (c *call) signedDuration(name string, otherwise time.Duration) (time.Durati
 	return d, nil
 }
 
-// choice reads a parameter that must be one of several words. The default is the
-// first.
+// choice returns the value of the named parameter, which must be one of words.
+// The default is the first word.
 func (c *call) choice(name string, words ...string) (string, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -200,8 +210,8 @@ func (c *call) choice(name string, words ...string) (string, error) {
 	return "", badRequest(name + " is one of " + strings.Join(words, ", "))
 }
 
-// path returns the znode that the request is about. Its slashes may be escaped
-// too.
+// path returns the path of the znode that the request refers to. The caller may
+// have escaped the slashes in the path as %2F.
 func (c *call) path() (string, error) {
 	path := c.argument()
 	if !strings.HasPrefix(path, "/") {
@@ -210,7 +220,8 @@ func (c *call) path() (string, error) {
 	return path, zk.ValidPath(path)
 }
 
-// pathAndSession returns the znode that the request is about, and the caller's session.
+// pathAndSession returns the path of the znode that the request refers to, and
+// the session in which the request runs.
 func (c *call) pathAndSession() (path string, s *zk.Session, err error) {
 	if path, err = c.path(); err == nil {
 		s, err = c.session()
@@ -218,8 +229,9 @@ func (c *call) pathAndSession() (path string, s *zk.Session, err error) {
 	return path, s, err
 }
 
-// accepts reports whether the header Accept names a media type, and not with
-// the weight 0, which excludes it.
+// accepts reports whether the request's Accept header names mediaType
+// explicitly. An entry with the weight q=0 does not count, because it excludes
+// the type.
 func (c *call) accepts(mediaType string) bool {
 	for item := range strings.SplitSeq(strings.Join(c.r.Header.Values("Accept"), ","), ",") {
 		if name, params, _ := mime.ParseMediaType(item); name == mediaType {
@@ -230,7 +242,7 @@ func (c *call) accepts(mediaType string) bool {
 	return false
 }
 
-// writeNoContent answers with 204, unless there is an error.
+// writeNoContent responds with status 204 if err is nil. It returns err.
 func (c *call) writeNoContent(err error) error {
 	if err == nil {
 		c.w.WriteHeader(http.StatusNoContent)

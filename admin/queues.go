@@ -32,7 +32,8 @@ type queueJSON struct {
 	Paused      bool    `json:"paused,omitempty"`
 }
 
-// rawQueue is a queue whose jobs are the stored bytes.
+// rawQueue is a queue that exposes each job as the bytes that are stored,
+// without decoding them.
 type rawQueue = recipes.Queue[[]byte]
 
 var layoutNames = map[recipes.Layout]string{
@@ -48,7 +49,7 @@ func showQueue(ctx context.Context, q *rawQueue) (queueJSON, error) {
 	}, err
 }
 
-// openQueue returns the queue that the request is about.
+// openQueue returns the queue that the request's path refers to.
 func openQueue(c *call) (*rawQueue, error) {
 	name, err := c.choice("layout", "auto", "kazoo", "curator", "curator-delay")
 	if err != nil {
@@ -64,14 +65,15 @@ func openQueue(c *call) (*rawQueue, error) {
 	if err != nil {
 		return nil, err
 	}
-	if path == "/" { // most likely a variable that a script has not set
+	if path == "/" { // most likely caused by an unset variable in a script
 		return nil, badRequest("the path of the queue is missing")
 	}
 	q, err := recipes.OpenQueue(c.r.Context(), s.WithParentACL(), path, layout)
 	return q, queueProblem(err)
 }
 
-// queueProblem names the conflicts that only queues have.
+// queueProblem converts the errors that have a special meaning for queues to
+// responses with status 409. It returns other errors unchanged.
 func queueProblem(err error) error {
 	switch {
 	case errors.Is(err, recipes.ErrNotAcquired):
@@ -82,10 +84,12 @@ func queueProblem(err error) error {
 	return err
 }
 
-// maxPageBytes ends a page of large jobs early.
+// maxPageBytes limits the size of a page of jobs. The page ends early once the
+// data of its jobs reaches this size.
 const maxPageBytes = 4 << 20
 
-// listJobs answers with a page of jobs, sorted by name.
+// listJobs responds with the state of a queue and one page of its jobs, sorted
+// by name.
 func listJobs(c *call) error {
 	limit, err := c.number("limit", 100, 1000)
 	if err != nil {
@@ -120,7 +124,9 @@ func listJobs(c *call) error {
 			return err
 		}
 		count++
-		if job.Name != last && (len(page.Jobs) >= limit || size >= maxPageBytes) { // Curator's items may share a name
+		// Never end a page between two jobs with the same name, which Curator's
+		// layout allows, because the next page starts after that name.
+		if job.Name != last && (len(page.Jobs) >= limit || size >= maxPageBytes) {
 			page.Next = last
 			if page.Count != nil {
 				continue
@@ -151,7 +157,7 @@ func readEnqueueOptions(c *call) (opt recipes.EnqueueOptions, err error) {
 	return opt, err
 }
 
-// enqueueJob adds the body as a job.
+// enqueueJob enqueues a job whose data is the request body.
 func enqueueJob(c *call) error {
 	opt, err := readEnqueueOptions(c)
 	if err != nil {
@@ -176,8 +182,9 @@ func enqueueJob(c *call) error {
 	return c.writeJSON(status, map[string]bool{"added": added})
 }
 
-// patchQueue sets the limit of a queue, or pauses or resumes it. Those are two
-// writes, so one request cannot do both.
+// patchQueue sets a queue's limit on running jobs, or pauses or resumes the
+// queue. A request cannot both set the limit and pause, because that would take
+// two separate writes.
 func patchQueue(c *call) error {
 	q, err := openQueue(c)
 	if err != nil {
@@ -218,7 +225,8 @@ func deleteJob(c *call) error {
 	return c.writeNoContent(queueProblem(q.Delete(c.r.Context(), c.query.Get("job"))))
 }
 
-// findDeadLetters answers with the queues that hold the dead letters of a queue.
+// findDeadLetters responds with a list of the queues that hold dead letters
+// from the requested queue.
 func findDeadLetters(c *call) error {
 	q, err := openQueue(c)
 	if err != nil {
@@ -231,7 +239,7 @@ func findDeadLetters(c *call) error {
 	}
 	var answer struct {
 		Queues   []jobjson.DeadLetters `json:"queues"`
-		Complete bool                  `json:"complete"` // as in recipePage
+		Complete bool                  `json:"complete"` // false if the tree is too large to search fully
 	}
 	err = withFinder(ctx, c.h.Member, s, func(f *finder) error {
 		found, complete, err := f.search(ctx, &c.h.recipeCache, c.caller.identity(), "/", []string{kindQueue})
@@ -247,8 +255,8 @@ func findDeadLetters(c *call) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// failures yields the znodes in which queues keep the errors of their dead
-// letters. It leaves out those that the caller may not read.
+// failures yields the znodes in which the given queues store the errors of
+// their dead letters. It skips the znodes that the caller may not read.
 func (f *finder) failures(ctx context.Context, queues []place) iter.Seq2[zk.Znode, error] {
 	return func(yield func(zk.Znode, error) bool) {
 		for _, q := range queues {

@@ -13,9 +13,11 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// This file has the requests that act on many jobs of a queue.
+// This file serves the requests that act on many jobs of a queue: redrive,
+// run-now and purge.
 
-// redriveJobs moves dead letters back.
+// redriveJobs moves dead letters back to the queues that they came from, or to
+// the queue that the body names in "to".
 func redriveJobs(c *call) error {
 	q, err := openQueue(c)
 	if err != nil {
@@ -53,15 +55,18 @@ func redriveJobs(c *call) error {
 	return c.writeJSON(http.StatusOK, map[string]int{"moved": moved})
 }
 
-// jobSelection is the body of a request that selects jobs in one of three ways.
+// jobSelection is the body of a run-now or purge request. It selects jobs in
+// exactly one of three ways: by their names, by a job ID, or by their status.
 type jobSelection struct {
 	Jobs   []string          `json:"jobs"`
 	ID     *string           `json:"id"`
 	Status recipes.JobStatus `json:"status"`
 }
 
-// read decodes the body, and returns the id. An empty list or id is most likely a
-// script's mistake, which must not select all jobs with the status.
+// read decodes the request body into sel, and returns the job ID if the body
+// has one. It rejects an empty list of names or an empty ID, even together with
+// a status. An empty value is most likely a mistake in a script, and must not
+// end up selecting all jobs with that status.
 func (sel *jobSelection) read(c *call) (id string, err error) {
 	if err := c.decodeBody(sel); err != nil {
 		return "", err
@@ -76,7 +81,8 @@ func (sel *jobSelection) read(c *call) (id string, err error) {
 	return id, nil
 }
 
-// runJobsNow makes delayed jobs due.
+// runJobsNow ends the delay of the selected jobs, so that they are due
+// immediately.
 func runJobsNow(c *call) error {
 	return changeSelected(c, func(ctx context.Context, q *rawQueue, st recipes.JobStatus, names []string) (int, error) {
 		if len(names) > 0 {
@@ -86,7 +92,7 @@ func runJobsNow(c *call) error {
 	})
 }
 
-// purgeJobs deletes jobs that are not running.
+// purgeJobs deletes the selected jobs, except for those that are running.
 func purgeJobs(c *call) error {
 	return changeSelected(c, func(ctx context.Context, q *rawQueue, st recipes.JobStatus, names []string) (int, error) {
 		if len(names) == 0 {
@@ -96,8 +102,8 @@ func purgeJobs(c *call) error {
 	})
 }
 
-// changeSelected answers a request with a jobSelection. change gets either a
-// status or names.
+// changeSelected serves a request whose body is a jobSelection. It calls change
+// with either the selected status or the names of the selected jobs.
 func changeSelected(c *call, change func(context.Context, *rawQueue, recipes.JobStatus, []string) (int, error)) error {
 	q, err := openQueue(c)
 	if err != nil {
@@ -127,21 +133,23 @@ func changeSelected(c *call, change func(context.Context, *rawQueue, recipes.Job
 
 func exactlyOne(a, b, c bool) bool { return oneIf(a)+oneIf(b)+oneIf(c) == 1 }
 
-// jobNames returns the name of the job with an id, or names if id is empty.
+// jobNames returns the name of the job with the given ID. If id is empty, it
+// returns names unchanged.
 func jobNames(ctx context.Context, q *rawQueue, names []string, id string) ([]string, error) {
 	if id == "" {
 		return names, nil
 	}
 	job, err := q.Job(ctx, id)
-	if err == nil && job.Name == "" { // only its outcome is kept
+	if err == nil && job.Name == "" { // the job has finished, and only its outcome is still stored
 		err = reject(http.StatusNotFound, "NoNode", "the job with this id has ended, and is not in this queue")
 	}
 	return []string{job.Name}, err
 }
 
-// changeJobs calls change, which returns how many jobs it has changed. That has
-// the request's wait as a time limit, because there may be very many, and a
-// redrive waits while a destination is full.
+// changeJobs calls change, which returns how many jobs it has changed. The
+// request's ?wait= limits how long change may run. A limit is needed because
+// there may be very many jobs, and because a redrive blocks while a destination
+// queue is full.
 func changeJobs(c *call, change func(context.Context) (int, error)) (int, *problem) {
 	wait, err := c.duration("wait", time.Minute)
 	if err == nil && wait == 0 {

@@ -17,10 +17,12 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// maxLabeled bounds the queues, and the schedules, that have metrics.
+// maxLabeled is the maximum number of queues for which metrics are read from
+// the tree. The same limit applies separately to schedules.
 const maxLabeled = 100
 
-// timingMetrics names the metrics of each recipe.
+// timingMetrics has the metric names, the label name and the help text for the
+// durations that each kind of recipe records.
 var timingMetrics = map[timings.Recipe]struct{ summary, histogram, oldest, label, help string }{
 	timings.Lock: {"zk_lock_wait_seconds", "zk_lock_acquire_seconds", "zk_lock_oldest_wait_seconds", "dir",
 		"Waits of this member for a lock or semaphore, by its parent znode."},
@@ -63,8 +65,10 @@ func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) 
 	return list, nil
 }
 
-// runMetrics describes the runs or the waits at one path. The histograms have no
-// outcome, which would triple their many series.
+// runMetrics returns the metrics for the job runs or lock waits that this
+// member has recorded at one path. The histograms have no outcome label,
+// because they already have many series, and the label would triple their
+// number.
 func runMetrics(r timings.Reading) []metric {
 	about := timingMetrics[r.Recipe]
 	path := label{about.label, r.Path}
@@ -93,8 +97,10 @@ func runMetrics(r timings.Reading) []metric {
 	return list
 }
 
-// storedRecipeMetrics describes the queues and schedules that s may read, and counts
-// the others that are known. It returns nothing while the member cannot be read.
+// storedRecipeMetrics returns the metrics that are read from the tree, for the
+// queues and schedules that s may read. The metric zk_recipes_omitted counts
+// the other known queues and schedules. If the member cannot serve reads,
+// storedRecipeMetrics returns nothing.
 func (h *Handler) storedRecipeMetrics(ctx context.Context, s *zk.Session) (list []metric, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -141,14 +147,17 @@ func pathsOf(places []place, kind string) (paths []string) {
 	return paths
 }
 
-// queuesSeen remembers the queues of earlier scrapes. An empty queue may have no
-// znodes, and its depth should then be 0 rather than missing.
+// queuesSeen remembers the queues that earlier scrapes have reported. An empty
+// queue may have no znodes at all, so a search no longer finds it, but its
+// depth should be reported as 0 instead of disappearing.
 type queuesSeen struct {
 	mu    sync.Mutex
 	paths []string
 }
 
-// update returns the current queues, and earlier ones while there is room.
+// update returns the paths of the current queues, followed by those of earlier
+// queues up to a total of maxLabeled. It remembers the result for the next
+// scrape.
 func (q *queuesSeen) update(current []string) []string {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -19,14 +19,15 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// recipe describes a directory that a recipe uses.
+// recipe is the JSON description of one lock, election, queue or other recipe
+// in the tree.
 type recipe struct {
 	Path    string      `json:"path"`
 	Kind    string      `json:"kind"` // lock, readWriteLock, election, semaphore, timedLease, queue or schedule
 	Holders []contender `json:"holders"`
-	Waiting []contender `json:"waiting"`         // the head of the wait queue
-	Line    int         `json:"line"`            // the number of all waiters
-	Limit   int         `json:"limit,omitempty"` // of a semaphore or a queue; it hides that of queueJSON
+	Waiting []contender `json:"waiting"`         // the first waiters, at most maxShown
+	Line    int         `json:"line"`            // the total number of waiters
+	Limit   int         `json:"limit,omitempty"` // for a semaphore or a queue; shadows queueJSON.Limit
 
 	queueJSON
 	Schedule *jobjson.Schedule `json:"schedule,omitempty"`
@@ -45,22 +46,23 @@ const (
 
 var allKinds = []string{kindLock, kindRWLock, kindElection, kindSemaphore, kindTimedLease, kindQueue, kindSchedule}
 
-// contender is a holder or a waiter.
+// contender is the JSON description of a holder or a waiter of a lock or a
+// similar recipe.
 type contender struct {
 	Path    string    `json:"path"`
 	Session string    `json:"session"`
-	Name    string    `json:"name,omitempty"` // of the session
+	Name    string    `json:"name,omitempty"` // the session's name
 	Member  string    `json:"member,omitempty"`
 	Data    string    `json:"data"` // the data of its znode
 	Since   time.Time `json:"since"`
 	tokenJSON
-	Writes bool   `json:"writes,omitempty"` // has or wants the write lock
+	Writes bool   `json:"writes,omitempty"` // holds or waits for the write lock
 	Until  string `json:"until,omitempty"`  // when a timed lease ends
 }
 
-// The bounds of an answer.
+// These constants limit the size of a response.
 const (
-	maxShown         = 50  // contenders of one recipe
+	maxShown         = 50  // holders, or waiters, that are listed for one recipe
 	maxContenderData = 400 // bytes of a contender's data
 )
 
@@ -79,7 +81,7 @@ func recipeAt(ctx context.Context, m *zk.Member, s *zk.Session, path string) (r 
 // recipePage is a page of recipes, sorted by path.
 type recipePage struct {
 	Recipes []*recipe `json:"recipes"`
-	Total   int       `json:"total"`          // of all pages
+	Total   int       `json:"total"`          // the number of recipes on all pages
 	Next    string    `json:"next,omitempty"` // the value of ?after= for the next page
 	// Complete is false if there is a next page, or if the tree is too large to
 	// search all of it.
@@ -87,8 +89,8 @@ type recipePage struct {
 	Now      time.Time `json:"now"`
 }
 
-// getRecipes lists the recipes below a path; with ?here it looks at the path
-// alone.
+// getRecipes lists the recipes at or below the request's path. With ?here, it
+// returns only the recipe at that path itself.
 func getRecipes(c *call) error {
 	root, s, err := c.pathAndSession()
 	if err != nil {
@@ -155,8 +157,9 @@ func readKinds(c *call) ([]string, error) {
 	return kinds, nil
 }
 
-// matches reports whether a recipe's path, or one of its holders, contains a
-// text in lower case.
+// matches reports whether text occurs in the recipe's path or in the
+// description of one of its holders. The comparison ignores case, and text must
+// be in lower case.
 func (f *finder) matches(ctx context.Context, p place, text string) bool {
 	if strings.Contains(strings.ToLower(p.path), text) {
 		return true
@@ -180,7 +183,7 @@ func getHolders(c *call) error {
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
 		return err
 	}
-	if r == nil { // it has no contenders
+	if r == nil { // nobody holds or waits, so there are no znodes to recognize
 		r = &recipe{Path: path, Kind: kindLock, Holders: []contender{}, Waiting: []contender{}}
 		if strings.HasPrefix(c.route.path, "api/v1/elections/") {
 			r.Kind = kindElection
@@ -189,8 +192,8 @@ func getHolders(c *call) error {
 	return c.writeJSON(http.StatusOK, r)
 }
 
-// readRecipe reads the state of a recipe. It leaves out what the caller may not
-// read.
+// readRecipe reads the current state of the recipe at p. It leaves out whatever
+// the finder's session may not read.
 func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 	r := &recipe{Path: p.path, Kind: p.kind, Holders: []contender{}, Waiting: []contender{}}
 	switch p.kind {
@@ -210,8 +213,8 @@ func (f *finder) readRecipe(ctx context.Context, p place) (*recipe, error) {
 	return r, ctx.Err()
 }
 
-// contenders returns the names of a directory's contenders, sorted by sequence
-// number.
+// contenders returns the names of the children of path for which contends is
+// true, sorted by sequence number.
 func (f *finder) contenders(path string, contends func(name string) bool) (names []string, err error) {
 	for name, err := range f.v.Children(path) {
 		if err != nil {
@@ -239,7 +242,8 @@ func (f *finder) readContender(path string) (p contender, ok bool) {
 	}, true
 }
 
-// readWaitQueue fills in holders and waiters for a recipe with one wait queue.
+// readWaitQueue fills in the holders and waiters of a recipe that keeps both in
+// a single wait queue, such as a lock or an election.
 func (f *finder) readWaitQueue(r *recipe) error {
 	names, err := f.contenders(r.Path, layout.Queued)
 	if err != nil {
@@ -274,7 +278,8 @@ func (f *finder) readSemaphore(r *recipe) {
 	r.Waiting, r.Line = f.readContenders(zkpath.Join(r.Path, layout.SemaphoreWaiters))
 }
 
-// readContenders returns the first contenders of a directory, and how many it has.
+// readContenders returns up to maxShown of the first contenders in dir, and the
+// total number of contenders.
 func (f *finder) readContenders(dir string) (first []contender, total int) {
 	first = []contender{}
 	names, _ := f.contenders(dir, func(name string) bool { return recipes.PartOf(name) != recipes.PartNone })
@@ -291,12 +296,13 @@ func (f *finder) readQueue(ctx context.Context, r *recipe) {
 	if err == nil {
 		r.queueJSON, _ = showQueue(ctx, q)
 		r.Limit = r.queueJSON.Limit
-	} else if z, err := f.v.Get(r.Path); err == nil { // kazoo's plain Queue, which has no layout here
+	} else if z, err := f.v.Get(r.Path); err == nil { // kazoo's plain Queue, which OpenQueue does not support
 		r.Items = z.Stat.NumChildren
 	}
 }
 
-// readTimedLease reads the holder of a timed lease, in kazoo's format.
+// readTimedLease fills in the holder of a timed lease, which is stored as JSON
+// in kazoo's format.
 func (f *finder) readTimedLease(r *recipe) {
 	p, ok := f.readContender(zkpath.Join(r.Path, layout.TimedLeaseHolder))
 	if !ok {

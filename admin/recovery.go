@@ -10,7 +10,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// recoveryJSON is a zk.RecoveredQuorum.
+// recoveryJSON is the JSON form of a zk.RecoveredQuorum.
 type recoveryJSON struct {
 	Source    string    `json:"source"`
 	Survivors []string  `json:"survivors"`
@@ -21,7 +21,8 @@ type recoveryJSON struct {
 	WaitMs    int64     `json:"waitMs"`
 }
 
-// recoverQuorum forms a new quorum from the survivors, or says how it would.
+// recoverQuorum forms a new quorum from the surviving members after the quorum
+// was lost. With "dryRun", it only reports what it would do.
 func recoverQuorum(c *call) error {
 	var body struct {
 		Lost         []string `json:"lost"`
@@ -31,8 +32,9 @@ func recoverQuorum(c *call) error {
 	if err := c.decodeBody(&body); err != nil {
 		return err
 	}
-	// Other changes time out when there is no leader, but this one is made because
-	// there is none. RecoverQuorum has its own time limit.
+	// Detach from the request's context, which is canceled when there has been
+	// no leader for a while. A recovery is requested precisely because there is
+	// no leader, and RecoverQuorum has its own time limit.
 	c.clearWriteDeadline()
 	q, err := c.h.Member.RecoverQuorum(context.WithoutCancel(c.r.Context()), zk.QuorumOptions{
 		Lost: body.Lost, MaxTimeout: time.Duration(body.MaxTimeoutMs) * time.Millisecond, DryRun: body.DryRun,

@@ -9,7 +9,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// openSchedule returns the scheduled job that the request is about.
+// openSchedule returns the scheduled job that the request's path refers to.
 func openSchedule(c *call) (*recipes.Cron, error) {
 	path, s, err := c.pathAndSession()
 	if err != nil {
@@ -48,7 +48,8 @@ func patchSchedule(c *call) error {
 	return c.writeNoContent(job.SetPaused(c.r.Context(), *body.Paused))
 }
 
-// runSchedule asks for an extra run, and does not wait for it.
+// runSchedule requests an extra run of a scheduled job, and responds without
+// waiting for the run.
 func runSchedule(c *call) error {
 	job, err := openSchedule(c)
 	if err != nil {

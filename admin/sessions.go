@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// sessionJSON is a session as callers see it.
+// sessionJSON is the JSON description of a session.
 type sessionJSON struct {
 	ID         string    `json:"id"`
 	Name       string    `json:"name"`
@@ -45,8 +45,8 @@ func listSessions(c *call) error {
 		if err != nil {
 			return err
 		}
-		// The list is sorted by id, so this works even if the session ?after= has
-		// ended.
+		// The list is sorted by ID, so the search finds the start of the page
+		// even if the session that ?after= names has ended.
 		rest = list[sort.Search(len(list), func(i int) bool { return list[i].ID > after }):]
 	}
 	match := c.query.Get("match")
@@ -80,11 +80,13 @@ func parseSessionID(name, text string) (zk.SessionID, error) {
 	return zk.SessionID(id), nil
 }
 
-// maxHeld bounds how many ephemerals and watches of a session are listed.
+// maxHeld is the maximum number of ephemeral znodes, and of watches, that
+// getSession lists.
 const maxHeld = 1000
 
-// getSession lists what a session holds: its ephemerals, and, on the member
-// that has it, its watches.
+// getSession responds with a description of one session and the paths of its
+// ephemeral znodes. If the session is on this member, the response also lists
+// its watches.
 func getSession(c *call) error {
 	id, err := readSessionID(c)
 	if err != nil {
@@ -118,7 +120,7 @@ func getSession(c *call) error {
 			answer.Paths = append(answer.Paths, path)
 		}
 	}
-	if m.Stats().Watches <= 100*maxHeld { // to list them all takes time and memory
+	if m.Stats().Watches <= 100*maxHeld { // with more watches, listing them takes too much time and memory
 		watches, err := m.Watches(ctx)
 		if err != nil {
 			return err
@@ -133,8 +135,9 @@ func getSession(c *call) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// canSee reports whether the caller may know that a path exists. It may if it
-// can list all znodes above that path.
+// canSee reports whether the caller may learn that path exists. An operator
+// always may. Any other caller needs permission to list the children of every
+// ancestor of path.
 func canSee(c *call, s *zk.Session, path string) bool {
 	if c.caller.Access == Operate {
 		return true
@@ -170,7 +173,7 @@ func openSession(c *call) error {
 	})
 }
 
-// renewOwnSession renews the caller's session.
+// renewOwnSession renews a session that the caller has opened through the API.
 func renewOwnSession(c *call) error {
 	c.reconfirm = func(c *call) error {
 		_, err := findOwnSession(c, c.sessions().attachAndRenew)
@@ -183,8 +186,8 @@ func renewOwnSession(c *call) error {
 	return c.writeJSON(http.StatusOK, map[string]any{"id": s.ID().String(), "ttlMs": s.Timeout().Milliseconds()})
 }
 
-// findOwnSession returns the session whose id is in the path. The header
-// Zk-Session must have its secret.
+// findOwnSession returns the session whose ID is in the request's path. The
+// request's Zk-Session header must contain that session's secret.
 func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
 	id, err := readSessionID(c)
 	if err != nil {
@@ -201,8 +204,9 @@ func findOwnSession(c *call, attach attachFunc) (*zk.Session, error) {
 	return s, err
 }
 
-// endSession closes the caller's own session. Without the session's secret it
-// kills the session, which only an operator may do.
+// endSession ends the session whose ID is in the request's path. If the request
+// has the session's secret, endSession closes the session. Otherwise it kills
+// the session, which requires Operate access.
 func endSession(c *call) error {
 	if c.r.Header.Get("Zk-Session") != "" {
 		s, err := findOwnSession(c, c.sessions().attach)

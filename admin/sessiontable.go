@@ -15,18 +15,21 @@ import (
 	"github.com/zk/zk"
 )
 
-// maxSessions bounds the open sessions of all callers together.
+// maxSessions limits the total number of sessions that the handler keeps open
+// for all HTTP callers.
 const maxSessions = 10_000
 
-// sessionTable holds the sessions of callers. A session expires when its caller stops using it.
+// sessionTable holds the sessions that the handler has opened for HTTP callers.
+// A session expires when its caller stops using it.
 type sessionTable struct {
 	mu      sync.Mutex
 	open    map[string]*zk.Session
-	opening int // the sessions that are being opened, which count towards the limit
-	sweep   int // the size of open at which ended sessions are next removed
+	opening int // the number of sessions being opened, which count towards maxSessions
+	sweep   int // ended sessions are next removed when the table reaches this size
 }
 
-// lookup returns the live session of a key and extends its life.
+// lookup returns the session that is stored under key, unless that session has
+// ended. A lookup counts as a heartbeat, and so extends the session's life.
 func (s *sessionTable) lookup(key string) (*zk.Session, bool) {
 	s.mu.Lock()
 	found := s.open[key]
@@ -38,8 +41,8 @@ func (s *sessionTable) lookup(key string) (*zk.Session, bool) {
 	return found, true
 }
 
-// add stores the session that open returns, under its key. If the table is full,
-// it does not call open.
+// add calls open, and stores the resulting session under the key that open
+// returns. If the table is full, add fails without calling open.
 func (s *sessionTable) add(open func() (key string, found *zk.Session, err error)) (*zk.Session, error) {
 	if err := s.reserve(); err != nil {
 		return nil, err
@@ -77,7 +80,8 @@ func (s *sessionTable) reserve() error {
 	return nil
 }
 
-// identity returns a key that differs from caller to caller.
+// identity returns a map key that is made of the caller's name and ACL
+// identities, so that different callers have different keys.
 func (c Caller) identity() string {
 	key := strconv.Quote(c.Name)
 	for _, a := range c.Auth {
@@ -86,8 +90,9 @@ func (c Caller) identity() string {
 	return key
 }
 
-// callerSessions opens and finds the sessions of one caller. Its keys in the
-// table begin with the caller's identity, so callers never share an entry.
+// callerSessions opens and finds the sessions of one HTTP caller. Its keys in
+// the sessionTable begin with the caller's identity, so two callers never share
+// an entry.
 type callerSessions struct {
 	table  *sessionTable
 	member *zk.Member
@@ -102,7 +107,9 @@ func (cs callerSessions) config(timeout time.Duration) zk.SessionConfig {
 	}
 }
 
-// local returns the session that the caller's requests share on this member.
+// local returns the session that all of the caller's requests share on this
+// member, and opens it if necessary. It is a local session, which means that
+// the other members do not know of it.
 func (cs callerSessions) local() (*zk.Session, error) {
 	key := cs.caller.identity()
 	if s, ok := cs.table.lookup(key); ok {
@@ -114,8 +121,9 @@ func (cs callerSessions) local() (*zk.Session, error) {
 	})
 }
 
-// open opens a session that owns ephemerals, and returns it with the secret
-// that proves its owner, on every member.
+// open opens a session that the whole ensemble knows, and that can therefore
+// own ephemeral znodes. It also returns the session's secret, with which the
+// caller can prove on any member that it owns the session.
 func (cs callerSessions) open(ctx context.Context, timeout time.Duration) (s *zk.Session, secret string, err error) {
 	s, err = cs.table.add(func() (string, *zk.Session, error) {
 		s, err := cs.member.NewSession(ctx, cs.config(timeout))
@@ -131,8 +139,9 @@ var errNoSecret = &zk.Error{
 	Op: "session", Code: zk.ErrBadArguments, Err: fmt.Errorf("the header has no session of ours"),
 }
 
-// attach returns the session that has a secret. If another member has it, or had
-// it until it stopped, it moves here.
+// attach returns the session with the given secret. If the session is on
+// another member, or was on a member that has stopped, attach moves it to this
+// member.
 func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session, error) {
 	if s, ok := cs.table.lookup(cs.caller.identity() + " " + secret); ok {
 		return s, nil
@@ -140,7 +149,9 @@ func (cs callerSessions) attach(ctx context.Context, secret string) (*zk.Session
 	return cs.attachAnew(ctx, secret)
 }
 
-// attachAnew attaches the session again, which ends its present *zk.Session.
+// attachAnew attaches the session with the given secret to this member, even if
+// it is attached here already. The result is a new *zk.Session, and the
+// previous one stops working.
 func (cs callerSessions) attachAnew(ctx context.Context, secret string) (*zk.Session, error) {
 	first, second, _ := strings.Cut(secret, "-")
 	id, err := strconv.ParseUint(first, 16, 64)
@@ -151,7 +162,8 @@ func (cs callerSessions) attachAnew(ctx context.Context, secret string) (*zk.Ses
 	return cs.table.add(func() (string, *zk.Session, error) {
 		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 		defer cancel()
-		// Attach never shortens a timeout, so the session keeps its own.
+		// Pass a minimal timeout so that the session keeps its current one,
+		// because Attach never shortens a timeout.
 		s, err := cs.member.Attach(ctx, zk.SessionID(id), password, cs.config(time.Millisecond))
 		return cs.caller.identity() + " " + secret, s, err
 	})
@@ -160,9 +172,12 @@ func (cs callerSessions) attachAnew(ctx context.Context, secret string) (*zk.Ses
 // renewTimeout bounds how long a renewal waits for a leader.
 const renewTimeout = 5 * time.Second
 
-// renewSession has the leader extend a session, and brings this member up to date.
-// Every answer that promises a time to live depends on it: a heartbeat that
-// only this member has seen is lost if the member stops or is partitioned.
+// renewSession asks the leader to extend the session's life, and then waits
+// until this member is up to date.
+//
+// Every response that promises a time to live must be preceded by this call. An
+// ordinary heartbeat is not enough, because a heartbeat that only this member
+// has seen is lost if the member stops or is partitioned.
 func renewSession(ctx context.Context, s *zk.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, min(renewTimeout, s.Timeout()))
 	defer cancel()
@@ -172,25 +187,27 @@ func renewSession(ctx context.Context, s *zk.Session) error {
 	if err := s.Sync(ctx); err != nil {
 		return err
 	}
-	_, err := s.Session(ctx) // it may have ended or moved in what was just applied
+	_, err := s.Session(ctx) // Sync may have revealed that the session has ended or moved
 	return err
 }
 
-// attachAndRenew is attach followed by renewSession.
+// attachAndRenew calls attach and then renewSession.
 func (cs callerSessions) attachAndRenew(ctx context.Context, secret string) (*zk.Session, error) {
 	for retried := false; ; retried = true {
 		s, err := cs.attach(ctx, secret)
 		if err == nil {
 			err = renewSession(ctx, s)
 		}
-		// A member that lags learns only now that the session had moved away.
+		// A lagging member may learn only during the renewal that the session
+		// had moved to another member. In that case, try once more to move it
+		// back here.
 		if retried || !errors.Is(err, zk.ErrSessionMoved) {
 			return s, err
 		}
 	}
 }
 
-// attachFunc is attach or attachAndRenew.
+// attachFunc is the type of the methods attach and attachAndRenew.
 type attachFunc func(ctx context.Context, secret string) (*zk.Session, error)
 
 // withHeartbeats keeps a session alive while fn runs.

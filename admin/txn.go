@@ -12,12 +12,12 @@ import (
 	"github.com/zk/zk"
 )
 
-// stepJSON is one step of a transaction.
+// stepJSON is one operation in the body of a transaction request.
 type stepJSON struct {
 	Op         string    `json:"op"` // check, checkAbsent, create, set, delete or setACL
 	Path       string    `json:"path"`
 	Data       *string   `json:"data"`
-	Encoding   string    `json:"encoding"` // of data: utf8 or base64
+	Encoding   string    `json:"encoding"` // the encoding of Data: utf8 or base64
 	Version    *int32    `json:"version"`
 	Sequential bool      `json:"sequential"`
 	Parents    bool      `json:"parents"`
@@ -25,8 +25,9 @@ type stepJSON struct {
 	ACL        []aclItem `json:"acl"`
 }
 
-// checkFields rejects a step that lacks a field, or has one that its operation
-// would ignore. A field with its zero value asks for nothing.
+// checkFields returns an error if the operation lacks a required field, or has
+// a field that it would ignore. A field that is set to its zero value is never
+// rejected as superfluous, because it asks for nothing.
 func (o *stepJSON) checkFields(data []byte) error {
 	switch {
 	case o.Op == "":
@@ -124,7 +125,8 @@ func (o *stepJSON) step() (op zk.Op, err error) {
 	return op, badRequest(fmt.Sprintf("op %q is none of check, checkAbsent, create, set, delete and setACL", o.Op))
 }
 
-// runTxn makes all changes or none.
+// runTxn applies the operations in the request body atomically: either all of
+// them succeed, or none is applied.
 func runTxn(c *call) error {
 	var body struct {
 		Ops []stepJSON `json:"ops"`
@@ -167,7 +169,7 @@ func runTxn(c *call) error {
 	return c.writeJSON(http.StatusOK, map[string]any{"results": done})
 }
 
-// multiRead reads several znodes as they are at one moment.
+// multiRead reads several znodes from one consistent snapshot of the tree.
 func multiRead(c *call) error {
 	var body struct {
 		Paths []string `json:"paths"`
@@ -195,7 +197,7 @@ func multiRead(c *call) error {
 	}
 	type one struct {
 		znodeJSON
-		Code string  `json:"code,omitempty"` // why it could not be read
+		Code string  `json:"code,omitempty"` // why the znode could not be read
 		ZK   zk.Code `json:"zk,omitempty"`
 	}
 	answer := struct {

@@ -15,14 +15,15 @@ import (
 	"github.com/zk/zk"
 )
 
-// keepAliveInterval is how often an idle stream sends a comment, because
-// proxies close silent connections.
+// keepAliveInterval is how often an event stream sends a comment line, so that
+// proxies do not close the connection as idle.
 const keepAliveInterval = 15 * time.Second
 
 var watchKinds = map[string]zk.WatchKind{"subtree": zk.WatchSubtree, "node": zk.WatchNode, "children": zk.WatchChildSet}
 
-// serveWatch sends changes as server-sent events until the caller disconnects.
-// With ?wait= it sends only the next transaction, as JSON.
+// serveWatch streams changes as server-sent events until the caller
+// disconnects. With ?wait=, the request is a long poll instead, whose response
+// has only the events of the next transaction, as JSON.
 func serveWatch(c *call) error {
 	path, err := c.path()
 	if err != nil {
@@ -66,12 +67,15 @@ func serveWatch(c *call) error {
 	})
 }
 
-// lostCursor stands for a cursor that is older than any change which a member
-// keeps.
+// lostCursor is a cursor that is older than any change that a member keeps. It
+// replaces a cursor that cannot be used, so that the caller gets a resync
+// event.
 const lostCursor zk.Zxid = 1
 
-// readCursor returns the zxid after which the caller wants changes, or 0. The
-// header counts first, because a browser reconnects to the same URL.
+// readCursor returns the zxid after which the caller wants to receive changes,
+// or 0 if the request gives none. The Last-Event-ID header takes precedence
+// over ?after=, because a browser reconnects with the original URL, whose
+// cursor is outdated by then.
 func readCursor(c *call) (after zk.Zxid, err error) {
 	parse := func(text string) (zk.Zxid, bool) {
 		z, err := strconv.ParseUint(strings.TrimPrefix(text, "0x"), 16, 63)
@@ -85,15 +89,16 @@ func readCursor(c *call) (after zk.Zxid, err error) {
 	}
 	if text := c.r.Header.Get("Last-Event-ID"); text != "" {
 		if after, ok = parse(text); !ok {
-			return lostCursor, nil // an EventSource would give up after an error
+			return lostCursor, nil // not an error, after which a browser's EventSource would give up
 		}
 	}
 	return after, nil
 }
 
-// answerPoll answers with the next transaction that concerns the caller. The
-// header Zk-Zxid has the cursor for the following poll, and Zk-Stale says that
-// the member is not known to be current.
+// answerPoll serves a long poll. It responds with the events of the next
+// transaction that matches the request, or with status 204 if there is none
+// within wait. The Zk-Zxid header has the cursor for the next poll. The
+// Zk-Stale header is set if this member is not known to be up to date.
 func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait time.Duration) (err error) {
 	t := time.NewTimer(wait)
 	defer t.Stop()
@@ -103,7 +108,7 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 	}
 	for len(events) == 0 && err == nil {
 		timer := t.C
-		if !f.caughtUp { // however short the wait, the caller gets what has already happened
+		if !f.caughtUp { // ignore the timer until all past changes have been read, however short the wait
 			timer = nil
 		}
 		events, err = f.next(ctx, timer)
@@ -127,10 +132,15 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 	"what is around this handler does not let answers be written bit by bit")
 
-// streamEvents writes events until the caller disconnects or the session ends.
-// The first event, sync, says that no change after its zxid is missed. The event
-// resync says that the caller has to read everything again. Between the events
-// stale and current, the member has no contact with a leader.
+// streamEvents writes server-sent events until the caller disconnects or the
+// session ends. Besides changes to znodes, it sends these events:
+//
+//   - sync starts the stream, and promises that no change after its zxid will
+//     be missed.
+//   - resync says that changes were missed, so the caller must read everything
+//     again. It may start the stream in place of sync.
+//   - stale says that the member has lost contact with the leader, and current
+//     says that the contact is restored.
 func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")
@@ -140,7 +150,7 @@ func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error 
 	}
 	write := func(ev eventJSON) {
 		id := "id: " + f.cursor.String() + "\n"
-		if ev.More { // a caller that is cut off here gets the whole transaction again
+		if ev.More { // omit the ID, so that a caller that reconnects here gets the whole transaction again
 			id = ""
 		}
 		b, _ := json.Marshal(ev)
@@ -160,7 +170,7 @@ func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error 
 		wasStale := f.stale
 		events, err := f.next(ctx, silent.C)
 		switch {
-		case err == errTimerFired: // the id keeps the cursor of a quiet path from getting too old
+		case err == errTimerFired: // send the ID too, so that the cursor for a quiet path does not get too old
 			fmt.Fprintf(c.w, ": still here\nid: %v\n\n", f.cursor)
 		case err != nil:
 			return nil

@@ -18,8 +18,9 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// statJSON is a Stat. Numbers that may be too large for JavaScript are
-// hexadecimal text, as ZooKeeper prints them.
+// statJSON is the JSON form of a zk.Stat. Zxids and session IDs may be too
+// large for a JavaScript number, so they are sent as hexadecimal strings, as
+// ZooKeeper prints them.
 type statJSON struct {
 	Czxid          string    `json:"czxid"`
 	Mzxid          string    `json:"mzxid"`
@@ -45,7 +46,9 @@ func showStat(st zk.Stat) *statJSON {
 	}
 }
 
-// znodeJSON is a znode. Data is text where it is UTF-8, and base64 otherwise.
+// znodeJSON is the JSON form of a znode. By default, Data is plain text if the
+// znode's data is valid UTF-8, and base64 otherwise. Encoding says which of the
+// two is used.
 type znodeJSON struct {
 	Path     string    `json:"path"`
 	Data     *string   `json:"data,omitempty"`
@@ -66,7 +69,8 @@ func showData(data, encoding string) (*string, string) {
 	return &data, encoding
 }
 
-// errNotText rejects a read that asks for text when the data is not UTF-8.
+// errNotText is the error for a read with ?encoding=utf8 of data that is not
+// valid UTF-8.
 var errNotText = reject(http.StatusNotAcceptable, "NotText",
 	"the data is not valid text in this encoding: request base64")
 
@@ -153,22 +157,23 @@ func getData(c *call, s *zk.Session, path, encoding string) error {
 	return nil
 }
 
-// maxPage bounds how many children one answer has.
+// maxPage is the maximum number of children in one response.
 const maxPage = 10_000
 
-// pageJSON is a page of children.
+// pageJSON is one page of the names of a znode's children.
 type pageJSON struct {
 	Path     string      `json:"path"`
 	Children []string    `json:"children"`
-	Stats    []*statJSON `json:"stats,omitempty"` // of the children, null where the caller may not read one
+	Stats    []*statJSON `json:"stats,omitempty"` // one for each child; null if the caller may not read it
 	Offset   int         `json:"offset"`          // how many children precede this page
-	Total    int         `json:"total"`           // how many children there are, or match ?match=
-	Next     string      `json:"next,omitempty"`  // what ?after= has to be for the next page
+	Total    int         `json:"total"`           // the number of all children, or of those that match ?match=
+	Next     string      `json:"next,omitempty"`  // the value of ?after= for the next page
 	Stat     *statJSON   `json:"stat"`
 }
 
-// listChildren answers with a page of names in byte order: after a name, from a
-// name on, or from an offset.
+// listChildren responds with one page of the names of a znode's children,
+// sorted bytewise. The page starts after the name in ?after=, at the name in
+// ?from=, or at the position in ?offset=.
 func listChildren(c *call, s *zk.Session, path string) error {
 	limit, err := c.number("limit", 500, maxPage)
 	if err != nil {
@@ -205,7 +210,7 @@ func listChildren(c *call, s *zk.Session, path string) error {
 		default:
 			answer.Next = answer.Children[n-1]
 		}
-		if answer.Next != "" && match == "" { // a search goes on, to count its matches
+		if answer.Next != "" && match == "" { // with ?match=, keep going to count all matches
 			break
 		}
 	}
@@ -230,10 +235,11 @@ func listChildren(c *call, s *zk.Session, path string) error {
 	return c.writeJSON(http.StatusOK, answer)
 }
 
-// walkTree answers with everything below a path, as of one zxid, one znode a line.
+// walkTree responds with a consistent snapshot of the subtree at path, as
+// newline-delimited JSON with one znode on each line.
 func walkTree(c *call, s *zk.Session, path, encoding string) error {
 	c.clearWriteDeadline()
-	if encoding == "utf8" { // each line names its encoding, and no byte may be replaced
+	if encoding == "utf8" { // choose the encoding per znode, so that binary data is not corrupted
 		encoding = ""
 	}
 	began := false
@@ -264,8 +270,8 @@ func walkTree(c *call, s *zk.Session, path, encoding string) error {
 	})
 }
 
-// abortResponse breaks off a response, so that the caller sees that it is
-// incomplete.
+// abortResponse breaks off a response that has already begun, so that the
+// caller gets an error instead of a truncated body that looks complete.
 func (c *call) abortResponse() {
 	http.NewResponseController(c.w).SetWriteDeadline(time.Unix(1, 0))
 }
@@ -300,7 +306,7 @@ func putZnode(c *call) error {
 			}
 			status = http.StatusCreated
 			if done, err = s.Do(ctx, zk.OpCreate(path, data, parentsMode(c))); !errors.Is(err, zk.ErrNodeExists) {
-				return err // otherwise another writer was quicker
+				return err // on ErrNodeExists another writer was faster, so the loop tries again
 			}
 		}
 	})
@@ -326,8 +332,10 @@ func putACL(c *call, s *zk.Session, path string) error {
 	if body.ACL == nil {
 		return missingField("acl")
 	}
-	// The body may be what a GET of any znode has returned, including its path and
-	// version.
+	// A caller may send back the body that a GET of any znode's ACL has
+	// returned, including its path and version, which are then ignored. A
+	// version without a path looks like an attempt at a precondition, so reject
+	// it.
 	if namesVersion(body.Version) && body.Path == "" {
 		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}
@@ -417,7 +425,8 @@ func deleteZnode(c *call) error {
 	return c.writeNoContent(err)
 }
 
-// aclJSON is an access control list, with the letters of ZooKeeper for permissions.
+// aclJSON is the JSON form of an access control list. Permissions are written
+// with ZooKeeper's letters, cdrwa.
 type aclJSON struct {
 	Path    string    `json:"path,omitempty"`
 	ACL     []aclItem `json:"acl"`

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkotel traces queue jobs, scheduled jobs and lock waits with
-// OpenTelemetry. Its functions wrap calls of package recipes, use the global
-// TracerProvider, and are safe for concurrent use.
+// Package zkotel adds OpenTelemetry tracing to queue jobs, scheduled jobs and
+// lock waits. Its functions wrap calls to package recipes in spans. They use
+// the global TracerProvider, and are safe for concurrent use.
 //
-// A job's trace continues from the producer to the worker through a Carrier,
-// which is a field of the job:
+// To continue a trace from the producer of a job to its worker, add a [Carrier]
+// field to the job. [Enqueue] provides the field's value, and [Process] reads
+// it:
 //
 //	type Email struct {
 //		To    string
@@ -23,13 +24,15 @@
 //		})
 //	})
 //
-// So the trace survives retries, the dead-letter queue and a redrive, in every
-// layout. Workers that do not know the field ignore it.
+// Because the trace context is part of the job's data, it survives retries, a
+// move to the dead-letter queue and a redrive, in every queue layout. Workers
+// whose job type lacks the field ignore it.
 //
-// A failed span has the attribute error.type: "panic", "context.Canceled",
-// "context.DeadlineExceeded", or else the result of the error's method
-// ErrorType() string, or its Go type.
+// If the wrapped function fails, its span gets the attribute error.type. The
+// value is "panic", "context.Canceled" or "context.DeadlineExceeded" if one of
+// those applies. For any other error, it is the result of the error's
+// ErrorType() string method, or the error's Go type if it has no such method.
 //
-// It is a module of its own, so that other programs do not depend on
-// OpenTelemetry.
+// zkotel is a separate module, so that programs which do not use it do not
+// depend on OpenTelemetry.
 package zkotel

@@ -16,14 +16,17 @@ import (
 
 const scope = "github.com/zk/zk/admin/zkotel"
 
-// Carrier holds the W3C trace context of a job. The zero value holds none.
+// Carrier holds the W3C trace context of a job. Add it to your job type as a
+// field, so that it is stored with the job. The zero value holds no trace
+// context.
 type Carrier struct {
 	Parent string `json:"traceparent,omitempty"`
 	State  string `json:"tracestate,omitempty"`
 }
 
-// Enqueue calls put in a producer span named "send QUEUE", and returns its
-// error. put stores the Carrier in the job that it enqueues.
+// Enqueue calls put inside a producer span named "send QUEUE", and returns the
+// error from put. The put function should enqueue the job, and store the
+// Carrier that it receives in a field of that job.
 func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrier) error) error {
 	return inSpan(ctx, "send "+queue, func(ctx context.Context) error {
 		fields := propagation.MapCarrier{}
@@ -32,11 +35,12 @@ func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrie
 	}, trace.WithSpanKind(trace.SpanKindProducer), messaging(queue, "send"))
 }
 
-// Process calls do in a consumer span named "process QUEUE", and returns its
-// error. The span is a child of the one that enqueued the job, and links to it.
-// If c is empty or invalid, the span starts a new trace.
+// Process calls do inside a consumer span named "process QUEUE", and returns
+// the error from do. Pass the job's Carrier as c. The new span is a child of
+// the span that enqueued the job, and also has a link to that span. If c is
+// empty or invalid, the new span starts a new trace.
 func Process(ctx context.Context, queue string, c Carrier, do func(context.Context) error) error {
-	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // the worker's own span may last for days
+	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // drop the worker's span, which may last for days
 	fields := propagation.MapCarrier{"traceparent": c.Parent, "tracestate": c.State}
 	ctx = propagation.TraceContext{}.Extract(ctx, fields)
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), messaging(queue, "process")}
@@ -46,8 +50,8 @@ func Process(ctx context.Context, queue string, c Carrier, do func(context.Conte
 	return inSpan(ctx, "process "+queue, do, opts...)
 }
 
-// Cron wraps a job for recipes.Cron.Run. Each run starts a new trace, with a
-// span named "cron PATH":
+// Cron wraps the job function of a recipes.Cron so that each run starts a new
+// trace, with a span named "cron PATH". Pass the result to recipes.Cron.Run:
 //
 //	err := report.Run(ctx, zkotel.Cron(report.Path, job))
 func Cron[Tick any](path string, job func(context.Context, Tick) error) func(context.Context, Tick) error {
@@ -57,11 +61,15 @@ func Cron[Tick any](path string, job func(context.Context, Tick) error) func(con
 	}
 }
 
-// Acquire calls acquire in a span named "acquire", which lasts as long as the
-// wait, and returns its results. The path is an attribute only, because
-// programs often have a lock for each user or file.
+// Acquire traces the wait for a lock. It calls acquire inside a span named
+// "acquire", and returns the results of acquire. The span ends when acquire
+// returns, so it does not cover the time for which the lock is held:
 //
 //	held, err := zkotel.Acquire(ctx, lock.Path, lock.Acquire)
+//
+// The path is recorded in the attribute zk.path. It is not part of the span's
+// name, because programs often have a lock for each user or file, which would
+// lead to too many different names.
 func Acquire[Held any](ctx context.Context, path string, acquire func(context.Context) (Held, error)) (Held, error) {
 	var held Held
 	err := inSpan(ctx, "acquire", func(ctx context.Context) (err error) {
@@ -75,7 +83,8 @@ func znode(path string) trace.SpanStartOption {
 	return trace.WithAttributes(attribute.String("zk.path", path))
 }
 
-// messaging returns the attributes of OpenTelemetry's messaging conventions.
+// messaging returns the span attributes that OpenTelemetry's semantic
+// conventions define for messaging.
 func messaging(queue, operation string) trace.SpanStartOption {
 	return trace.WithAttributes(
 		attribute.String("messaging.system", "zk"),
@@ -85,7 +94,8 @@ func messaging(queue, operation string) trace.SpanStartOption {
 	)
 }
 
-// inSpan calls fn in a new span, which fails if fn returns an error or panics.
+// inSpan calls fn inside a new span, and marks the span as failed if fn returns
+// an error or panics.
 func inSpan(ctx context.Context, name string, fn func(context.Context) error, opts ...trace.SpanStartOption) error {
 	ctx, span := otel.Tracer(scope).Start(ctx, name, opts...)
 	defer span.End()
@@ -106,8 +116,9 @@ func inSpan(ctx context.Context, name string, fn func(context.Context) error, op
 	return err
 }
 
-// errorType names the class of err. The type of a context's error says nothing,
-// and a dashboard must tell a shutdown from a timeout.
+// errorType returns the error.type attribute for err. The two context errors
+// get their own values, because their Go types are uninformative, and a
+// dashboard must be able to tell a shutdown from a timeout.
 func errorType(err error) attribute.KeyValue {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

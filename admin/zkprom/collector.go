@@ -16,23 +16,27 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-// Source writes metrics in Prometheus' text format: an *admin.Handler of zk.
+// Source writes metrics in Prometheus' text format. zk's *admin.Handler
+// implements it.
 type Source interface {
 	WriteMetrics(ctx context.Context, w io.Writer) error
 }
 
-// New returns a collector that reads the source at each scrape.
+// New returns a Prometheus collector that reads the current metrics from s at
+// each scrape.
 func New(s Source) prometheus.Collector { return collector{s} }
 
 type collector struct{ from Source }
 
-// collectTimeout bounds how long a member may take.
+// collectTimeout limits how long the source may take to write its metrics.
 const collectTimeout = 10 * time.Second
 
-// Describe sends nothing, because the metrics depend on the member's role.
+// Describe implements prometheus.Collector. It sends no descriptors, because
+// the set of metrics depends on the member's current role.
 func (c collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect reads the source.
+// Collect implements prometheus.Collector. It parses the source's text output,
+// and sends each metric in it.
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), collectTimeout)
 	defer cancel()
@@ -73,7 +77,7 @@ func metric(f *dto.MetricFamily, m *dto.Metric) prometheus.Metric {
 	case dto.MetricType_HISTOGRAM:
 		h, buckets := m.GetHistogram(), map[float64]uint64{}
 		for _, b := range h.GetBucket() {
-			if !math.IsInf(b.GetUpperBound(), 1) { // the library adds that one itself
+			if !math.IsInf(b.GetUpperBound(), 1) { // the client library adds the +Inf bucket itself
 				buckets[b.GetUpperBound()] = b.GetCumulativeCount()
 			}
 		}

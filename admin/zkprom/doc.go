@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkprom puts the metrics of a zk member into a registry of Prometheus'
-// client library, for programs that have one:
+// Package zkprom adds the metrics of a zk member to a registry of the
+// Prometheus client library. Use it if your program already exports its metrics
+// through such a registry:
 //
 //	registry.MustRegister(zkprom.New(&admin.Handler{Member: m}))
 //
-// It is a module of its own, so that other programs need not have that library.
-// Without a registry, let Prometheus scrape the handler.
+// If your program has no registry, you do not need this package: let Prometheus
+// scrape the metrics path of admin.Handler directly.
+//
+// zkprom is a separate module, so that programs which do not use it do not
+// depend on the client library.
 package zkprom

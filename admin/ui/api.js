@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The REST interface, as openapi.json describes it.
+// The client for the REST API, which openapi.json describes.
 
 /** @typedef {{czxid: string, mzxid: string, pzxid: string, ctime: string, mtime: string, version: number, cversion: number, aversion: number, ephemeralOwner?: string, dataLength: number, numChildren: number}} Stat */
 /** @typedef {{path: string, data: string, encoding: "utf8" | "base64", stat: Stat, etag: string}} Znode */
@@ -18,7 +18,7 @@
 /** @typedef {{member: string, part: string, detail: string}} Slow */
 /** @typedef {{now: string, member: string, ensemble: string, version: string, role: string, leader: string, term: number, zxid: string, live: string, ready: string, caller: string, access: string, znodes: number, ephemerals: number, sessions: number, watches: number, dataBytes: number, logBytes: number, sizeBytes: number, sizeLimitBytes: number, warnings?: string[], slow: Slow[], reads: number, failures: number, leaderLosses: number, watchOverflows: number, writes: Times, commits: Times, applies: Times, logWrites: Times}} Status */
 
-/** What went wrong, with the code that the server gave it. */
+/** The error of a failed request, with the error code from the server's response. */
 export class Problem extends Error {
   /** @param {{code: string, status: number, title: string, detail?: string, moved?: number, count?: number, maybeApplied?: boolean}} p */
   constructor(p) {
@@ -57,5 +57,5 @@ export async function call(method, route, { body, match, signal } = {}) {
 /** @param {string} route @param {AbortSignal} [signal] */
 export const get = (route, signal) => call("GET", route, { signal });
 
-/** The route of a znode. @param {string} path @param {string} [what] */
+/** Returns the API route for a path, with each segment escaped. @param {string} path @param {string} [what] */
 export const at = (path, what = "znodes") => what + path.split("/").map(encodeURIComponent).join("/");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The console: one page at a time, and the member's state above it.
+// The console's entry point. It shows one page at a time, below a header with the member's state.
 import { get } from "./api.js";
 import { Series } from "./charts.js";
 import { count, duration, h, icon, render, say } from "./dom.js";
@@ -12,13 +12,13 @@ import { tree } from "./tree.js";
 /** @typedef {import("./api.js").Status} Status */
 
 /**
- * What a page gets. It is over when signal is aborted.
+ * The argument that each page receives. Its signal is aborted when the user leaves the page.
  * @typedef {object} Context
  * @property {AbortSignal} signal
- * @property {string} rest what the address says after the page's name
- * @property {() => Status | null} status the newest that is known
- * @property {(access: "write" | "operate") => boolean} may whether the caller may do more than read
- * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn now, and again while the page is visible; returns what runs it at once
+ * @property {string} rest the part of the URL fragment that follows the page's name
+ * @property {() => Status | null} status returns the member's latest known status
+ * @property {(access: "write" | "operate") => boolean} may reports whether the user has at least this access level
+ * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn now and then periodically while the page is visible, and returns a function that triggers an immediate run
  * @property {{[name: string]: Series}} series
  */
 
@@ -43,7 +43,7 @@ const series = {
 
 /** @type {Status | null} */
 let status = null;
-/** Why there is no newer one. */
+/** The error of the latest status request, or "" if it succeeded. */
 let trouble = "";
 let page = new AbortController();
 const levels = ["read", "write", "operate"];
@@ -64,12 +64,12 @@ function measure(next) {
   status = next;
 }
 
-/** Runs fn now and every so often, one at a time, while the signal lasts and the page can be seen. @param {number} ms @param {() => Promise<void> | void} fn @param {AbortSignal} [signal] */
+/** Runs fn now, and again ms milliseconds after each run, until signal is aborted. Runs never overlap, and are skipped while the browser tab is hidden. @param {number} ms @param {() => Promise<void> | void} fn @param {AbortSignal} [signal] */
 function every(ms, fn, signal) {
   let timer = 0, running = false, again = false;
   const run = async () => {
     clearTimeout(timer);
-    again = running; // the run in flight may show an older state
+    again = running; // if a run is in progress, repeat it, because its data may be outdated
     if (running || signal?.aborted) return;
     running = true;
     if (!document.hidden) await fn();
@@ -119,7 +119,7 @@ function route() {
     h("a", { href: `#/${p.name}`, "aria-current": p === now ? "page" : undefined, title: `${p.title} (${i + 1})` },
       icon(p.icon), h("span", null, p.title))));
   document.title = `${now.title} · ${status?.member ?? "zk"}`;
-  if (now === pages[1] && main.dataset.page === now.name && !page.signal.aborted) return; // the tree follows the address itself
+  if (now === pages[1] && main.dataset.page === now.name && !page.signal.aborted) return; // the Tree page handles URL changes itself
   page.abort();
   page = new AbortController();
   const { signal } = page;

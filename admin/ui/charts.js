@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Charts of the last minutes, and what they are drawn from.
+// The charts of the last two minutes, and the time series behind them.
 import { h, render } from "./dom.js";
 
 /** @typedef {{at: number, value: number | null}} Sample */
 
 const longest = 120; // seconds
 
-/** What was measured, one sample for each look at the member. */
+/** A time series, with one sample for each poll of the member's status. */
 export class Series {
   /** @param {string} title @param {(n: number) => string} write @param {string} about */
   constructor(title, write, about) {
@@ -29,14 +29,14 @@ export class Series {
   }
 }
 
-/** The next round number. @param {number} n */
+/** Rounds n up to 1, 2 or 5 times a power of ten. @param {number} n */
 function round(n) {
   const unit = 10 ** Math.floor(Math.log10(n));
   return [1, 2, 5, 10].map((k) => k * unit).find((k) => k >= n * 0.999) ?? n;
 }
 
 /**
- * Draws a series into an element that keeps its place.
+ * Draws a series as a chart, by updating the contents of an existing element.
  * @param {HTMLElement} into
  * @param {Series} series
  */

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Elements, and how numbers and times are formatted. What users have stored is only ever text: nothing here parses HTML.
+// Helpers that build DOM elements and format numbers and times. Nothing here parses HTML, so data that users have stored is always shown as plain text.
 
 /** @typedef {Node | string | number | null | undefined | false} Child */
 /** @typedef {{[name: string]: any}} Props */
@@ -8,7 +8,7 @@ const svgTags = new Set(["svg", "g", "path", "line", "text", "circle", "rect"]);
 const handlers = /** @type {const} */ (["onclick", "oninput", "onkeydown", "onsubmit", "onscroll", "onpointermove", "onpointerleave", "ondblclick"]);
 
 /**
- * Makes an element. Props that begin with "on" are handlers, style is an object, true is an attribute without a value.
+ * Creates an element. A prop whose name begins with "on" is an event handler, the prop style is an object of CSS properties, and the value true sets an attribute without a value.
  * @param {string} tag
  * @param {Props | null} [props]
  * @param {...(Child | Child[])} children
@@ -28,7 +28,7 @@ export function h(tag, props, ...children) {
 }
 
 /**
- * Makes what is in an element the same as nodes, and leaves alone what is so already: focus, selection and scrolling stay.
+ * Updates the children of an element to match nodes. It changes only what differs, so that focus, selection and scroll positions are preserved.
  * @param {Element} into
  * @param {...(Child | Child[])} nodes
  */
@@ -59,7 +59,7 @@ function morph(from, to) {
   }
 }
 
-/** Makes one node like another, if it is of the same kind. @param {any} old @param {any} want @returns {boolean} */
+/** Updates the node old in place to match want. Returns false, and changes nothing, if their tags or keys differ. @param {any} old @param {any} want @returns {boolean} */
 function same(old, want) {
   if (old.nodeName !== want.nodeName || old.dataset?.key !== want.dataset?.key) return false;
   if (old.nodeType === Node.TEXT_NODE) {
@@ -71,14 +71,14 @@ function same(old, want) {
   if (old.style.cssText !== want.style.cssText) old.style.cssText = want.style.cssText;
   for (const name of handlers) if (old[name] !== want[name]) old[name] = want[name];
   if ("value" in want && old !== document.activeElement && old.value !== want.value) old.value = want.value;
-  if (!old.hasAttribute("data-own")) morph(old, want); // data-own: whoever made it sees to what is in it
+  if (!old.hasAttribute("data-own")) morph(old, want); // data-own marks an element whose creator manages its contents
   return true;
 }
 
-/** A picture of one line, for buttons and links. @param {string} d */
+/** Returns an icon for a button or a link, drawn from one SVG path. @param {string} d */
 export const icon = (d) => h("svg", { class: "icon", viewBox: "0 0 24 24", "aria-hidden": true }, h("path", { d }));
 
-/** A count with marks between thousands. @param {number} n */
+/** Formats a count with thousands separators. @param {number} n */
 export const count = (n) => n.toLocaleString("en-US");
 
 /** @param {number} n */
@@ -88,7 +88,7 @@ export function bytes(n) {
   return `${unit && n < 10 ? n.toFixed(1) : Math.round(n)} ${["B", "kB", "MB", "GB", "TB"][unit]}`;
 }
 
-/** Seconds as people say them. @param {number} s */
+/** Formats a number of seconds as a readable duration. @param {number} s */
 export function duration(s) {
   if (!(s > 0)) return "0 s";
   if (s < 1e-3) return `${Math.round(s * 1e6)} µs`;
@@ -99,26 +99,26 @@ export function duration(s) {
   return `${Math.floor(s / 86400)} d ${Math.floor((s % 86400) / 3600)} h`;
 }
 
-/** A moment in the viewer's time. @param {string} at */
+/** Formats a timestamp in the user's time zone. @param {string} at */
 export const moment = (at) => new Date(at).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
-/** The time since a moment. @param {string} at @param {number} now */
+/** Formats the time that has passed since a timestamp. @param {string} at @param {number} now */
 export const since = (at, now) => duration((now - Date.parse(at)) / 1000);
 
-/** Numbers of things. @param {number} n @param {string} one @param {string} [many] */
+/** Formats a count followed by a noun in the singular or plural. @param {number} n @param {string} one @param {string} [many] */
 export const many = (n, one, many = one + "s") => `${count(n)} ${n === 1 ? one : many}`;
 
 /** A link to a znode. @param {string} path @param {Child} [text] */
 export const znodeLink = (path, text) => h("a", { class: "path", href: treeHref(path), title: path }, text ?? path);
 
-/** The address of a page about a znode. @param {string} page @param {string} path */
+/** Returns the URL fragment that shows a znode's path on the given page. @param {string} page @param {string} path */
 export const href = (page, path) => `#/${page}` + path.split("/").map(encodeURIComponent).join("/");
 
 /** @param {string} path */
 export const treeHref = (path) => href("tree", path);
 
 /**
- * Asks for something in a dialog, and returns what it was closed with; "" if it was left.
+ * Shows a modal dialog, and returns the value of the button that closed it, or "" if the user canceled it.
  * @param {string} title
  * @param {Child[]} body
  * @param {{label: string, value: string, kind?: string}[]} buttons
@@ -129,7 +129,7 @@ export function ask(title, body, buttons) {
     h("form", { method: "dialog" },
       h("h2", null, title), ...body,
       h("div", { class: "buttons" },
-        h("button", { type: "button", onclick: () => box.close("") }, "Cancel"), // Enter in a field presses the first that submits
+        h("button", { type: "button", onclick: () => box.close("") }, "Cancel"), // not a submit button, because Enter in a field activates the first submit button
         buttons.map((b) => h("button", { value: b.value, class: b.kind ?? "main" }, b.label)))));
   document.body.append(box);
   box.showModal();
@@ -142,7 +142,7 @@ export function ask(title, body, buttons) {
   });
 }
 
-/** Says something for a moment. @param {string} text @param {boolean} [bad] */
+/** Shows a message for a few seconds. @param {string} text @param {boolean} [bad] */
 export function say(text, bad = false) {
   document.querySelector(".toast")?.remove();
   const toast = h("div", { class: bad ? "toast bad" : "toast", role: bad ? "alert" : "status" }, text);
@@ -150,7 +150,7 @@ export function say(text, bad = false) {
   setTimeout(() => toast.remove(), bad ? 8000 : 3000);
 }
 
-/** Waits for a request and says how it went. @param {Promise<any>} what @param {string} done @returns {Promise<boolean>} */
+/** Waits for a request, shows its result as a message, and returns whether it succeeded. @param {Promise<any>} what @param {string} done @returns {Promise<boolean>} */
 export async function attempt(what, done) {
   try {
     const warning = (await what)?.warning;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One job of a queue: enqueueing it, finding it by its id, running it now, and canceling it.
+// The actions on a queue's jobs: enqueue, find by ID, run now, cancel and delete.
 import { at, call, get } from "./api.js";
 import { ask, attempt, count, duration, h, many, moment, render, say, since } from "./dom.js";
 import { failed } from "./table.js";
@@ -11,7 +11,7 @@ export const pathInput = (/** @type {object} */ props) => h("input", { pattern: 
 
 const jobRoute = (/** @type {string} */ path, /** @type {string} */ id) => `${at(path, "jobs")}?${new URLSearchParams({ id })}`;
 
-/** The options of a new job: the parameter, its label, and an example. */
+/** The options in the enqueue dialog. Each entry has a query parameter, a label and an example value. */
 const enqueueOptions = [
   ["id", "Id", ""], ["keep", "Keep its outcome for", "24h"],
   ["orderKey", "Order key", ""], ["priority", "Priority (lower goes first)", "0"],
@@ -20,9 +20,9 @@ const enqueueOptions = [
 ];
 
 /**
- * Asks for a job and enqueues it. After an error it asks again, with what was typed.
- * @param {string} path the queue, or "" to ask for that too
- * @returns {Promise<string>} the queue; "" if the dialog was canceled
+ * Shows a dialog for a new job, and enqueues the job. After an error, it shows the dialog again with the user's input preserved.
+ * @param {string} path the queue's path, or "" to let the user enter it
+ * @returns {Promise<string>} the queue's path, or "" if the dialog was canceled
  */
 export async function enqueue(path) {
   const to = pathInput({ name: "queue", required: true, value: path });
@@ -47,7 +47,7 @@ export async function enqueue(path) {
   }
 }
 
-/** @param {string} path @param {JobState} job one with an id */
+/** @param {string} path @param {JobState} job a job that has an ID */
 export async function cancel(path, { id = "" }) {
   const yes = await ask("Cancel this job?", [h("p", null, "It is not retried. If it is running, its worker is told to stop."), h("code", { class: "error" }, id)], [{ label: "Cancel the job", value: "yes", kind: "danger" }]);
   if (yes) await attempt(call("DELETE", jobRoute(path, id)), "Job canceled.");
@@ -65,12 +65,12 @@ export function state(job, now) {
   return h("span", { class: chips[job.status] ?? "chip" }, job.source && !job.claimed ? "dead letter" : job.status);
 }
 
-/** The instance that runs a job, and since when. @param {JobState} job @param {number} now */
+/** Shows which instance is running a job, and for how long it has been running. @param {JobState} job @param {number} now */
 export const runner = ({ runner = "", started }, now) => started &&
   h("p", { class: "fine", title: `${runner}, since ${moment(started)}` }, runner && `on ${runner.split(" ")[0]} `, h("span", { class: "nowrap" }, `for ${since(started, now)}`));
 
 /**
- * Sends a request that changes many jobs, and says how many.
+ * Sends a request that changes many jobs, and tells the user how many were changed.
  * @param {string} route @param {object} selection @param {string} done
  */
 async function change(route, selection, done) {
@@ -82,19 +82,19 @@ async function change(route, selection, done) {
   }
 }
 
-/** @param {string} path @param {string} which names the jobs in the question @param {object} selection */
+/** @param {string} path @param {string} which describes the jobs in the confirmation dialog @param {object} selection */
 export async function runNow(path, which, selection) {
   const yes = await ask(`Run ${which} now?`, [h("p", null, "The delay ends, and the next free worker takes over. Attempts, id and order key stay.")], [{ label: "Run now", value: "yes" }]);
   if (yes) await change(at(path, "run-now"), selection, "made due");
 }
 
-/** @param {string} path @param {string} which names the jobs in the question @param {object} selection */
+/** @param {string} path @param {string} which describes the jobs in the confirmation dialog @param {object} selection */
 export async function purge(path, which, selection) {
   const yes = await ask(`Delete ${which}?`, [h("p", null, "A deleted job never runs. This cannot be undone.")], [{ label: "Delete", value: "yes", kind: "danger" }]);
   if (yes) await change(at(path, "purge"), selection, "deleted");
 }
 
-/** Counts the jobs with a status, and asks to delete them. @param {string} path @param {string} status */
+/** Counts the jobs with the given status, and deletes them if the user confirms. @param {string} path @param {string} status */
 export async function purgeAll(path, status) {
   try {
     const found = await get(`${at(path, "queues")}?${new URLSearchParams({ status, limit: "1", count: "true" })}`);
@@ -104,7 +104,7 @@ export async function purgeAll(path, status) {
   }
 }
 
-/** What a job was enqueued with. @param {JobState} job */
+/** Lists the options with which a job was enqueued. @param {JobState} job */
 export const options = (job) => [job.id && `id ${job.id}`, job.orderKey && `order key ${job.orderKey}`, job.priority && `priority ${job.priority}`].filter((o) => o);
 
 /** @param {JobState} job @param {number} now */
@@ -119,7 +119,7 @@ function facts(job, now) {
 }
 
 /**
- * A search box for an id, and a card that follows that job.
+ * Creates a search box for a job ID, and a card that keeps showing the current state of that job.
  * @param {Context} ctx
  * @param {string} path the queue
  * @param {() => void} changed is called when the job was canceled or made due

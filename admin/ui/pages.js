@@ -11,7 +11,7 @@ import { failed, pagedTable } from "./table.js";
 /** @typedef {import("./api.js").Session} Session */
 
 /**
- * What needs an operator's attention.
+ * Lists the problems of the ensemble that need an operator's attention.
  * @param {Member[]} list @param {import("./api.js").Slow[]} slow @param {import("./api.js").Status | null} st
  */
 function worries(list, slow, st) {
@@ -26,13 +26,13 @@ function worries(list, slow, st) {
   return all;
 }
 
-/** How many queues and schedules the overview checks, and how many of their problems it names. */
+/** How many queues and schedules the overview checks, and how many of their problems it lists. */
 const checkedRecipes = 1000, shownProblems = 10;
 
-/** The seconds after which a schedule that does not run is overdue. A failover takes less. */
+/** A schedule is shown as overdue if its run is late by more than this many seconds. A failover takes less time than this. */
 const overdueAfter = 60;
 
-/** Dead letters, and failing jobs and schedules, each with a link to its page. @param {import("./api.js").RecipePage} found */
+/** Lists the queues with dead letters or failing jobs, and the failing or overdue schedules, each with a link to its page. @param {import("./api.js").RecipePage} found */
 function jobProblems(found) {
   const all = found.recipes.flatMap(({ path, deadLetters, failing, schedule: s }) => {
     const link = (/** @type {string} */ page) => h("a", { class: "path", href: href(page, path) }, path);
@@ -112,7 +112,7 @@ export function sessions(page, ctx) {
   page.append(h("div", { class: "bar" }, h("h1", null, "Sessions"), table.filter("Filter by id, name or member")), list);
 }
 
-/** One session, with what it holds. @param {HTMLElement} page @param {Context} ctx @param {string} id */
+/** Shows one session, with its ephemeral znodes and watches. @param {HTMLElement} page @param {Context} ctx @param {string} id */
 function session(page, ctx, id) {
   const end = async () => {
     const yes = await ask("Expire this session?", [h("p", null, "Its owner is notified first. One session timeout later the session expires, and its locks and ephemerals are released.")], [{ label: "Expire", value: "yes", kind: "danger" }]);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The list of queues, and the jobs or dead letters of one.
+// The page that lists all queues, and the page that lists the jobs or dead letters of one queue.
 import { at, call, get } from "./api.js";
 import { ask, attempt, count, duration, h, href, many, moment, render, say, since, znodeLink } from "./dom.js";
 import { cancel, enqueue, jobFinder, options, pathInput, purge, purgeAll, runner, runNow, state } from "./jobs.js";
@@ -10,23 +10,23 @@ import { pagedTable, total } from "./table.js";
 /** @typedef {import("./api.js").JobPage} JobPage */
 /** @typedef {import("./api.js").RecipePage} RecipePage */
 
-/** The characters of a job that its row shows. The tree shows all. */
+/** How many characters of a job's data its table row shows. The Tree page shows all of the data. */
 const shownData = 300;
 
 const shorten = (/** @type {string} */ text) => (text.length > shownData ? `${text.slice(0, shownData)}…` : text);
 
-/** The arguments of a pool's job, or else all its data. They are cut from the text, because parsing would round large numbers. @param {Job} job */
+/** Returns the arguments of a job that belongs to a pool, or the whole data of any other job. The arguments are extracted as text, because JSON.parse would round large numbers. @param {Job} job */
 function shownArgs({ kind, data }) {
   const args = kind && /^\s*\{\s*"kind"\s*:\s*"(?:[^"\\]|\\.)*"\s*,\s*"args"\s*:(.*)\}\s*$/s.exec(data)?.[1].trim();
   try {
-    JSON.parse(args || ""); // it fails if more fields follow
+    JSON.parse(args || ""); // throws if other fields follow the arguments
     return args || data;
   } catch {
     return data;
   }
 }
 
-/** Lets a line break after a comma, and not within a word. */
+/** Lets the browser wrap the text after each comma, instead of within a word. */
 const breakable = (/** @type {string} */ text) => text.split(/(?<=,)/).flatMap((part) => [part, h("wbr", null)]);
 
 const states = [["", "All states"], ["running", "Running"], ["waiting", "Waiting"], ["retrying", "Retrying"], ["scheduled", "Scheduled"], ["failed", "Dead letters"]];
@@ -59,7 +59,7 @@ export function queues(page, ctx) {
     h("button", { "data-enqueue": true, hidden: !ctx.may("write"), onclick: add }, "Enqueue")), list);
 }
 
-/** What holds a queue back. @param {import("./api.js").QueueState} q */
+/** Returns badges for anything that may keep a queue's jobs from running, such as a pause or a limit. @param {import("./api.js").QueueState} q */
 const controls = (q) => [
   q.paused && h("span", { class: "chip lock" }, "paused"),
   !!q.failing && h("span", { class: "chip bad", title: "Some jobs have had three attempts or more, and are retried." }, "failing"),
@@ -83,10 +83,10 @@ function controlButtons(q, path, refresh) {
   ];
 }
 
-/** Links to the queues that hold the dead letters of one. @param {Context} ctx @param {string} path */
+/** Shows links to the queues that hold dead letters from the queue at path. @param {Context} ctx @param {string} path */
 function deadLetterLinks(ctx, path) {
   const links = h("section", { "data-dead-letters": true });
-  ctx.every(15000, async () => { // less often than the table, because it reads the errors of all dead letters
+  ctx.every(15000, async () => { // less often than the table, because this request reads the errors of all dead letters
     try {
       /** @type {{path: string, count: number}[]} */
       const found = (await get(at(path, "dead-letters"), ctx.signal)).queues;
@@ -96,7 +96,7 @@ function deadLetterLinks(ctx, path) {
   return links;
 }
 
-/** The jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
+/** Shows the jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
 function queue(page, ctx, path) {
   const redrive = async (/** @type {import("./api.js").JobState | null} */ job) => {
     const to = pathInput({ name: "to", placeholder: "" });
@@ -127,9 +127,9 @@ function queue(page, ctx, path) {
     table.refresh();
   } });
 
-  /** The buttons for the selected jobs, and for all that the table's filter lists. @param {JobPage} q */
+  /** Returns the buttons that act on the selected jobs, and those that act on all jobs that match the table's filter. @param {JobPage} q */
   const bulkButtons = (q) => {
-    selected = new Set(q.jobs.filter((job) => !job.claimed && selected.has(job.name)).map((job) => job.name)); // only what the user sees
+    selected = new Set(q.jobs.filter((job) => !job.claimed && selected.has(job.name)).map((job) => job.name)); // keep only the selected jobs that the user can still see
     const jobs = [...selected], status = q.jobs.length ? filter.value : "", all = `all ${status} jobs of ${path}`;
     const delayed = q.jobs.filter((job) => job.status === "delayed" && selected.has(job.name)).map((job) => job.name);
     const button = (/** @type {string} */ name, /** @type {string} */ label, /** @type {() => Promise<void>} */ act, kind = "danger") =>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page for locks, and the card that shows a recipe in the tree.
+// The page for locks, and the card that shows a recipe on the Tree page.
 import { at, call } from "./api.js";
 import { ask, attempt, count, h, href, moment, since, znodeLink } from "./dom.js";
 import { nextRun, outcome } from "./schedules.js";
@@ -15,10 +15,10 @@ const kinds = { readWriteLock: "read-write lock", timedLease: "timed lease" };
 const kindName = (/** @type {Recipe} */ r) => kinds[r.kind] ?? r.kind;
 const kindChip = (/** @type {Recipe} */ r) => h("span", { class: `chip ${r.kind}` }, kindName(r));
 
-/** The holders and waiters that a table row shows. The tree shows more. */
+/** How many holders and waiters a table row shows. The Tree page shows more. */
 const shownInRow = 3;
 
-/** A holder or a waiter. Its default data is the name of its member or host, and its session. @param {Contender} p @param {number} now */
+/** Shows a holder or a waiter. By default its data consists of its member or host name and its session ID, which are not shown twice. @param {Contender} p @param {number} now */
 function contender(p, now) {
   const said = p.data.replace(` ${p.session}`, ""), token = `token ${p.fencingToken}`;
   const who = p.until ? h("span", { class: "fine", title: token }, `until ${p.until} UTC`)
@@ -42,7 +42,7 @@ const waiters = (r, now, max = Infinity) => (r.line === 0 ? [] : [
   h("ol", { class: "waiting" }, r.waiting.slice(0, max).map((p) => contender(p, now))),
 ]);
 
-/** The button that deletes the only holder's znode. @param {Recipe} r @param {Context} ctx */
+/** Returns a button that forces a release by deleting the holder's znode, if the recipe has exactly one holder. @param {Recipe} r @param {Context} ctx */
 function forceRelease(r, ctx) {
   if (!ctx.may("write") || r.holders.length !== 1 || r.kind === "timedLease") return null;
   const [p] = r.holders, label = r.kind === "election" ? "End leadership" : "Force release";
@@ -54,7 +54,7 @@ function forceRelease(r, ctx) {
 }
 
 /**
- * Shows the recipe at the znode that the tree has selected.
+ * Shows the recipe at the znode that is selected on the Tree page.
  * @param {Recipe} r
  * @param {number} now
  * @param {Context} ctx

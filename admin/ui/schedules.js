@@ -8,7 +8,7 @@ import { pagedTable, total } from "./table.js";
 /** @typedef {import("./api.js").RecipePage} RecipePage */
 /** @typedef {import("./api.js").Schedule} Schedule */
 
-/** How the last run of a schedule has ended. @param {Schedule} s */
+/** Returns a badge with the outcome of a schedule's last run. @param {Schedule} s */
 export function outcome(s) {
   if (!s.attempt) return h("span", { class: "chip" }, "never run");
   if (s.running) return h("span", { class: "chip queue" }, "running");

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// A table that the server pages, and that refreshes itself.
+// A table that fetches its rows from the server one page at a time, and refreshes them periodically.
 import { get } from "./api.js";
 import { h, many, render } from "./dom.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./dom.js").Child} Child */
 
-/** The rows of a page. */
+/** The number of rows on a page. */
 export const pageSize = 50;
 
-/** Shows why data is missing, in place of data that is out of date. @param {unknown} e @param {Context} ctx @returns {HTMLElement | null} */
+/** Returns an error message to show instead of outdated data after a request has failed. @param {unknown} e @param {Context} ctx @returns {HTMLElement | null} */
 export const failed = (e, ctx) => (ctx.signal.aborted ? null : h("p", { class: "note bad" }, /** @type {Error} */ (e).message));
 
-/** Counts the recipes of a listing. @param {import("./api.js").RecipePage} page @param {string} noun @param {string} [nouns] */
+/** Shows the total number of recipes in a listing. @param {import("./api.js").RecipePage} page @param {string} noun @param {string} [nouns] */
 export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.total, noun, nouns),
   !page.complete && !page.next && ". The tree is too large to search completely, so some may be missing.");
 
 /**
- * Keeps one page of a listing in an element.
+ * Shows one page of a listing in an element, and keeps it up to date.
  * @template {{next?: string}} Answer
  * @param {HTMLElement} into
  * @param {Context} ctx
@@ -26,15 +26,15 @@ export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.
  * @param {{[name: string]: string}} [of.query]
  * @param {string[]} of.columns
  * @param {(answer: Answer) => HTMLElement[]} of.rows
- * @param {(answer: Answer) => Child | Child[]} of.summary stands above the table
- * @param {string} of.empty stands in place of a table without rows
+ * @param {(answer: Answer) => Child | Child[]} of.summary is shown above the table
+ * @param {string} of.empty is shown instead of the table if there are no rows
  * @returns {{refresh: () => void, filter: (placeholder: string) => HTMLElement, choice: (name: string, label: string, options: string[][]) => HTMLElement}}
- *   filter makes a search box for the table, and choice a menu for a parameter, from its values and their labels
+ *   filter creates a search box for the table, and choice creates a menu for a query parameter from pairs of a value and a label
  */
 export function pagedTable(into, ctx, { route, query, columns, rows, summary, empty }) {
-  /** Where each page starts, up to the current one. */
+  /** The cursor at which each page starts, from the first page to the current one. */
   let cursors = [""];
-  /** The parameters that narrow the listing. @type {Map<string, string>} */
+  /** The query parameters that filter the listing. @type {Map<string, string>} */
   const filters = new Map();
   const address = () => `${route}?${new URLSearchParams({ ...query, limit: String(pageSize), after: cursors.at(-1) ?? "", ...Object.fromEntries(filters) })}`;
   const turn = (/** @type {string[]} */ to) => {

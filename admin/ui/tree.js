@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// The tree. Only the rows that can be seen are elements, and children are fetched as somebody scrolls to them.
+// The Tree page. Only the visible rows exist as DOM elements, and children are fetched as the user scrolls to them.
 import { at, get } from "./api.js";
 import { count, h, many, render, say, treeHref } from "./dom.js";
 import { znode } from "./znode.js";
 
 /** @typedef {import("./app.js").Context} Context */
 /** @typedef {import("./api.js").Stat} Stat */
-/** A row whose name is not known yet has no path. @typedef {{dir: string, i: number, path: string, name: string, level: number, stat: Stat | null, note?: boolean}} Row */
+/** One row of the tree. Its path is "" until its name has been fetched. @typedef {{dir: string, i: number, path: string, name: string, level: number, stat: Stat | null, note?: boolean}} Row */
 
 /**
- * Children of a znode. Pages of them are fetched as they are looked at; there are holes between.
+ * The children of a znode. Each page of children is fetched when it comes into view, so the arrays may have gaps.
  * @typedef {{names: string[], stats: (Stat | null)[], total: number, match: string, fetched: Map<number, Promise<void>>}} Directory
  */
 
@@ -39,7 +39,7 @@ export function tree(page, ctx) {
   page.append(h("div", { class: "tree" }, h("div", { class: "side" }, search, scroller), panel));
 
   /**
-   * Fetches the page of a directory with child number i, or with a name. What was fetched before is shown until then.
+   * Fetches the page of children that contains child number i or, if a name is given, the page that starts at that name. The previous rows remain visible until the response arrives.
    * @param {string} path @param {number} [i] @param {string} [from]
    */
   function load(path, i = 0, from = "") {
@@ -58,7 +58,7 @@ export function tree(page, ctx) {
     try {
       /** @type {import("./api.js").Page} */
       const got = await get(`${at(path)}?view=children&stat&limit=${pageSize}&match=${encodeURIComponent(match)}&${which}`, ctx.signal);
-      if (d.match !== match || d.fetched !== fetched) return; // somebody has typed on, or it was to be read anew
+      if (d.match !== match || d.fetched !== fetched) return; // outdated, because the filter has changed or a reload has begun
       d.total = d.names.length = d.stats.length = got.total;
       const above = known.get(parent(path)), own = above?.names.indexOf(path.slice(path.lastIndexOf("/") + 1)) ?? -1;
       if (above && own >= 0) above.stats[own] = got.stat;
@@ -72,7 +72,7 @@ export function tree(page, ctx) {
     arrange();
   }
 
-  /** Reads a directory again, as far as it is looked at. @param {string} path */
+  /** Reloads the first page and the visible pages of a znode's children. @param {string} path */
   function renew(path) {
     const d = known.get(path);
     if (!d) return;
@@ -80,7 +80,7 @@ export function tree(page, ctx) {
     load(path).then(draw);
   }
 
-  /** Makes rows of all that is open. */
+  /** Rebuilds the list of rows from the expanded znodes. */
   function arrange() {
     rows = [{ dir: "", i: 0, path: "/", name: "/", level: 1, stat: null }];
     /** @param {string} dir @param {number} level */
@@ -130,7 +130,7 @@ export function tree(page, ctx) {
     known.has(path) ? arrange() : load(path);
   }
 
-  /** Shows a znode, and opens what is above it. @param {string} path */
+  /** Selects and shows a znode, and expands its ancestors. @param {string} path */
   async function select(path, follow = true) {
     selected = path;
     if (follow && location.hash !== treeHref(path)) history.pushState(null, "", treeHref(path));
@@ -159,7 +159,7 @@ export function tree(page, ctx) {
     if (i < 0) return;
     const y = i * rowHeight;
     const above = scroller.scrollTop - y, below = y + rowHeight - scroller.scrollTop - scroller.clientHeight;
-    if (Math.max(above, below) > 3 * rowHeight) scroller.scrollTop = y - scroller.clientHeight / 3; // from afar: with what is around it
+    if (Math.max(above, below) > 3 * rowHeight) scroller.scrollTop = y - scroller.clientHeight / 3; // after a long jump, show the surrounding rows too
     else if (above > 0) scroller.scrollTop -= above;
     else if (below > 0) scroller.scrollTop += below;
     scroller.setAttribute("aria-activedescendant", "row-now");
@@ -190,7 +190,7 @@ export function tree(page, ctx) {
     does[ev.key]();
   }
 
-  /** The directory that typing filters: the selected znode if it is open, and otherwise the one it is in. */
+  /** Returns the znode whose children the search box filters: the selected znode if it is expanded, and otherwise its parent. */
   const filtered = () => (open.has(selected) && known.has(selected) ? selected : parent(selected));
 
   let typed = 0;

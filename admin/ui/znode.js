@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One znode: its data as text, JSON or hex, to be edited with a check of its version, and what else is known of it.
+// The panel for one znode. It shows the znode's Stat and ACL, and its data as text, JSON or hex. Saving an edit checks that the znode has not changed in the meantime.
 import { at, call, get, Problem } from "./api.js";
 import { ask, attempt, bytes, count, duration, h, icon, many, moment, render, say, znodeLink } from "./dom.js";
 import { recipeCard } from "./recipes.js";
@@ -8,7 +8,7 @@ import { recipeCard } from "./recipes.js";
 /** @typedef {import("./api.js").Znode} Znode */
 /** @typedef {import("./api.js").Recipe} Recipe */
 
-/** How much of a large znode is shown until somebody asks for all of it. */
+/** How many characters of a large znode are shown until the user asks for all of them. */
 const shownAtFirst = 100_000;
 
 /** @param {Znode} z @returns {Uint8Array<ArrayBuffer>} */
@@ -44,7 +44,7 @@ function indented(text) {
   });
 }
 
-/** What a view's text means. An error says why it means nothing. @param {string} view @param {string} text @returns {Uint8Array<ArrayBuffer>} */
+/** Converts the editor's text to bytes according to the view (text, json or hex). Throws if the text is invalid for that view. @param {string} view @param {string} text @returns {Uint8Array<ArrayBuffer>} */
 function parse(view, text) {
   if (view === "hex") {
     const digits = text.replace(/\s+/g, "");
@@ -56,11 +56,11 @@ function parse(view, text) {
 }
 
 /**
- * Shows a znode until the context is over.
+ * Shows a znode, and keeps it up to date until ctx.signal is aborted.
  * @param {HTMLElement} panel
  * @param {Context} ctx
  * @param {string} path
- * @param {(dir: string) => void} changed is told whose children have changed
+ * @param {(dir: string) => void} changed is called with the path of a znode whose children have changed
  * @param {(path: string) => void} select
  */
 export function znode(panel, ctx, path, changed, select) {
@@ -71,9 +71,9 @@ export function znode(panel, ctx, path, changed, select) {
   /** @type {{r: Recipe, now: number} | null} */
   let use = null;
   let view = "", whole = false, trouble = "", hidden = false;
-  /** The last read failed for a reason that passes, and no event will say when. */
+  /** Whether the last read failed with a temporary error. The read is then retried periodically, because no event announces the recovery. */
   let unanswered = false;
-  /** The znode that is being edited, as it was when that began. @type {Znode | null} */
+  /** The state of the znode when editing began, or null if it is not being edited. @type {Znode | null} */
   let editing = null;
   const parent = path.slice(0, path.lastIndexOf("/")) || "/", inside = path === "/" ? "" : path;
 
@@ -120,7 +120,7 @@ export function znode(panel, ctx, path, changed, select) {
   function edit() {
     if (!z) return;
     editing = z;
-    // A textarea turns every line end into LF. CRLF can be put back, and a mixture is edited as hex.
+    // A textarea converts all line endings to LF. Data that uses CRLF throughout is converted back on saving. Data with mixed line endings is edited as hex instead.
     const crlf = z.data.includes("\r");
     if (crlf && /\r(?!\n)|(?<!\r)\n/.test(z.data)) view = "hex";
     show();
@@ -155,7 +155,7 @@ export function znode(panel, ctx, path, changed, select) {
     area.focus();
   }
 
-  /** Another client has written first: shows both versions. @param {string} mine @param {(match: string) => void} save */
+  /** Handles a conflict with another client's write, by showing both versions and letting the user choose. @param {string} mine @param {(match: string) => void} save */
   async function conflict(mine, save) {
     /** @type {Znode} */
     let theirs;
@@ -193,7 +193,7 @@ export function znode(panel, ctx, path, changed, select) {
 
   async function remove() {
     if (!z) return;
-    const { etag, stat: { czxid } } = z; // z is replaced while the question is open
+    const { etag, stat: { czxid } } = z; // z may be reloaded while the confirmation dialog is open
     const { descendants } = await get(at(path) + "?view=count");
     const typed = h("input", { required: true, pattern: path.slice(path.lastIndexOf("/") + 1).replace(/[^\w]/gu, "\\$&"), "aria-label": "Name" });
     const yes = await ask(`Delete ${path}?`, descendants ? [h("p", null, `${many(descendants, "znode")} below it will be deleted too, in one transaction. To confirm, type its name.`), typed] : [], [{ label: descendants ? `Delete all ${count(descendants + 1)}` : "Delete", value: "yes", kind: "danger" }]);
@@ -222,14 +222,14 @@ export function znode(panel, ctx, path, changed, select) {
       ]);
   }
 
-  // The stream says when there is something new, and when it begins: what has happened since the last look would be missed.
+  // Reload the znode on each event of the stream. That includes the initial sync event, because changes between the last read and the start of the stream would otherwise be missed.
   let stream = /** @type {EventSource | null} */ (null);
   const follow = () => {
     if (document.hidden) return stream?.close();
     if (ctx.signal.aborted || stream && stream.readyState !== EventSource.CLOSED) return;
-    const ofChildren = stream ? ["children", "resync", "sync"] : ["children", "resync"]; // a later stream has missed some
+    const ofChildren = stream ? ["children", "resync", "sync"] : ["children", "resync"]; // a reopened stream may have missed changes to the children
     stream = new EventSource(`api/v1/${at(path, "watch")}?mode=node`);
-    // It may change a thousand times a second, and is read a few times. A page of its children is more to ask for.
+    // A znode may change a thousand times a second, so reload it at most every 200 ms. Reload its children at most once a second, because that request is more expensive.
     let soon = 0, list = 0;
     const news = (/** @type {MessageEvent} */ ev) => {
       soon ||= setTimeout(() => {
@@ -247,7 +247,7 @@ export function znode(panel, ctx, path, changed, select) {
   ctx.signal.addEventListener("abort", () => stream?.close());
   panel.scrollTop = 0;
   load();
-  const settled = setTimeout(follow, 300); // not for each row that somebody passes
+  const settled = setTimeout(follow, 300); // wait, so that moving quickly through the rows opens no streams
   ctx.signal.addEventListener("abort", () => clearTimeout(settled));
   ctx.every(3000, () => {
     if (stream) follow(); // a browser never reopens a stream that got an error, such as a proxy's 502

@@ -1,5 +1,6 @@
-# Alert rules for Prometheus, on the metrics of package admin. monitoring.md says how to use them.
-# What all members report is taken from the leader, so that it raises one alert, and no other ensemble hides it.
+# Prometheus alerting rules for the metrics of package admin. monitoring.md explains how to use them.
+# Where all members report the same value, a rule uses the leader's value instead of aggregating. A problem then
+# raises one alert instead of one for each member, and the values of another ensemble cannot mask it.
 groups:
   - name: zk
     rules:
@@ -19,7 +20,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The member on {{ $labels.instance }} knows a leader but is not ready: readyz?verbose says why."}
       - alert: ZkTwoEnsembles
-        expr: | # add any other label in which the instances of one ensemble differ
+        expr: | # extend this list with any other label whose value differs between the instances of one ensemble
           sum without (
             instance, pod, node, kubernetes_pod_name, pod_template_hash, controller_revision_hash,
             statefulset_kubernetes_io_pod_name, apps_kubernetes_io_pod_index, topology_kubernetes_io_zone
@@ -49,7 +50,7 @@ groups:
         annotations: {summary: "The {{ $labels.part }} of member {{ $labels.peer }} is slow or does not respond: readyz?verbose says how slow."}
       - alert: ZkLeaderChangesOften
         expr: increase(zk_raft_leader_changes_total[15m]) > 3
-        for: 15m # longer than the changes of one deploy count
+        for: 15m # as long as the window in expr, so that the leader changes of a single deploy do not fire the alert
         labels: {severity: warning}
         annotations: {summary: "The member on {{ $labels.instance }} loses its leader again and again: look at disks, pauses and the network."}
       - alert: ZkSlowDisk
@@ -68,7 +69,7 @@ groups:
         annotations: {summary: "The member on {{ $labels.instance }} stopped because its state differs from the leader's."}
       - alert: ZkWatchersTooSlow
         expr: increase(zk_watch_events_dropped_total[5m]) > 0
-        for: 15m # longer than one burst counts
+        for: 15m # longer than the window in expr, so that a single burst does not fire the alert
         labels: {severity: warning}
         annotations: {summary: "Watches on {{ $labels.instance }} keep overflowing: their consumers read everything again each time."}
       - alert: ZkSpaceLow
@@ -126,7 +127,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Jobs in {{ $labels.queue }} keep failing: the workers log each error as 'job failed'."}
-      - alert: ZkJobUndecodable # raise the 20 minutes if your rolling deploys take longer
+      - alert: ZkJobUndecodable # raise the threshold of 20 minutes (1200) if your rolling deploys take longer
         expr: max_over_time(zk_queue_undecodable_seconds[5m]) > 1200 unless ignoring (queue) zk_is_leader == 0
         labels: {severity: warning}
         annotations: {summary: "No worker of {{ $labels.queue }} could decode a job for {{ $value | humanizeDuration }}: the workers log why as 'job cannot be decoded'."}

@@ -125,9 +125,10 @@ func (b *bootstrapper) status() bootstrap.Status {
 		for _, m := range b.node.servers() {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
-		// Peers take a list of one member as proof that they have found the
-		// right ensemble (see Status.Alone and D70). Add this member and its
-		// leader, in case the configuration does not include them yet.
+		// If the answer lists a single member, the caller takes that as proof
+		// that it has found the right ensemble (see Status.Alone and D70). The
+		// configuration may be out of date, so add this member and its leader
+		// if they are missing from it.
 		if s.LastIndex > 1 && len(members) == 1 {
 			for _, id := range without(b.node.selfAndLeader(), []string{members[0].ID}) {
 				members = append(members, Peer{ID: id})
@@ -141,8 +142,8 @@ func (b *bootstrapper) status() bootstrap.Status {
 }
 
 // handleProbe answers another instance's kindBootstrap call with this
-// instance's bootstrap status. outnumbered is true if this ensemble has found a
-// larger one in a split brain.
+// instance's bootstrap status. outnumbered is true if this ensemble has stopped
+// serving in favour of another one, such as a larger ensemble in a split brain.
 func (b *bootstrapper) handleProbe(from raftnet.Identity, r *codec.Reader, outnumbered bool) []byte {
 	// An empty request comes from a leader that an operator has told to add
 	// this instance (see changer.inspect).
@@ -167,14 +168,15 @@ func (b *bootstrapper) othersAmong(peers []Peer) (ids []string) {
 	return ids
 }
 
-// probePeers asks the given peers for their bootstrap status, and waits a
-// second for their answers. It returns the statuses that count towards a
-// bootstrap, including this instance's own, and the result of every probe, both
-// by member ID. If a peer belongs to an ensemble, probePeers records that this
-// instance has met that ensemble.
+// probePeers asks the given peers for their bootstrap status, and waits up to a
+// second for their answers, or longer on a busy host. It returns the statuses
+// that count towards a bootstrap, including this instance's own, and the result
+// of every probe, both by member ID. If a peer belongs to an ensemble,
+// probePeers records that this instance has met that ensemble.
 //
-// A peer that may be of another installation can block the bootstrap with its
-// answer, but never counts as one of the voters that are present.
+// A stale address can lead to an instance of another installation. Until a peer
+// is proven to be ours, its answer can block the bootstrap, but the peer does
+// not count as one of the voters that are present.
 func (b *bootstrapper) probePeers(peers []Peer) (map[string]bootstrap.Status, map[string]peerProbe) {
 	ctx, cancel := b.node.load.WithTimeout(b.node.life.ctx, time.Second)
 	defer cancel()
@@ -431,9 +433,9 @@ const firstAsks = 8
 // elect a leader of their own.
 //
 // To prevent that, a voter that has not heard from a leader soon after its
-// start asks some of its peers, before raft would campaign. The voter stops if
-// one of them has a later generation, which means that it took part in a
-// recovery that this voter has missed.
+// start asks some of its peers for their generation, before raft would
+// campaign. Each recovery raises the generation, so if a peer has a later one,
+// this voter has missed a recovery, and it stops.
 func (b *bootstrapper) checkNotLeftBehind() {
 	n := b.node
 	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)

@@ -30,9 +30,9 @@ const (
 	callerTTL      = 5 * time.Second        // how long we keep probing an instance that has probed us
 	firstLogWithin = 100 * time.Millisecond // time for a new ensemble's log to reach its first voters
 
-	// electedWithin is the time within which an instance that has written the
-	// first entry is elected, if it is elected at all. No instance aborts a
-	// bootstrap before this time has passed.
+	// electedWithin is the time within which an instance that has bootstrapped
+	// an ensemble becomes its leader, if it is elected at all. No instance
+	// aborts a bootstrap before this time has passed.
 	electedWithin = 5 * time.Second
 )
 
@@ -43,8 +43,10 @@ const discoverAdvice = "let Discover return all instances, also those that are n
 	"if it returns only a few seeds, those need lasting disks"
 
 // unprovenAdvice is logged while an instance waits for proof that a peer is of
-// the same installation. It is meant for deployments in which Discover always
-// returns different lists on different instances, as it does with seeds.
+// the same installation, and was not reached through a stale address. It is
+// meant for deployments in which Discover permanently returns different lists
+// on different instances, for example because it returns only a few seed
+// addresses.
 const unprovenAdvice = "an address may be stale until its instance has run for a minute: to start sooner, " +
 	"let Discover return the same list everywhere, or write IP addresses into discover.Names"
 

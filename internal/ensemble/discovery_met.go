@@ -65,8 +65,9 @@ func (d *discovery) noteEnsembles(probes []bootstrap.Probe, complete bool) {
 		}
 	}
 	d.boot.noteEnsemble(bootstrap.Answers(ours), true)
-	// A bootstrap can follow only if this round has found no ensemble, so only
-	// then do the stored entries need to be reviewed.
+	// The stored sightings of unproven members only serve to block a bootstrap.
+	// Look for those that can be dropped only if this round has found no
+	// ensemble, because otherwise no bootstrap could follow anyway.
 	if len(ensembles) == 0 {
 		answers := bootstrap.Answers(probes)
 		answers[d.node.cfg.ID] = bootstrap.Status{}
@@ -87,7 +88,8 @@ func (d *discovery) isStranger(u unprovenMember) bool {
 	p := d.peers.probe(ctx, u.addr, []byte{onlyLooks})
 	e := bootstrap.Evidence{Listed: p.Instance.Cluster == u.cluster, Settled: p.Settled}
 	d.peers.observe(&e, identityOf(&p))
-	// The member has been at that address for so long that Discover would
-	// return the address if the member were ours.
+	// If the member has had this address for longer than a lookup can be stale,
+	// it is of another installation. Had it been one of ours, Discover would
+	// return its address by now.
 	return e.Proves()
 }

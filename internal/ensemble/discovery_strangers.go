@@ -19,7 +19,7 @@ import (
 // This file decides whether an instance that was found through Config.Discover
 // is of this installation, or is a stranger at a stale address. It collects the
 // facts for a bootstrap.Evidence. Discover does not have to return every
-// instance, so often only one of two instances can find a proof.
+// instance, so it is possible that only one of two instances finds a proof.
 //
 // Each probe carries a hash of the caller's discovered addresses, so that the
 // receiver can compare them with its own. Whichever instance has a proof tells
@@ -81,11 +81,13 @@ type discoveryRequest struct {
 // callsSeed reports whether the request comes from a leader that has discovered
 // the receiver, and has found that the receiver has no ensemble.
 //
-// The receiver may be one of that leader's seeds that has restarted with an
-// empty directory. It may also be a seed of another installation that has the
-// same list and was reached through a stale address. The request therefore
-// leaves out the two hashes that would count as proof, and the receiver accepts
-// the leader only after a minute of such calls.
+// The receiver may be one of that leader's seeds (the few instances that
+// Discover returns in place of all) that has restarted with an empty directory.
+// It may also be a seed of another installation that has the same list and was
+// reached through a stale address. Equal lists would normally count as proof
+// that both are of one installation, so this request leaves out the two hashes
+// of the list, and the receiver trusts the leader only after a minute of such
+// calls.
 func (q discoveryRequest) callsSeed() bool { return q.plain == 0 && q.withOwn == 0 }
 
 // awaitsLeader is logged by a seed that does not bootstrap because the leader
@@ -160,11 +162,11 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
-// listsOnlySeeds reports whether this instance discovers nothing beyond the
-// seeds of the leader that sent q: either it discovers the same addresses as
-// that leader, or at most one address. The second case covers leaders of
-// earlier releases, which send no hash and call only if their own list has a
-// single address.
+// listsOnlySeeds is called when the leader of an ensemble has sent q because it
+// takes this instance for one of its seeds. It reports whether Discover returns
+// the same addresses here as on that leader, or at most one address. The second
+// case covers leaders of earlier releases, which send no hash of their
+// addresses, and call only if they have a single address.
 func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
@@ -177,8 +179,9 @@ func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 // an empty request is trusted. It either runs an earlier release, or is a
 // leader that an operator has told to add this instance.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
-	// A request of one byte is onlyLooks, which means that the caller did not
-	// get this address from its list.
+	// A request of one byte is onlyLooks. The caller did not get this address
+	// from its own list, so the call is no evidence that both instances belong
+	// together.
 	if request.Len() == 1 {
 		return false
 	}
@@ -192,8 +195,10 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	e := bootstrap.Evidence{
 		Vouched: !sent || d.peers.contactWith(from.Storage).proven || q.proven == d.node.store.StorageID,
-		// Repeated calls have to count as a proof, because neither a leader nor
-		// an instance of release 19b5a3e6 passes its own proof on.
+		// Let a caller count as proven once it has kept calling for long
+		// enough. This is needed because two kinds of caller never pass on
+		// their own proof: a leader, and an instance of the earlier release
+		// 19b5a3e6.
 		Calls: d.node.lastIndex() == 0,
 	}
 	// Compare the lists only if necessary, because doing so may cost a call of

@@ -540,10 +540,10 @@ func (h *health) loadList() error {
 	return nil
 }
 
-// setSplitBrain records the reason why this ensemble yields to another
-// ensemble, or clears it if why is empty. When the value changes, all sessions
-// are renewed immediately, so that they lose or regain their leases without
-// delay.
+// setSplitBrain records the reason why this ensemble has stopped serving in
+// favour of another ensemble, or clears it if why is empty. When the value
+// changes, all sessions become due for renewal, so that they lose or regain
+// their leases immediately.
 //
 // The reason is stored on disk, so after a restart it stays in effect until the
 // leader has checked again.

@@ -51,9 +51,10 @@ func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Worke
 	m.windingDown.Store(true)
 	defer m.windingDown.Store(false)
 	m.SetStopping(true)
-	// Wait until the members that are stopping together with this one report
-	// that too. Stopping members can no longer dial each other, so if one of
-	// them became the leader, it could not reach the rest.
+	// Before moving any vote, give the other members that are being stopped
+	// together with this one time to report that they are stopping. Their
+	// listeners are closed too, so they can no longer dial each other, and if
+	// one of them became the leader, it could not reach the rest.
 	if n.life.sleep(ctx, signalSpread) != nil {
 		return
 	}
@@ -110,7 +111,8 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 
 // KeepQuorum delays the shutdown of a voter whose stop would cost the ensemble
 // its quorum. It returns when ctx is done or all other members are stopping too
-// (D85). It returns immediately if the quorum does not depend on this member.
+// (D85). It also returns if it finds that the quorum does not depend on this
+// member, or is already lost.
 func (m *Membership) KeepQuorum(ctx context.Context) {
 	n := m.node
 	for attempt := 0; ctx.Err() == nil && n.isVoter(n.cfg.ID); attempt++ {

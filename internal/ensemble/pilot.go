@@ -80,8 +80,9 @@ func (p *pilot) startClock(l *leadership) bool {
 // It returns false unless a quorum of voters answers.
 //
 // It picks the newest format that the answering members support, without
-// waiting for absent members, because even the ensemble's first fencing token
-// must be derived from the clock, which the oldest format does not do.
+// waiting for absent members. It cannot start with an old format and raise it
+// later, because even the ensemble's first fencing token must be derived from
+// the clock, which formats before 4 don't do.
 func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 	answers, _ := p.health.poll(l.ctx)
 	voters := p.node.voters()
@@ -159,9 +160,10 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 	n, config := p.node, p.node.configIndex()
 	servers := p.health.observe(l, answers)
 	for i, s := range servers {
-		// A voter counts as displaced even if the instance at its address is a
-		// member, because the replacement may already have joined as an
-		// observer.
+		// Mark the members at whose address another instance now answers. That
+		// instance counts as a replacement even if it is a member itself,
+		// unless it is a voter, because a replacement may already have joined
+		// as an observer.
 		servers[i].Displaced = displaced(failures[s.ID], n.isVoter)
 	}
 	// If the quorum was recovered without this leader, it accepts no writes,

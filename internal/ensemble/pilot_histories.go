@@ -59,8 +59,8 @@ const whichToKeep = "each has writes that the other lacks, and the smaller one m
 // ensemble yield while a larger one exists, and returns when the leadership
 // ends.
 func (p *pilot) watchHistories(l *leadership) {
-	// Assume the worst, because the previous leader may have found a larger
-	// ensemble just before this leadership began.
+	// Start as if a larger ensemble had been seen just now, because the
+	// previous leader may have seen one just before this leadership began.
 	outnumberedAt := time.Now()
 	for {
 		members, sizes := p.probeEnsembles(l)
@@ -155,11 +155,14 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	return members, sizes
 }
 
-// related reports whether a sighting shows that the other ensemble is connected
-// with this one, because one of the two lists a member of the other. With
-// Discover, a member's address may be reused by another service, so the only
-// evidence that counts there is that the other ensemble has lost its seeds to
-// this one.
+// related reports whether s, the result of calling a member of another
+// ensemble, shows that both ensembles are of one installation. That is the case
+// if one of the two lists a member of the other.
+//
+// With Discover, a member's address may be reused by another service, so such a
+// listing is no evidence. There, related is true only if the other ensemble
+// reports that its discovered addresses lead to this ensemble instead of to its
+// own members (see rival.lostSeeds).
 func (p *pilot) related(s sighting) bool {
 	return s.rival.lostSeeds != 0 || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
@@ -232,8 +235,9 @@ func (p *pilot) checkNotReplaced(l *leadership) {
 	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
 		return
 	}
-	// With hadLeader set, connRefused does not stop this member if another
-	// ensemble runs at one of the addresses.
+	// One of the addresses may now belong to another ensemble, which rejects
+	// the connection. Set hadLeader, so that connRefused does not stop this
+	// member because of that rejection.
 	n.hadLeader.Store(true)
 	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
 	defer cancel()

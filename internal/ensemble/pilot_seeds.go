@@ -90,9 +90,9 @@ func (p *pilot) couldBeSeeds(l partialList, lost uint64) bool {
 	if self := []string{p.node.cfg.Advertise}; lost != listDigest(l.addrs) {
 		l.addrs, l.leftOut = union(l.addrs, self), without(l.leftOut, self)
 	}
-	// The list must have left out members for a minute. If this ensemble
-	// already yields, a new leader keeps yielding without waiting for that
-	// minute.
+	// A list counts as a list of seeds only once it has left out running
+	// members for a minute. If this ensemble already yields in a split brain, a
+	// new leader keeps yielding without waiting for that minute.
 	lasts := time.Since(l.since) >= staleFor || p.health.splitBrainReason() != ""
 	return lost == listDigest(l.addrs) && len(l.leftOut) > 0 && lasts
 }

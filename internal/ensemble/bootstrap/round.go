@@ -15,8 +15,8 @@ import "slices"
 // only itself, and so skips no address.
 
 const (
-	// Few is the largest number of addresses that are all probed together, in a
-	// single wave.
+	// Few is the number of addresses up to which an instance simply probes all
+	// of them concurrently, instead of splitting them into waves.
 	Few = 4
 
 	// With more than Few addresses, the first wave has firstWave addresses, and
@@ -36,7 +36,7 @@ type Report struct {
 
 	// These fields are set by a member of an ensemble.
 	Ensemble string // the ensemble's ID, which is missing from a handshake made before the member had it
-	Prevails bool   // the ensemble has not found a larger ensemble in a split brain
+	Prevails bool   // the ensemble does not yield to another, such as a larger one in a split brain
 	Leader   string // the leader's address, or ""
 }
 

@@ -106,9 +106,9 @@ func (t *timeline) steer(now, goal int64) (jumped bool) {
 // the latest timestamp that any voter has counted up to by itself.
 //
 // For the time after witnessed, the only evidence is the voters' clocks, so
-// resume restores the old lead over those clocks. It does not do so if the
-// clocks have made up half of that lead or more, because they may then have
-// been slow before and be correct now.
+// resume puts the timestamps as far ahead of those clocks as they were before.
+// It does not do so if the clocks have closed half of that distance or more,
+// because the clocks may then have been slow before and be correct now.
 func (t *timeline) resume(now, goal, ahead, witnessed int64) {
 	t.raise(now, min(witnessed, goal+ahead))
 	if goal+ahead-t.stamp < ahead/2 {

@@ -199,7 +199,9 @@ func (p *prober) send(id string, k *link, request []byte, timeout time.Duration)
 	late, took := !answered || now.After(k.due), now.Sub(k.sent)
 	switch {
 	case k.overdue:
-	case !answered || p.peers.net.BrokeWithin(id, roundEvery): // a longer call might have been cut off
+	case !answered || p.peers.net.BrokeWithin(id, roundEvery):
+		// Count the probe as late. After a recent broken connection, do so even
+		// if it was answered, because a longer call might have been cut off.
 		k.record(p.load.Stretch(p.lostAfter / 2))
 	case k.padding > 0 && !late:
 		k.record(slices.Min(k.trips))

@@ -22,8 +22,8 @@ import (
 const maxHeartbeat = 400_000
 
 // maxReopens limits how often Begin opens another session because the previous
-// one had already expired. Without a limit, a very slow member could lose every
-// session that it opens.
+// one had already expired. On a very slow member, every new session may expire
+// in this way, so without a limit Begin might never return.
 const maxReopens = 3
 
 // Leases keeps sessions alive by sending their heartbeats to the leader. On the
@@ -59,12 +59,14 @@ func (s *Leases) Withheld() error {
 	return nil
 }
 
-// shortLag is the lag below which no session is affected.
+// shortLag is the threshold below which a delay in applying or replicating a
+// write is ignored, because it is too short to matter to a session.
 const shortLag = time.Second
 
 // Lag returns how long this member has known of a committed write without
-// applying it, or 0 if that time is short. If the member's own writes are
-// delayed for longer by a low-bandwidth link, Lag returns that delay instead.
+// applying it, or 0 if that time is less than shortLag. It also considers the
+// member's own writes that are held up by a low-bandwidth link (see
+// Writer.lag), and returns the larger of the two lags.
 //
 // Before it reports an unapplied write, Lag checks with the leader. While the
 // whole ensemble cannot commit, the leader may excuse the lag (see due).

@@ -55,9 +55,10 @@ func (s *Leases) reapContainers(l *leadership) {
 // reap deletes the expired znodes of one class. It works in rounds, and waits
 // for each round to be committed before it starts the next.
 //
-// Each round deletes reapRound, plus twice as much as writers have added during
-// the previous round. Writers therefore cannot create expiring znodes faster
-// than they are deleted, no matter how many members they use (DM-83).
+// A round may delete as much as reapRound allows, plus twice as much as writers
+// have added during the previous round. Writers therefore cannot create
+// expiring znodes faster than the leader can delete them, no matter how many
+// members they use (DM-83).
 func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()
 	defer s.stats.reapingSince[class].CompareAndSwap(&began, nil)

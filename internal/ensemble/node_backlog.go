@@ -91,8 +91,8 @@ func (n *node) awaitBacklog(ctx context.Context) error {
 	return n.await(ctx, func(st *state.State) bool { return st.Zxid >= newest })
 }
 
-// stallTogether is the longest interval between the stalls of several disks at
-// which they still count as one common stall.
+// stallTogether is how close together in time the members' disks must stall for
+// this to count as one common stall of all disks.
 const stallTogether = 2 * time.Second
 
 // overtakenWrites tracks, on the leader, the newest write after which the

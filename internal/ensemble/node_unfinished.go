@@ -48,7 +48,8 @@ func generationIn(values []string) (generation uint64) {
 //
 // It checks the log as well as the unfinished marker, because the marker can be
 // missing. This happens after a crash just before the marker was written, and
-// if an earlier release made this member's promise to the recovery.
+// if the member was running an earlier release when it promised to take part in
+// the recovery.
 func (n *node) awaitsRecovery() bool {
 	generation := n.generation()
 	if generation == 0 {

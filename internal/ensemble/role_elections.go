@@ -98,10 +98,11 @@ func (e *Elections) caughtUp(now time.Time) {
 //     start counts as one loss.
 //   - election is the time spent without a leader.
 //   - catchUp is the time from finding a new leader to applying its first
-//     entry.
-//   - outage is the sum of those two times.
-//   - leading covers only the outages that ended with this member as the
-//     leader.
+//     entry. It is recorded only if the new leader is another member.
+//   - outage is the whole time from losing a leader to applying a new leader's
+//     first entry.
+//   - leading is like outage, but covers only the outages that ended with this
+//     member as the leader.
 func (e *Elections) Read(
 	fn func(since time.Time, losses int64, election, catchUp, outage, leading measure.Summary[time.Duration]),
 ) {

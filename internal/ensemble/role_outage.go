@@ -45,7 +45,9 @@ func (t *RoleTracker) explainOutage(length time.Duration) {
 	if n.lastIndex() == 0 {
 		return
 	}
-	t.pollInOutage(n.load.Discount(length)) // a busy voter may still report a leader that has crashed
+	// Poll later on busy hosts, where another voter may still report a leader
+	// that has already crashed.
+	t.pollInOutage(n.load.Discount(length))
 	if length < warnAfter {
 		return
 	}

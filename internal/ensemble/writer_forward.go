@@ -18,9 +18,10 @@ const (
 	// leader when it is due to be sent again.
 	largeBatch = 4 << 10
 
-	// crawlLasts is how long a crawl that is marked as doubted still counts. It
-	// is not dropped immediately, because the leader may have given its
-	// contrary answer in the pause between two slow batches.
+	// crawlLasts is how long evidence of a slow link (a crawl) remains valid if
+	// the leader has not confirmed it, or has since reported no slow batch.
+	// Such evidence is not dropped immediately, because the leader may have
+	// reported in the pause between two slow batches.
 	crawlLasts = 4 * proposer.ResendAfter
 )
 
@@ -142,7 +143,9 @@ func (w *Writer) lag() time.Duration {
 	if waited <= time.Since(c.at) || w.proposer.Waiting() < 2 {
 		return 0
 	}
-	return max(waited-MaxLag-2*w.node.load.Allowance(), 0) // a write may also wait for the previous batch
+	// Subtract the allowance for busy hosts twice, because a write may wait for
+	// the previous batch as well as for its own.
+	return max(waited-MaxLag-2*w.node.load.Allowance(), 0)
 }
 
 // handleForward runs on the leader, and appends a batch from another member to

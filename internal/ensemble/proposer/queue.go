@@ -45,17 +45,19 @@ type Config struct {
 // Gate decides whether there is enough storage space for requests. The proposer
 // consults it just before it packs requests into a batch.
 type Gate interface {
-	// Ample reports whether there is so much space that any batch will fit, in
-	// addition to the inflight bytes that have been sent but not yet applied.
-	// If there is not, the proposer calls Admit.
+	// Ample reports whether there is so much space that any batch will fit.
+	// inflight is the size in bytes of the batches that have been sent but not
+	// yet applied, which need space too. If Ample returns false, the proposer
+	// waits for those batches, and calls Admit if space is still short.
 	Ample(inflight int) bool
 
 	// Admit returns how many calls from the front of the list may be packed
 	// into a batch. If n is 0 and err is not nil, the first call fails with
 	// err. If n is 0 and err is nil, the proposer asks again.
 	//
-	// When Admit is called, all earlier batches had already been applied before
-	// the most recent call of Ample.
+	// The proposer calls Admit only if no batch was in flight at the most
+	// recent call of Ample, so Ample has seen the effect of all earlier
+	// batches.
 	Admit(calls []*Call) (n int, err error)
 }
 

@@ -12,13 +12,18 @@ import (
 	"time"
 )
 
-// Certificates returns the certificates that a new connection would present, in
-// either role, and the CAs that they depend on. A member calls it once a minute,
-// and warns before one of them expires.
+// Certificates returns the certificates that this transport would present on a
+// new connection, whether it dials or accepts it, and the CA certificates that
+// they depend on. A member calls Certificates once a minute, so that it can log
+// a warning before any of them expires.
 //
-// It makes a handshake in memory, so the callbacks that choose a configuration or
-// a certificate run as for any connection. It returns nil if that fails, and for a
-// transport that has no TLS, or leaves it to the arguments of Wrap.
+// To find the certificates, it performs a TLS handshake in memory. The
+// tls.Config callbacks that choose a configuration or a certificate therefore
+// run as they do for a real connection.
+//
+// It returns nil if that handshake fails, if the transport does not use TLS, or
+// if TLS is provided by the listener and dial function that were passed to
+// [Wrap].
 func (t *Transport) Certificates(ctx context.Context) []*x509.Certificate {
 	if t.certificates == nil {
 		return nil
@@ -37,8 +42,8 @@ func (t *Transport) presented(ctx context.Context) []*x509.Certificate {
 	client, server := tls.Client(near, unverified(roles.client)), tls.Server(far, unverified(roles.server))
 	var accepting sync.WaitGroup
 	accepting.Go(func() { server.HandshakeContext(ctx) })
-	if client.HandshakeContext(ctx) != nil { // at least one end has no certificate then
-		cancel() // the server may have got no alert
+	if client.HandshakeContext(ctx) != nil { // at least one end then has no peer certificate
+		cancel() // the server may still be waiting, if no alert reached it
 	}
 	accepting.Wait()
 	accepts, dials := client.ConnectionState().PeerCertificates, server.ConnectionState().PeerCertificates
@@ -48,8 +53,9 @@ func (t *Transport) presented(ctx context.Context) []*x509.Certificate {
 	return slices.Concat(lastingChain(accepts, roles.client.RootCAs), lastingChain(dials, roles.server.ClientCAs))
 }
 
-// unverified returns a copy of cfg that takes any certificate, even an expired one.
-// It is never used on a network.
+// unverified returns a copy of cfg that accepts any certificate, even an
+// expired one. It is only for the in-memory handshake of presented, and is
+// never used on a network.
 func unverified(cfg *tls.Config) *tls.Config {
 	cfg = cfg.Clone()
 	cfg.ClientAuth, cfg.VerifyConnection, cfg.VerifyPeerCertificate = tls.RequireAnyClientCert, nil, nil
@@ -65,9 +71,11 @@ func unverified(cfg *tls.Config) *tls.Config {
 	return cfg
 }
 
-// lastingChain returns the chain from shown to one of roots that is valid for
-// longest. If none is valid now, it looks for one that was when the certificate
-// was new. Without any it returns shown.
+// lastingChain verifies the presented certificates (shown) against roots, and
+// returns the chain that stays valid for longest. If no chain is valid now, for
+// example because a certificate has expired, it looks for a chain that was
+// valid when the leaf certificate was issued. If it still finds none, it
+// returns shown.
 func lastingChain(shown []*x509.Certificate, roots *x509.CertPool) []*x509.Certificate {
 	opts := x509.VerifyOptions{
 		Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
@@ -76,7 +84,9 @@ func lastingChain(shown []*x509.Certificate, roots *x509.CertPool) []*x509.Certi
 		opts.Intermediates.AddCert(c)
 	}
 	byEnd := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
-	issued := shown[0].NotBefore // CAs often set it back a little, even to before their own
+	// CAs often backdate NotBefore a little, even to before their own
+	// certificate became valid, so the loop also tries one day later.
+	issued := shown[0].NotBefore
 	for _, opts.CurrentTime = range []time.Time{time.Now(), issued, issued.Add(24 * time.Hour)} {
 		if chains, err := shown[0].Verify(opts); err == nil {
 			return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int {

@@ -11,18 +11,20 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// connection is a net.Conn that its transport knows of.
+// connection is a net.Conn that is registered with its Transport, so that the
+// Transport can count it and close it.
 type connection struct {
 	net.Conn
 	t       *Transport
 	inbound bool
-	secured bool // it came as TLS
+	secured bool // the wrapped connection already uses TLS
 	once    sync.Once
-	err     error // what closing has said; set by once
+	err     error // the result of closing; set by once
 }
 
-// track registers c. Once the transport is closed, or if too many are open, it
-// closes c and returns nil.
+// track registers c with the transport. If the transport is closed, or if c is
+// inbound and the limit on accepted connections has been reached, track closes
+// c and returns nil.
 func (t *Transport) track(c net.Conn, inbound bool) *connection {
 	_, secured := c.(socket.Secured)
 	c = socket.Guard(c)
@@ -40,7 +42,7 @@ func (t *Transport) track(c net.Conn, inbound bool) *connection {
 	return cn
 }
 
-// Close closes the connection; closing again returns the same.
+// Close closes the connection. Further calls return the same result.
 func (cn *connection) Close() error {
 	cn.once.Do(func() {
 		cn.t.mu.Lock()
@@ -54,15 +56,17 @@ func (cn *connection) Close() error {
 	return cn.err
 }
 
-// Unwrap lets package socket find the socket.
+// Unwrap lets package socket reach the underlying socket.
 func (cn *connection) Unwrap() net.Conn { return cn.Conn }
 
-// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because the
+// underlying connection has already been passed through Guard.
 func (cn *connection) NeedsNoGuard() {}
 
-// asConn returns cn for the caller of Dial or Accept. A connection that was
-// already TLS must still look like it, or the caller would skip the check of
-// the peer's identity.
+// asConn returns cn in the form that Dial and Accept give to their callers. If
+// the underlying connection uses TLS, the result must still have the TLS
+// methods. Otherwise the caller would treat it as a plain connection, and skip
+// checking the peer's certificate.
 func (cn *connection) asConn() net.Conn {
 	if cn.secured {
 		return &secureConn{connection: cn, conn: cn.Conn.(socket.Secured)}
@@ -70,7 +74,8 @@ func (cn *connection) asConn() net.Conn {
 	return cn
 }
 
-// secureConn is a connection that is TLS by itself.
+// secureConn is a connection whose TLS comes from the listener or dial function
+// that was passed to Wrap, and not from the Transport.
 type secureConn struct {
 	*connection
 	conn socket.Secured
@@ -81,13 +86,14 @@ func (cn *secureConn) HandshakeContext(ctx context.Context) error {
 	return cn.conn.HandshakeContext(ctx)
 }
 
-// ConnectionState completes the handshake, within its timeout, and returns its
-// outcome. If it failed there are no certificates in it.
+// ConnectionState completes the handshake, waiting at most for the handshake
+// timeout, and returns the resulting state. If the handshake fails, the state
+// contains no certificates.
 func (cn *secureConn) ConnectionState() tls.ConnectionState {
 	ctx, cancel := cn.t.withHandshakeTimeout(cn.t.life)
 	defer cancel()
 	if cn.conn.HandshakeContext(ctx) != nil {
-		return tls.ConnectionState{} // Read fails too
+		return tls.ConnectionState{} // Read will fail too
 	}
 	return cn.conn.ConnectionState()
 }

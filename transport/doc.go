@@ -1,43 +1,49 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package transport carries connections between the members of an ensemble: over
-// TCP, over TLS with both ends authenticated, or over a listener that the
-// program has already.
+// Package transport provides the network connections between the members of an
+// ensemble. The connections can use plain TCP, mutually authenticated TLS, or a
+// listener that the program already has.
 //
-// TCP, TLS and Wrap all make a *Transport, which implements zk.Transport:
+// If you do not want to manage certificates, set zk.Config.Secret to a
+// [Secret], which the members use to authenticate each other. Otherwise, create
+// a [Transport] with [TLS], [TCP] or [Wrap], and set it as zk.Config.Transport:
 //
 //	tr, err := transport.TLS("0.0.0.0:7000", &tls.Config{
-//		Certificates: []tls.Certificate{mine}, // with this member's id as a DNS name
+//		Certificates: []tls.Certificate{mine}, // with this member's ID as a DNS name
 //		RootCAs:      ensemble,                // the CA of the members' certificates
 //	})
 //	m, err := zk.Open(ctx, zk.Config{ID: "a", Transport: tr, Advertise: "a.example:7000", ...})
 //
-// If you do not want certificates, give zk.Config a Secret: members
-// authenticate each other with it.
-//
-// Without a host a transport listens on loopback: ":7000" is 127.0.0.1:7000. To
-// be reached from other hosts, name an address, or listen everywhere with
-// "0.0.0.0:7000". In that case give the other members a real address, because
-// they cannot dial 0.0.0.0.
+// If the listen address has no host part, the transport listens only on
+// loopback, so ":7000" means 127.0.0.1:7000. To accept connections from other
+// machines, specify an address, or use "0.0.0.0:7000" to listen on all
+// interfaces. The other members cannot dial 0.0.0.0, so in that case give them
+// a real address, as Advertise does above.
 //
 // # Identity
 //
-// Members are known by id, and their addresses change. So TLS verifies that the
-// other end's certificate is signed by the ensemble's CA and valid for its
-// role, but does not check the host name. The layer above checks which member
-// the certificate names, and finds it in the connection's ConnectionState. Plain
-// TCP authenticates no peer: use it on loopback, or on a network that you
-// trust.
+// Members are identified by their IDs, because their addresses can change. A
+// TLS transport therefore does not check the peer's host name. It verifies that
+// the peer's certificate is signed by the ensemble's CA, and is valid for the
+// peer's role as client or server. The member that uses the transport then
+// reads the certificate from the connection's ConnectionState, and checks that
+// it names the peer's ID.
+//
+// Plain TCP does not authenticate peers, so use it only on loopback or on a
+// network that you trust.
 //
 // # Your own transport
 //
-// Give Wrap a listener and a dial function. zk.Transport says what they must do,
-// and zktest.TestTransport checks it.
+// To connect members in some other way, pass a listener and a dial function to
+// [Wrap]. The documentation of zk.Transport lists the requirements that they
+// must meet, and zktest.TestTransport checks those requirements.
 //
 // # Limits
 //
-// At most 4096 accepted connections are open at a time. At most 128 of them are in
-// their handshake, each for at most 5 seconds, or 25 while the members' hosts are
-// busy. Further connections are closed at once, so a flood does not cost the program
-// its file descriptors. Connections that this end has dialled are not limited here.
+// A transport limits incoming connections, so that a flood of them cannot use
+// up the program's file descriptors. At most 4096 accepted connections can be
+// open at a time, of which at most 128 can be in their TLS handshake.
+// Connections beyond these limits are closed immediately. A handshake may take
+// 5 seconds, or up to 25 seconds while the members' processes are short of CPU.
+// The transport does not limit outgoing connections.
 package transport

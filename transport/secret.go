@@ -21,29 +21,41 @@ import (
 	"time"
 )
 
-// Certificates made from a secret do not expire, and are valid for hosts whose
-// clocks are wrong: the secret alone decides which members are admitted.
+// The validity period of certificates that are derived from a secret is
+// practically unlimited. They never expire, and they work on machines whose
+// clocks are wrong, so the secret alone decides which members are admitted.
 var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 
-// Secret is a shared secret with which members authenticate each other, without
-// certificates. zk.Config.Secret takes one.
+// Secret is a shared secret that members use to authenticate each other, so
+// that you do not have to manage certificates. Set it as zk.Config.Secret:
 //
-// Several secrets may be valid at once, separated by white space. Two members
-// can connect if they have one in common. To rotate a secret, first give every
-// member both. When all run with them, give them only the new one. Open
-// connections stay until a member restarts. A secret that begins with a byte order
-// mark, as a file's text may, is valid with and without it.
+//	cfg.Secret = transport.Secret(os.Getenv("ZK_SECRET"))
 //
-// A secret that can be guessed is refused, with an error that matches
-// ErrConfig, because an attacker who reaches a member's port can then test
-// guesses offline, very many a second. Each secret must have at least 32
-// characters, of two kinds among small letters, capitals and digits, and must
-// not repeat itself. A long text can pass that test without being random, so
-// use NewSecret, zkctl secret or openssl rand -hex 32.
+// Generate the secret with [NewSecret], "zkctl secret" or "openssl rand -hex
+// 32". If a secret begins with a byte order mark, as text that was read from a
+// file may, it is valid both with and without the mark.
+//
+// # Rotating a secret
+//
+// A Secret may contain several secrets, separated by white space, and two
+// members can connect if they have at least one secret in common. To rotate a
+// secret, first give every member both the old and the new secret. Once all
+// members are running with both, give them only the new secret. Connections
+// that are already open stay open until a member restarts.
+//
+// # Weak secrets
+//
+// An attacker who can reach a member's port can test guesses of the secret
+// offline, at a very high rate. A secret that is easy to guess is therefore
+// rejected with an error that matches [ErrConfig]. Each secret must be at least
+// 32 characters long, must not be repetitive, and must use at least two of
+// these classes: lowercase letters, uppercase letters and digits. A long phrase
+// can pass this check without being random, so always generate the secret.
 type Secret string
 
-// LogValue hides the secret from log/slog. Packages fmt and encoding/json show it,
-// and so does slog if it is a field of your own struct.
+// LogValue redacts the secret when it is logged with log/slog. The secret is
+// not redacted by fmt or encoding/json, nor by slog if you log a struct of your
+// own that has the secret as a field.
 func (secret Secret) LogValue() slog.Value {
 	if secret == "" {
 		return slog.StringValue("")
@@ -51,8 +63,8 @@ func (secret Secret) LogValue() slog.Value {
 	return slog.StringValue("REDACTED")
 }
 
-// Listen carries connections over TLS on addr, to and from members that have the
-// secret too. id is the name of this member.
+// Listen returns a transport that listens on addr, and uses TLS to communicate
+// with members that share the secret. id is the ID of this member.
 func (secret Secret) Listen(id, addr string) (*Transport, error) {
 	cfg, err := secret.Config(id)
 	if err != nil {
@@ -61,14 +73,17 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 	return TLS(addr, cfg)
 }
 
-// Wrap is Listen for a listener and a dial function that the program already
-// has, as the function Wrap takes them. It speaks TLS inside their connections.
-// id must not be empty. If zk.Open generates it, set zk.Config.Secret beside
-// zk.Config.Transport instead.
+// Wrap is like [Secret.Listen], but uses a listener and a dial function that
+// the program already has, and runs TLS inside their connections. See the
+// function [Wrap] for the requirements on l and dial.
+//
+// id is the ID of this member, and must not be empty. If you let zk.Open
+// generate the ID, you cannot use this method. Set both zk.Config.Transport and
+// zk.Config.Secret instead.
 func (secret Secret) Wrap(
 	id string, l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error),
 ) (*Transport, error) {
-	if id == "" { // every member would reject the certificate
+	if id == "" { // every member would reject a certificate without an ID
 		return nil, fmt.Errorf("%w needs the member's id: for a generated one, set zk.Config.Secret", ErrConfig)
 	}
 	cfg, err := secret.Config(id)
@@ -82,9 +97,9 @@ func (secret Secret) Wrap(
 	return Wrap(l, dial).secure(server, client), nil
 }
 
-// Config returns the configuration that Listen gives to TLS. The key of a CA is
-// derived from the secret. It signs a new certificate for the member id at each
-// call.
+// Config returns the TLS configuration that [Secret.Listen] uses. It derives a
+// CA key from the secret, and on each call uses that key to sign a new
+// certificate for the member with the given ID.
 func (secret Secret) Config(id string) (*tls.Config, error) {
 	if err := secret.Check(); err != nil {
 		return nil, err
@@ -112,7 +127,10 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 		return nil, err
 	}
 	chain := [][]byte{leaf}
-	for _, a := range all[1:] { // so a member with only this secret trusts the first one's CA
+	// Cross-sign the first secret's CA with the CA of each further secret, so
+	// that a peer that has only one of the further secrets also trusts the leaf
+	// certificate.
+	for _, a := range all[1:] {
 		cross, err := a.sign(all[0].template(), all[0].key.Public())
 		if err != nil {
 			return nil, err
@@ -122,8 +140,10 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: chain, PrivateKey: private}}, RootCAs: pool}, nil
 }
 
-// split returns the valid secrets. One with a byte order mark stays among them, because
-// a member of an earlier release that has the same text knows no other.
+// split returns the individual secrets. A secret that begins with a byte order
+// mark is returned both without and with the mark, because a member of an
+// earlier release that is given the same text accepts only the form with the
+// mark.
 func (secret Secret) split() (list []string) {
 	for s := range strings.FieldsSeq(string(secret)) {
 		if bare, marked := strings.CutPrefix(s, "\ufeff"); marked {
@@ -134,7 +154,7 @@ func (secret Secret) split() (list []string) {
 	return list
 }
 
-// signer is the CA of one secret.
+// signer is the certificate authority that is derived from one secret.
 type signer struct {
 	key  ed25519.PrivateKey
 	cert *x509.Certificate
@@ -154,7 +174,9 @@ func newSigner(secret string) (*signer, error) {
 	return a, err
 }
 
-// template names the CA after its public key, so that logs distinguish secrets.
+// template returns the template of the CA's certificate. The CA's name includes
+// a hash of its public key, so that different secrets can be told apart in
+// logs.
 func (a *signer) template() *x509.Certificate {
 	sum := sha256.Sum256(a.key.Public().(ed25519.PublicKey))
 	return &x509.Certificate{
@@ -171,7 +193,7 @@ func (a *signer) sign(c *x509.Certificate, public any) ([]byte, error) {
 	return x509.CreateCertificate(rand.Reader, c, a.cert, public, a.key)
 }
 
-// NewSecret makes a secret of 256 random bits.
+// NewSecret generates a secret from 256 random bits.
 func NewSecret() Secret {
 	b := make([]byte, 32)
 	rand.Read(b)
@@ -179,12 +201,13 @@ func NewSecret() Secret {
 }
 
 const (
-	minSecret = 32 // characters
-	minFresh  = 16 // of them, as findWeakness counts
+	minSecret = 32 // the minimum length, in characters
+	minFresh  = 16 // the minimum number of new character pairs; see findWeakness
 )
 
-// Check returns nil if the secret is accepted. Otherwise it says why not,
-// without repeating the secret.
+// Check returns nil if the secret is strong enough to be used. Otherwise it
+// returns an error that describes the weakness, and that does not contain the
+// secret.
 func (secret Secret) Check() error {
 	problem := "empty"
 	for s := range strings.FieldsSeq(string(secret)) {
@@ -205,7 +228,9 @@ func findWeakness(s string) string {
 		return fmt.Sprintf("shorter than %d characters", minSecret)
 	}
 	var lower, upper, digit int
-	fresh := 0 // fresh counts pairs of characters that are new and continue no run such as 1234 or aaaa.
+	// fresh counts the pairs of adjacent characters that have not appeared
+	// before and do not continue a run such as 1234 or aaaa.
+	fresh := 0
 	seen := map[[2]byte]bool{}
 	for i := range len(s) {
 		switch c := s[i]; {

@@ -14,33 +14,54 @@ import (
 	"time"
 )
 
-// ErrConfig is the error of a TLS configuration that cannot authenticate both
-// ends.
+// ErrConfig is matched by the errors that report an invalid configuration, such
+// as a TLS configuration that cannot authenticate both ends, or a weak
+// [Secret].
 var ErrConfig = errors.New("transport: TLS configuration")
 
-// TLS is TCP with mutual authentication, TLS 1.3. The connections that it returns
-// are *tls.Conn, with their handshake complete.
+// TLS returns a transport that listens on addr as [TCP] does, and secures every
+// connection with mutually authenticated TLS 1.3. The transport's connections
+// are of type *tls.Conn, and have completed their handshake. An error from TLS
+// either matches [ErrConfig] or comes from opening the listener.
 //
-// cfg needs a certificate for both roles (extended key usages serverAuth and
-// clientAuth), and the CAs that sign those of the other members: RootCAs for
-// members that it dials, ClientCAs for those that it accepts, or one of them
-// for both. A member's certificate must have its id, as a DNS name or as the
-// URI zk:///id. The URI can hold every id, as in url.URL{Scheme: "zk", Path:
-// "/" + id}. The host name is not checked, because members are known by id and
-// their addresses change. The caller checks the id, in the PeerCertificates of
-// its ConnectionState.
+// # Certificates
 //
-// cfg is copied. Its callbacks work: GetCertificate and GetClientCertificate
-// can replace certificates, GetConfigForClient can replace ClientCAs,
-// VerifyConnection and VerifyPeerCertificate can add checks, and Time returns
-// the time. To change RootCAs too, or everything, see TLSFunc. None of them,
-// nor InsecureSkipVerify or ClientAuth, can switch authentication off. Sessions
-// are not resumed, so each connection is verified in full. Added checks run after
-// that, at both ends, and get the verified chains.
+// cfg must provide this member's certificate, which must have both the
+// serverAuth and clientAuth extended key usages, because a member both accepts
+// and dials connections. cfg must also contain the CAs that sign the other
+// members' certificates. RootCAs verifies the members that this member dials,
+// and ClientCAs verifies the members that connect to it. If only one of the two
+// is set, it is used for both.
 //
-// One handshake does not delay another. Accepted connections make theirs at the
-// same time, at most 128 of them, and have 5 seconds for it (see StretchHandshakes).
-// The error matches ErrConfig, or is the listener's.
+// A member's certificate must contain the member's ID, either as a DNS name or
+// as the URI zk:///id. The URI form works for any ID, and can be built with
+// url.URL{Scheme: "zk", Path: "/" + id}. Host names are not checked, because
+// members are identified by ID and their addresses can change. The ID is
+// checked by the member that uses the transport, which finds it in the
+// PeerCertificates of the connection's ConnectionState.
+//
+// # Callbacks
+//
+// TLS makes a copy of cfg, and honours its callbacks:
+//
+//   - GetCertificate and GetClientCertificate can supply renewed certificates.
+//   - GetConfigForClient can replace ClientCAs. To replace RootCAs too, or the
+//     whole configuration, use [TLSFunc].
+//   - VerifyConnection and VerifyPeerCertificate can add checks. They run at
+//     both ends after the transport's own verification, and receive the
+//     verified chains.
+//   - Time supplies the current time.
+//
+// No callback can turn authentication off, and neither can InsecureSkipVerify
+// or ClientAuth. TLS sessions are never resumed, so every connection is
+// verified in full.
+//
+// # Handshakes
+//
+// Handshakes run concurrently, so a slow handshake does not delay the others.
+// At most 128 accepted connections can be in their handshake at a time, and
+// each handshake must finish within 5 seconds (see
+// [Transport.StretchHandshakes]).
 func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	server, client, err := splitConfig(cfg)
 	if err != nil {
@@ -53,12 +74,18 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 	return wrap(l, nil, defaultLimits).secure(server, client), nil
 }
 
-// TLSFunc is TLS with a configuration that may change, for example because
-// certificates and CAs are renewed in their files. It calls config at once, and
-// then when a handshake begins, but at most once a second, and never twice at
-// the same time. If config fails, or returns what TLS would refuse, new connections
-// use the configuration before. Only config itself can report that. Open
-// connections stay. A member's check of its Certificates counts as a handshake.
+// TLSFunc is like [TLS], but reloads its configuration by calling config. Use
+// it if the configuration can change, for example because certificate and CA
+// files are renewed.
+//
+// TLSFunc calls config once immediately. After that, the transport calls config
+// when a handshake begins, but at most once a second and never concurrently. A
+// member's periodic call of [Transport.Certificates] counts as a handshake. A
+// new configuration does not affect connections that are already open.
+//
+// If a later call of config fails, or returns a configuration that TLS would
+// reject, new connections keep using the previous configuration. The transport
+// does not report this, so config must report such problems itself.
 func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error) {
 	cfg, err := config()
 	if err != nil {
@@ -77,22 +104,24 @@ func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error
 	return t.secure(server, client), nil
 }
 
-// roles are the configurations of the accepting and of the dialling side.
+// roles holds the TLS configurations for accepting connections (server) and for
+// dialing them (client).
 type roles struct{ server, client *tls.Config }
 
-// renewal reloads the configuration.
+// renewal holds the state that TLSFunc needs to reload the configuration.
 type renewal struct {
 	config func() (*tls.Config, error)
 	mu     sync.Mutex // held while config runs; guards loaded
 	loaded time.Time
 }
 
-// renewEvery is the least time between two reloads.
+// renewEvery is the minimum time between two reloads of the configuration.
 const renewEvery = time.Second
 
-// currentRoles returns the configurations for a handshake that begins now.
-// While one handshake reloads them, the others use the old ones and do not
-// wait.
+// currentRoles returns the configurations for a handshake that is about to
+// begin, and reloads them first if a reload is due. While one handshake is
+// reloading them, other handshakes use the old configurations instead of
+// waiting.
 func (t *Transport) currentRoles() *roles {
 	if r := t.renewal; r != nil && r.mu.TryLock() {
 		defer r.mu.Unlock()
@@ -108,7 +137,7 @@ func (t *Transport) currentRoles() *roles {
 	return t.roles.Load()
 }
 
-// secure makes t speak TLS. It comes before everything else.
+// secure enables TLS on t. It must be called before t is used.
 func (t *Transport) secure(server, client *tls.Config) *Transport {
 	t.roles.Store(&roles{server, client})
 	t.handshakeDialled, t.certificates = t.clientHandshake, t.presented
@@ -117,7 +146,8 @@ func (t *Transport) secure(server, client *tls.Config) *Transport {
 	return t
 }
 
-// splitConfig returns what the accepting and the dialling side need.
+// splitConfig validates cfg, and derives from it one configuration for
+// accepting connections and one for dialing them.
 func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 	if cfg == nil {
 		return nil, nil, fmt.Errorf("%w is missing", ErrConfig)
@@ -146,8 +176,8 @@ func splitConfig(cfg *tls.Config) (server, client *tls.Config, err error) {
 	return serverConfig(cfg, clients), clientConfig(cfg, roots), nil
 }
 
-// serverConfig returns cfg for the accepting side, which verifies certificates
-// against clients.
+// serverConfig returns a copy of cfg for accepting connections. The copy
+// requires a client certificate, and verifies it against the CAs in clients.
 func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 	server := cfg.Clone()
 	server.MinVersion = tls.VersionTLS13
@@ -169,15 +199,16 @@ func serverConfig(cfg *tls.Config, clients *x509.CertPool) *tls.Config {
 	return server
 }
 
-// clientConfig returns cfg for the dialling side, which verifies certificates
-// against roots.
+// clientConfig returns a copy of cfg for dialing. The copy verifies the
+// server's certificate against the CAs in roots.
 func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client := cfg.Clone()
 	client.MinVersion = tls.VersionTLS13
 	client.RootCAs, client.ClientSessionCache = roots, nil
 	if client.GetClientCertificate == nil {
-		// By itself package tls shows none that the other end would refuse, and
-		// neither end learns what is wrong with it.
+		// Always present a certificate. By default, package tls sends none if
+		// it expects the server to reject all of them, and then neither end
+		// learns what is wrong with the certificate.
 		client.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			for i := range cfg.Certificates {
 				if request.SupportsCertificate(&cfg.Certificates[i]) == nil {
@@ -187,9 +218,10 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 			return &cfg.Certificates[0], nil
 		}
 	}
-	// This switches the standard verification off, for the sake of the host name.
-	// VerifyConnection does the rest of it. It also calls the user's checks, to
-	// which package tls would pass no chains.
+	// Turn off the standard verification, because it would check the host name.
+	// VerifyConnection below does the rest of the verification. It also calls
+	// the user's callbacks itself, because package tls would not pass them any
+	// verified chains.
 	client.InsecureSkipVerify, client.VerifyPeerCertificate = true, nil
 	client.VerifyConnection = func(state tls.ConnectionState) (err error) {
 		if state.VerifiedChains, err = verify(cfg, roots, state.PeerCertificates); err != nil {
@@ -212,8 +244,9 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	return client
 }
 
-// verify checks that the other end's certificate is signed by roots, in time,
-// and good for accepting connections. It returns the verified chains.
+// verify checks that a server's certificate chains to one of roots, is
+// currently valid, and may be used for server authentication. It returns the
+// verified chains.
 func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) ([][]*x509.Certificate, error) {
 	if len(chain) == 0 {
 		return nil, errors.New("the peer presented no certificate")
@@ -236,13 +269,13 @@ func verify(cfg *tls.Config, roots *x509.CertPool, chain []*x509.Certificate) ([
 	return verified, nil
 }
 
-// clientHandshake authenticates both ends of a connection that was dialled.
+// clientHandshake performs the mutual TLS handshake on an outgoing connection.
 func (t *Transport) clientHandshake(ctx context.Context, cn *connection, addr string) (net.Conn, error) {
 	ctx, cancel := t.withHandshakeTimeout(ctx)
 	defer cancel()
 	c := tls.Client(cn, t.currentRoles().client)
 	if err := c.HandshakeContext(ctx); err != nil {
-		if errors.Is(err, io.EOF) { // so do members that speak no TLS
+		if errors.Is(err, io.EOF) { // a member without TLS closes the connection like this
 			err = fmt.Errorf("%w: the peer closed the connection; it may have no secret or certificate", err)
 		}
 		return nil, fmt.Errorf("transport: TLS handshake with %s: %w", addr, err)
@@ -250,9 +283,10 @@ func (t *Transport) clientHandshake(ctx context.Context, cn *connection, addr st
 	return c, nil
 }
 
-// acceptTLS accepts connections, and runs each handshake on its own goroutine, so
-// that a stuck one delays no other. The listener's errors go to Accept, whose
-// caller knows how long to pause.
+// acceptTLS accepts connections until the transport is closed. It runs each
+// handshake on its own goroutine, so that a stuck handshake does not delay the
+// others. It passes errors from the listener on to Accept, whose caller decides
+// how long to pause before trying again.
 func (t *Transport) acceptTLS() {
 	var handshakes sync.WaitGroup
 	defer handshakes.Wait()
@@ -273,7 +307,8 @@ func (t *Transport) acceptTLS() {
 	}
 }
 
-// reserveHandshake counts one more handshake, if the bound allows it.
+// reserveHandshake counts one more handshake in progress. It returns false
+// instead if the limit has been reached.
 func (t *Transport) reserveHandshake() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -284,11 +319,12 @@ func (t *Transport) reserveHandshake() bool {
 	return true
 }
 
-// alertUnexpected is a record of TLS: a fatal alert, unexpected message.
+// alertUnexpected is a TLS record that holds the fatal alert "unexpected
+// message".
 var alertUnexpected = []byte{0x15, 3, 3, 0, 2, 2, 10}
 
-// serverHandshake authenticates both ends of a connection that was accepted, and
-// hands it to Accept.
+// serverHandshake performs the mutual TLS handshake on an accepted connection,
+// and then passes the connection to Accept.
 func (t *Transport) serverHandshake(cn *connection) {
 	ctx, cancel := t.withHandshakeTimeout(t.life)
 	c := tls.Server(cn, t.currentRoles().server)
@@ -301,7 +337,10 @@ func (t *Transport) serverHandshake(cn *connection) {
 	if err != nil {
 		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
 			cn.SetWriteDeadline(time.Now().Add(t.limits.handshake))
-			cn.Write(alertUnexpected) // package tls says nothing, and then the other end never learns that this is TLS
+			// The peer does not speak TLS. Package tls sends nothing in that
+			// case, so send an alert from which the peer can tell that this end
+			// uses TLS.
+			cn.Write(alertUnexpected)
 		}
 		cn.Close()
 		if failed != nil {

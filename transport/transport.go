@@ -17,21 +17,23 @@ import (
 )
 
 const (
-	// maxAccepted bounds the accepted connections that are open at a time: some dozens
-	// for each member that an ensemble can sensibly have, and few enough to leave
-	// file descriptors for the program.
+	// maxAccepted limits how many accepted connections are open at a time. It
+	// allows a few dozen connections per member in the largest sensible
+	// ensemble, and still leaves file descriptors for the rest of the program.
 	maxAccepted = 4096
 
-	// maxHandshakes bounds the TLS handshakes of accepted connections in progress at a
-	// time, each of which is costly and was begun by a peer that is not
-	// authenticated yet.
+	// maxHandshakes limits how many accepted connections are in their TLS
+	// handshake at a time. Handshakes are expensive, and the peers that start
+	// them have not been authenticated yet.
 	maxHandshakes = 128
 
-	// handshakeTimeout bounds one TLS handshake on an idle host.
+	// handshakeTimeout is the time limit for one TLS handshake, unless
+	// StretchHandshakes extends it because the process is busy.
 	handshakeTimeout = 5 * time.Second
 )
 
-// limits are the bounds that one transport keeps. They vary in tests alone.
+// limits holds the limits of one transport. Only tests use values other than
+// defaultLimits.
 type limits struct {
 	accepted, handshakes int
 	handshake            time.Duration
@@ -39,9 +41,9 @@ type limits struct {
 
 var defaultLimits = limits{accepted: maxAccepted, handshakes: maxHandshakes, handshake: handshakeTimeout}
 
-// Transport carries connections over a listener and a dial function. TCP, TLS and
-// Wrap make one. It implements zk.Transport, and its methods are safe for
-// concurrent use.
+// Transport accepts and dials the connections between members. Create one with
+// [TCP], [TLS] or [Wrap]. It implements zk.Transport, and its methods are safe
+// for concurrent use.
 type Transport struct {
 	limits   limits
 	listener net.Listener
@@ -52,38 +54,45 @@ type Transport struct {
 	handshakeDialled func(ctx context.Context, cn *connection, addr string) (net.Conn, error) // nil without TLS
 	certificates     func(ctx context.Context) []*x509.Certificate                            // nil without TLS
 
-	life  context.Context // ends with Close
+	life  context.Context // canceled by Close
 	end   context.CancelFunc
-	once  sync.Once // Close
-	err   error     // what closing the listener has said; set by once
+	once  sync.Once // makes Close run once
+	err   error     // the result of closing the listener; set by once
 	work  sync.WaitGroup
 	ready chan accepted // TLS only: connections whose handshake is done, and the listener's errors
 
 	mu        sync.Mutex // guards the fields below
 	closed    bool
 	open      map[*connection]struct{}
-	inbound   int // accepted ones among open
-	handshake int // those of inbound that shake hands
+	inbound   int // how many of the open connections were accepted
+	handshake int // how many accepted connections are in their handshake
 	failed    func(addr string, err error)
 	stretch   func(time.Duration) time.Duration // may be nil
 }
 
-// accepted is what Accept returns.
+// accepted holds the results of one call to Accept.
 type accepted struct {
 	conn net.Conn
 	err  error
 }
 
-// TCP listens on addr, which is "host:port". Without a host it is loopback:
-// 127.0.0.1, or ::1 on a host that lacks it. To be reached from other hosts,
-// name an address, or 0.0.0.0 for all of them, those of IPv6 too. Port 0 takes
-// any free port, which Addr returns. Connections are not encrypted, and peers are
-// not authenticated, so use TLS between hosts. At most 4096 accepted connections
-// are open at a time. The error is the listener's.
+// TCP returns a transport that uses plain TCP and listens on addr, which has
+// the form "host:port". It neither encrypts connections nor authenticates
+// peers, so use [TLS] between machines. TCP returns an error if it cannot open
+// the listener.
 //
-// Small writes are sent at once, and the end that has dialled probes an idle
-// connection every 2 seconds. On Linux a packet has at most 1,280 bytes, and a
-// connection fails if the other end takes nothing that is sent for 3.5 seconds.
+// If addr has no host, the transport listens on loopback: 127.0.0.1, or ::1 on
+// a machine that lacks that address. To accept connections from other machines,
+// specify an address, or use 0.0.0.0 for all addresses, including IPv6
+// addresses. Port 0 selects a free port, which [Transport.Addr] reports. At
+// most 4096 accepted connections can be open at a time.
+//
+// # Socket options
+//
+// Small writes are sent without delay, and the dialing end sends a keep-alive
+// probe on an idle connection every 2 seconds. On Linux, packets are limited to
+// 1,280 bytes, and a connection fails if the peer accepts none of the data that
+// is sent to it for 3.5 seconds.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
 	if err != nil {
@@ -92,20 +101,27 @@ func TCP(addr string) (*Transport, error) {
 	return Wrap(l, nil), nil
 }
 
-// Wrap carries connections over a listener that the program already has, such as a
-// port that several protocols share. A nil dial means plain TCP. Several
-// goroutines may call dial at the same time. It should return early when its
-// ctx ends, which happens when the ctx of Dial ends, or with Close. Otherwise Dial
-// returns without it. The connection must outlive ctx. Connections are
-// counted, limited and closed as those of TCP are. The Transport owns l, and
-// Close closes it. The connections of l and dial keep their own socket options,
-// except that one with a snapshot loses its TCP_USER_TIMEOUT.
+// Wrap returns a transport that accepts connections from l, and opens
+// connections with dial. Use it with a listener that the program already has,
+// such as a port that several protocols share. If dial is nil, the transport
+// dials plain TCP. The Transport takes ownership of l, and its Close method
+// closes l.
 //
-// The connections may ignore deadlines, and have nil addresses: see zk.Transport.
-// To admit only members, set zk.Config.Secret too.
+// Wrap does not authenticate peers. To admit only members, also set
+// zk.Config.Secret. If l or dial returns TLS connections, the transport's
+// connections still have their ConnectionState method. Prefer [TLS] where
+// possible, because it ensures that both ends are authenticated.
 //
-// If l or dial give TLS connections, these still show their ConnectionState. If
-// you can, use TLS instead, which makes sure that both ends are authenticated.
+// dial may be called from several goroutines at the same time. Its context is
+// canceled when the context of [Transport.Dial] is done or the transport is
+// closed, and dial should then return early. If it does not, Transport.Dial
+// returns without waiting for it. A connection that dial has returned must keep
+// working after the context is canceled.
+//
+// The connections do not have to support deadlines, and their addresses may be
+// nil (see zk.Transport). The transport counts, limits and closes them as it
+// does for [TCP]. It leaves their socket options unchanged, except that
+// TCP_USER_TIMEOUT is turned off on a connection that carries a snapshot.
 func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error)) *Transport {
 	return wrap(l, dial, defaultLimits)
 }
@@ -123,14 +139,15 @@ func wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn,
 
 func listen(addr string) (net.Listener, error) {
 	l, err := listenWith(socket.Listen, addr)
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr == nil { // it could not be resolved
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Addr == nil { // addr could not be resolved
 		return nil, fmt.Errorf("%q: %w", addr, err)
 	}
 	return l, err
 }
 
-// listenWith listens on loopback if addr has no host: on that of IPv6 if the
-// host has no IPv4 at all.
+// listenWith opens a listener on addr by calling open. If addr has no host, it
+// listens on the IPv4 loopback address, or on the IPv6 loopback address if the
+// machine has no IPv4 at all.
 func listenWith(
 	open func(ctx context.Context, network, addr string) (net.Listener, error), addr string,
 ) (net.Listener, error) {
@@ -146,8 +163,9 @@ func listenWith(
 	return l, err
 }
 
-// Addr returns where the listener listens, as "host:port". Other members reach
-// this one there, unless they are given another address. It is "" if the listener has none.
+// Addr returns the listener's address as "host:port", or "" if the listener has
+// no address. The other members dial this address unless they are given a
+// different one.
 func (t *Transport) Addr() string {
 	if addr := t.listener.Addr(); addr != nil {
 		return addr.String()
@@ -155,9 +173,9 @@ func (t *Transport) Addr() string {
 	return ""
 }
 
-// Exposed reports whether any process on another host may be let in, because
-// the transport listens on plain TCP, and not only on loopback. Package zk
-// warns of that.
+// Exposed reports whether the transport may admit any process on another
+// machine, because it listens with plain TCP on an address other than loopback.
+// Package zk logs a warning in that case.
 func (t *Transport) Exposed() bool {
 	l, plain := t.listener.(*net.TCPListener)
 	return plain && t.handshakeDialled == nil && beyondLoopback(l.Addr())
@@ -168,19 +186,21 @@ func beyondLoopback(addr net.Addr) bool {
 	return ok && !tcp.IP.IsLoopback()
 }
 
-// OnFailedHandshake sets a function that is called for each accepted connection
-// whose TLS handshake fails, with the address of the other end. Several
-// goroutines may call it at the same time, and it must not block. Package zk
-// uses it to log and count refused certificates.
+// OnFailedHandshake sets a function that is called whenever the TLS handshake
+// of an accepted connection fails. fn receives the peer's address and the
+// error. It may be called from several goroutines at the same time, and must
+// not block. Package zk uses it to log and count rejected certificates.
 func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failed = fn
 }
 
-// StretchHandshakes sets a function that gets the 5 seconds of a TLS handshake when
-// one begins, and returns how long it may take. Several goroutines may call it at the
-// same time. Package zk uses it to add up to 20 seconds while the hosts are busy.
+// StretchHandshakes sets a function that adjusts the timeout of TLS handshakes.
+// When a handshake begins, fn receives the default timeout of 5 seconds, and
+// returns the timeout to use. It may be called from several goroutines at the
+// same time. Package zk uses it to add up to 20 seconds while the members'
+// processes are short of CPU.
 func (t *Transport) StretchHandshakes(fn func(timeout time.Duration) time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -197,12 +217,16 @@ func (t *Transport) withHandshakeTimeout(ctx context.Context) (context.Context, 
 	return context.WithTimeout(ctx, timeout)
 }
 
-// Dial opens a connection to addr, which is "host:port". Several goroutines may
-// dial at the same time. It returns early when ctx is done, and with
-// net.ErrClosed if the transport is closed meanwhile. If nothing listens at the
-// address, the error matches syscall.ECONNREFUSED, on every system. With TLS
-// the other end has been authenticated when Dial returns, within a handshake's timeout.
-// Whether it accepts this end's certificate shows at the first Read.
+// Dial opens a connection to addr, which has the form "host:port". It may be
+// called from several goroutines at the same time.
+//
+// Dial returns early when ctx is done, and returns net.ErrClosed if the
+// transport is closed in the meantime. If nothing is listening at addr, the
+// error matches syscall.ECONNREFUSED on every operating system.
+//
+// With TLS, Dial also authenticates the peer before it returns, which must
+// finish within the handshake timeout. If the peer rejects this member's
+// certificate, the error only appears at the first Read from the connection.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -229,7 +253,8 @@ func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return tc, nil
 }
 
-// orClosed returns err, or net.ErrClosed where Close is what brought it about.
+// orClosed returns net.ErrClosed if the transport has been closed, which is
+// then taken to be the cause of err. Otherwise it returns err.
 func (t *Transport) orClosed(err error) error {
 	if t.life.Err() != nil {
 		return net.ErrClosed
@@ -237,9 +262,9 @@ func (t *Transport) orClosed(err error) error {
 	return err
 }
 
-// Accept waits for the next connection. After Close it returns net.ErrClosed. Any
-// other error is the listener's, such as too many open files, and may be temporary:
-// call Accept again after a pause.
+// Accept waits for the next incoming connection. After Close, it returns
+// net.ErrClosed. Any other error, such as too many open files, comes from the
+// listener and may be temporary, so call Accept again after a pause.
 func (t *Transport) Accept() (net.Conn, error) {
 	if t.handshakeDialled == nil {
 		cn, err := t.acceptConn()
@@ -262,7 +287,8 @@ func (t *Transport) Accept() (net.Conn, error) {
 	}
 }
 
-// acceptConn accepts a connection and keeps the bound.
+// acceptConn returns the next connection from the listener. It closes and skips
+// connections that would exceed the limit on accepted connections.
 func (t *Transport) acceptConn() (*connection, error) {
 	for {
 		c, err := t.listener.Accept()
@@ -275,9 +301,10 @@ func (t *Transport) acceptConn() (*connection, error) {
 	}
 }
 
-// Close accepts no more connections, ends dials and handshakes that are in
-// progress, and closes every connection, so that no reader is left waiting. It
-// returns the error of closing the listener. Closing again returns the same.
+// Close stops accepting connections, aborts the dials and handshakes in
+// progress, and closes all connections, which unblocks their readers. It
+// returns the error from closing the listener. Further calls return the same
+// result.
 func (t *Transport) Close() error {
 	t.once.Do(func() {
 		t.mu.Lock()

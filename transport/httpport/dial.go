@@ -24,35 +24,44 @@ import (
 )
 
 const (
-	// upgradeTimeout bounds a dial, and how long the handler waits for Accept.
+	// upgradeTimeout is the time limit for a dial. It also limits how long the
+	// HTTP handler waits for Accept to take an upgraded connection.
 	upgradeTimeout = 10 * time.Second
 
-	maxAnswer = 64 << 10 // bytes of the answer to an upgrade
-	maxReason = 200      // bytes of its body that an error quotes
+	maxAnswer = 64 << 10 // the most bytes to read of the response to an upgrade request
+	maxReason = 200      // the most bytes of the response body to quote in an error
 )
 
-// Dialer connects a client to a Port. It is safe for concurrent use.
+// Dialer connects a client to a member through the member's [Port]. Use its
+// Dial method as wire.ClientConfig.Dial. A Dialer is safe for concurrent use.
 type Dialer struct {
-	// Secret is the Port's ClientSecret.
+	// Secret must match the ClientSecret of the Port.
 	Secret transport.Secret
 
-	// Path is where the servers have their Port; "" means DefaultPath.
+	// Path is the URL path at which the HTTP servers serve their Port. It
+	// defaults to DefaultPath.
 	Path string
 
-	// TLS makes it dial with HTTPS; nil means HTTP. If its ServerName is empty,
-	// it is taken from the address.
+	// TLS is the configuration for dialing with HTTPS. If it is nil, the Dialer
+	// uses plain HTTP. If its ServerName is empty, the host of the dialed
+	// address is used.
 	TLS *tls.Config
 }
 
-// LogValue hides the secret from log/slog.
+// LogValue redacts the secret when the Dialer is logged with log/slog.
 func (d Dialer) LogValue() slog.Value {
 	return slog.GroupValue(slog.Any("Secret", d.Secret), slog.String("Path", d.Path))
 }
 
-// Dial opens a connection to the HTTP server at addr, which is "host:port". It
-// fits wire.ClientConfig.Dial, and takes at most 10 s. The error matches
-// transport.ErrConfig for an invalid field, fs.ErrPermission for a wrong
-// secret, and syscall.ECONNREFUSED if no server for clients runs there.
+// Dial opens a connection through the HTTP server at addr, which has the form
+// "host:port". It gives up after 10 s. Its signature matches
+// wire.ClientConfig.Dial.
+//
+// The error matches:
+//
+//   - transport.ErrConfig if a field of the Dialer is invalid.
+//   - fs.ErrPermission if the secret is wrong.
+//   - syscall.ECONNREFUSED if no server for clients is running at addr.
 func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err := cmp.Or(d.Secret.Check(), checkPath(d.Path)); err != nil {
 		return nil, err
@@ -68,7 +77,8 @@ func checkPath(path string) error {
 }
 
 func (d Dialer) dial(ctx context.Context, addr, protocol string) (net.Conn, error) {
-	// A member's own deadline allows for a busy host.
+	// If a member dials with a deadline, do not shorten it, because that
+	// deadline already includes extra time for a busy process.
 	if _, bounded := ctx.Deadline(); !bounded || protocol != memberProtocol {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, upgradeTimeout)
@@ -89,8 +99,8 @@ func (d Dialer) dial(ctx context.Context, addr, protocol string) (net.Conn, erro
 	if d.TLS != nil {
 		cfg := d.TLS.Clone()
 		cfg.ServerName = cmp.Or(cfg.ServerName, at.Hostname())
-		cfg.NextProtos = []string{"http/1.1"} // HTTP/2 has no upgrade
-		c = tls.Client(c, cfg)                // the request begins with the handshake
+		cfg.NextProtos = []string{"http/1.1"} // HTTP/2 does not support upgrades
+		c = tls.Client(c, cfg)                // the handshake runs when the request is written
 	}
 	cn := newConn(c, "")
 	stop := context.AfterFunc(ctx, func() { cn.Close() })
@@ -118,15 +128,18 @@ func requestUpgrade(c net.Conn, at *url.URL, protocol string, secret transport.S
 	case err != nil:
 		return err
 	case answer.StatusCode != http.StatusSwitchingProtocols:
-		body, _ := io.ReadAll(io.LimitReader(answer.Body, maxReason)) // the status says enough without it
+		body, _ := io.ReadAll(io.LimitReader(answer.Body, maxReason)) // the status code is enough if this fails
 		return &statusError{answer.StatusCode, strings.TrimSpace(string(body))}
-	case answer.Header.Get("Upgrade") != protocol || in.Buffered() > 0: // in both protocols the dialer speaks first
+	// In both protocols the dialer sends first, so no bytes may follow the
+	// response.
+	case answer.Header.Get("Upgrade") != protocol || in.Buffered() > 0:
 		return errors.New("the server has switched to another protocol")
 	}
 	return nil
 }
 
-// statusError is an answer other than the upgrade.
+// statusError reports that the server answered an upgrade request with a status
+// other than 101.
 type statusError struct {
 	status int
 	body   string
@@ -136,9 +149,10 @@ func (e *statusError) Error() string {
 	return fmt.Sprintf("%d %s: %q", e.status, http.StatusText(e.status), e.body)
 }
 
-// Is takes a proxy's 502 for a refused connection, because that is what the
-// proxy got. Members then replace a crashed leader without waiting for a
-// timeout.
+// Is maps HTTP responses to the errors of a plain dial. A 502 from a proxy
+// matches ECONNREFUSED, because it means that the proxy's own connection was
+// refused. This lets members behind a proxy replace a crashed leader without
+// waiting for a timeout.
 func (e *statusError) Is(target error) bool {
 	switch target {
 	case syscall.ECONNREFUSED:

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package httpport carries members and clients over the HTTP server that a
-// service already has, so that zk needs no port of its own:
+// Package httpport lets members and clients connect through the HTTP server
+// that a service already runs, so that zk needs no port of its own. Register a
+// [Port] as an HTTP handler, and pass it to zk.Open as the Secret:
 //
 //	port := &httpport.Port{Secret: secret, ClientSecret: clientSecret}
 //	mux.Handle(httpport.DefaultPath, port)
@@ -15,38 +16,49 @@
 //	dialer := httpport.Dialer{Secret: clientSecret}
 //	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{"app:8080"}, Dial: dialer.Dial})
 //
-// Each connection begins as an HTTP/1.1 request that is upgraded, as a WebSocket is. So
-// the server must allow HTTP/1.1, and middleware must let the handler hijack
-// the connection. http.Server's timeouts do not affect open connections: they end
-// with the member and with the wire.Server.
+// Like a WebSocket, each connection begins as an HTTP/1.1 request and is then
+// upgraded. The server must therefore allow HTTP/1.1, and any middleware must
+// let the handler hijack the connection. The timeouts of http.Server do not
+// apply to upgraded connections, which are closed when the member or the
+// wire.Server stops.
 //
 // # Shutdown
 //
-// Call http.Server.Shutdown and Member.Shutdown in either order. Stop the
-// server first if its requests use the member. It closes its listener, so
-// nobody can dial the member any more. Open connections stay, and the member dials
-// the connections that the others need to reach it. A member of an earlier
-// release cannot use those: while one runs, shut down the member first. Do so too if
-// more than three instances stop together, or an observer's last jobs may run again.
+// You can call http.Server.Shutdown and Member.Shutdown in either order. If
+// your HTTP handlers use the member, shut down the HTTP server first. That
+// closes the listener, so the other members can no longer dial this member.
+// They can still reach it, because existing connections stay open, and the
+// member dials any further connections that they need.
+//
+// In two cases, shut down the member before the HTTP server:
+//
+//   - The ensemble still has a member of an earlier release, which cannot use
+//     the connections that a stopping member dials for it.
+//   - More than three instances stop at the same time. If the HTTP servers stop
+//     first, the last jobs that ran on an observer (a member without a vote)
+//     may run again.
 //
 // # Security
 //
-// A request is upgraded only if it has a token that is derived from the right
-// secret. The secrets themselves are never sent.
+// The Port upgrades a request only if the request carries a token that is
+// derived from the right secret. The secrets themselves are never sent.
 //
-// Members then speak TLS 1.3 inside the connection, and authenticate each other
-// with Secret, as they do on a port of their own. So neither a proxy nor the
-// holder of ClientSecret can read their traffic, join or vote.
+// Inside the upgraded connection, members use TLS 1.3 and authenticate each
+// other with Port.Secret, just as they do on a dedicated port. Neither a proxy
+// nor someone who knows Port.ClientSecret can therefore read the members'
+// traffic, join the ensemble or vote.
 //
-// Only HTTPS encrypts a client's connection. Over plain HTTP, an eavesdropper can
-// read it and reuse the token, so use HTTPS on a network that you do not trust.
-// ACLs apply to clients as on any other port.
+// A client's connection is encrypted only if it uses HTTPS. Over plain HTTP, an
+// eavesdropper can read the traffic and reuse the token, so use HTTPS on a
+// network that you do not trust. ACLs apply to clients as they do on any other
+// port.
 //
 // # Behind a proxy
 //
-// Each member needs an address that leads to it alone, which is its
-// Config.Addr. Clients may use a load balancer. The proxy has to pass on the
-// upgrade. For nginx:
+// Each member's Config.Addr must lead to that member alone, so members cannot
+// reach each other through a load balancer, although clients may use one. A
+// proxy must forward the upgrade request, and a proxy that forwards only
+// WebSocket upgrades does not work. For nginx, use:
 //
 //	location = /_zk {
 //	    proxy_pass http://127.0.0.1:8080;
@@ -56,11 +68,12 @@
 //	    proxy_read_timeout 15m;
 //	}
 //
-// Members and clients reconnect when the proxy closes a connection, because it was
-// idle or at a reload. A long proxy_read_timeout only spares them that. A proxy
-// that passes on nothing but WebSockets does not work.
+// If the proxy closes a connection, because the connection was idle or the
+// proxy was reloaded, members and clients reconnect. A long proxy_read_timeout
+// is therefore not required, and only avoids some of these reconnections.
 //
-// A client's address is the request's RemoteAddr. Behind a proxy all clients
-// have the proxy's, unless middleware corrects it. That matters for ACLs of the
-// scheme ip, and for wire.Limits.PerAddress.
+// zk takes a client's address from the RemoteAddr of its request. Behind a
+// proxy, all clients appear to have the proxy's address, unless your middleware
+// corrects RemoteAddr. This affects ACLs that use the "ip" scheme, and the
+// limit wire.Limits.PerAddress.
 package httpport

@@ -12,7 +12,8 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// listener hands upgraded connections to the caller of Accept.
+// listener is a net.Listener without a socket. The HTTP handler passes it
+// upgraded connections, which Accept then returns.
 type listener struct {
 	addr        address
 	connections chan net.Conn
@@ -36,7 +37,8 @@ func (l *listener) isOpen() bool {
 	}
 }
 
-// offer reports whether Accept has taken c.
+// offer passes c to Accept, and reports whether Accept took it. It gives up
+// after upgradeTimeout, or when the listener is closed.
 func (l *listener) offer(c net.Conn) bool {
 	t := time.NewTimer(upgradeTimeout)
 	defer t.Stop()
@@ -65,21 +67,24 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.addr }
 
-// address is no *net.TCPAddr, so that wire.Server does not announce it to
-// clients that speak no HTTP.
+// address is the net.Addr of a listener. It is deliberately not a *net.TCPAddr,
+// because wire.Server would then announce the address to clients that do not
+// speak HTTP.
 type address string
 
 func (a address) Network() string { return "http" }
 func (a address) String() string  { return string(a) }
 
-// connection is an upgraded HTTP connection. It hides the TLS of HTTPS, whose
-// certificate may be a proxy's and must not become a client's identity.
+// connection is an upgraded HTTP connection. With HTTPS, it hides the TLS
+// methods of the underlying connection, because the peer's certificate may
+// belong to a proxy and must not be taken as a client's identity.
 type connection struct {
 	net.Conn
 	remote net.Addr
 }
 
-// newConn wraps c. remote is the other end's address, with or without a port.
+// newConn wraps c. If remote is an IP address, with or without a port,
+// RemoteAddr returns it instead of c's remote address.
 func newConn(c net.Conn, remote string) *connection {
 	c = socket.Guard(c)
 	cn := &connection{c, c.RemoteAddr()}
@@ -93,14 +98,15 @@ func newConn(c net.Conn, remote string) *connection {
 
 func (cn *connection) RemoteAddr() net.Addr { return cn.remote }
 
-// Unwrap lets package socket find the socket.
+// Unwrap lets package socket reach the underlying socket.
 func (cn *connection) Unwrap() net.Conn { return cn.Conn }
 
-// Close does not wait to send TLS's closing alert, because its callers may hold
-// locks.
+// Close closes the connection without sending TLS's closing alert. Sending the
+// alert could block, and the callers of Close may hold locks.
 func (cn *connection) Close() error { return socket.Abort(cn.Conn) }
 
-// CloseWrite lets a server's last answer arrive before it closes the connection.
+// CloseWrite half-closes the connection, so that a server's last response
+// reaches the client before the server closes the connection.
 func (cn *connection) CloseWrite() error {
 	if c, ok := cn.Conn.(interface{ CloseWrite() error }); ok {
 		return c.CloseWrite()
@@ -108,5 +114,6 @@ func (cn *connection) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because the
+// underlying connection has already been passed through Guard.
 func (cn *connection) NeedsNoGuard() {}

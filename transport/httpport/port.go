@@ -18,44 +18,50 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// DefaultPath is where members and clients expect a Port, unless their Path
-// says otherwise.
+// DefaultPath is the URL path at which members and clients expect a [Port],
+// unless Port.Path or Dialer.Path is set.
 const DefaultPath = "/_zk"
 
-// Port is an http.Handler that accepts the connections of members and clients. Give
-// it to zk.Config.Secret, with the HTTP server's address as Config.Addr. Do not
-// change its fields after the first use. Its methods are safe for concurrent
-// use.
+// Port is an http.Handler that accepts connections from members and clients.
+// Register it with your HTTP server, set it as zk.Config.Secret, and set
+// zk.Config.Addr to the HTTP server's address. The package comment has an
+// example.
+//
+// Do not change a Port's fields after its first use. Its methods are safe for
+// concurrent use.
 type Port struct {
-	// Secret admits members. It is required.
+	// Secret is the secret with which members authenticate each other. It is
+	// required.
 	Secret transport.Secret
 
-	// ClientSecret admits clients, and must differ from Secret. Without it
-	// there are no clients.
+	// ClientSecret is the secret that clients need in order to connect. It must
+	// differ from Secret. If it is empty, the Port accepts no clients.
 	ClientSecret transport.Secret
 
-	// Path is where the other members have their Port; "" means DefaultPath.
+	// Path is the URL path at which the other members serve their Port. It
+	// defaults to DefaultPath.
 	Path string
 
-	// TLS makes this member dial the others with HTTPS; nil means HTTP. If its
-	// ServerName is empty, it is taken from the address.
+	// TLS is the configuration for dialing the other members with HTTPS. If it
+	// is nil, this member uses plain HTTP. If its ServerName is empty, the host
+	// of the dialed address is used.
 	TLS *tls.Config
 
 	mu      sync.Mutex // guards the fields below
-	members *listener  // nil before Listen
-	clients *listener  // nil before Clients
+	members *listener  // nil until Listen is called
+	clients *listener  // nil until Clients is called
 }
 
-// LogValue hides the secrets from log/slog.
+// LogValue redacts the secrets when the Port is logged with log/slog.
 func (p *Port) LogValue() slog.Value {
 	return slog.GroupValue(
 		slog.Any("Secret", p.Secret), slog.Any("ClientSecret", p.ClientSecret), slog.String("Path", p.Path),
 	)
 }
 
-// Check returns an error that matches transport.ErrConfig if a secret could be
-// guessed, if clients would have a secret of the members, or if Path is
-// invalid.
+// Check validates the Port's fields. It returns an error that matches
+// transport.ErrConfig if a secret is easy to guess, if ClientSecret and Secret
+// have a secret in common, or if Path is invalid.
 func (p *Port) Check() error {
 	if err := p.Secret.Check(); err != nil {
 		return err
@@ -73,10 +79,13 @@ func (p *Port) Check() error {
 	return checkPath(p.Path)
 }
 
-// Listen returns the transport of the member id; zk.Open calls it. It opens no
-// socket: addr is the "host:port" at which other members reach the HTTP server,
-// with 0.0.0.0 for this host's address. A Port serves one member at a time.
-// Errors match transport.ErrConfig.
+// Listen returns the transport for the member with the given ID. zk.Open calls
+// it when the Port is set as zk.Config.Secret.
+//
+// Listen does not open a socket. addr is the "host:port" at which the other
+// members reach the HTTP server, where the host 0.0.0.0 stands for this
+// machine's address. A Port can serve only one member at a time. All errors
+// from Listen match transport.ErrConfig.
 func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if err := p.Check(); err != nil {
 		return nil, err
@@ -85,7 +94,7 @@ func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if n, _ := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || strconv.FormatUint(n, 10) != port {
 		return nil, fmt.Errorf("%w: %q is not the host:port of an HTTP server", transport.ErrConfig, addr)
 	}
-	if host == "" { // as for a port of its own
+	if host == "" { // default to loopback, as transport.TCP does
 		addr = net.JoinHostPort("127.0.0.1", port)
 	}
 	p.mu.Lock()
@@ -103,8 +112,9 @@ func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	return t, err
 }
 
-// Clients returns the listener of clients' connections, for wire.Server.Serve.
-// It returns the same one until that is closed.
+// Clients returns a listener that yields the connections of clients. Pass it to
+// wire.Server.Serve. Repeated calls return the same listener until that
+// listener is closed.
 func (p *Port) Clients() net.Listener {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,7 +124,8 @@ func (p *Port) Clients() net.Listener {
 	return p.clients
 }
 
-// route returns the secret that a protocol takes, and its listener or nil.
+// route returns the secret that is required for the given protocol, and the
+// listener for that protocol, which may be nil.
 func (p *Port) route(protocol string) (transport.Secret, *listener) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -124,10 +135,14 @@ func (p *Port) route(protocol string) (transport.Secret, *listener) {
 	return p.ClientSecret, p.clients
 }
 
-// ServeHTTP upgrades the request of a member or a client, and returns once the
-// connection is accepted. It answers 426 to other requests, 403 to a wrong secret,
-// 503 while there is no member or no server for clients, and 500 if Check fails
-// or the connection cannot be hijacked.
+// ServeHTTP upgrades a request from a member or a client, and returns once the
+// connection has been accepted. If it cannot upgrade the request, it responds
+// with one of these status codes:
+//
+//   - 426 if the request is not an upgrade request from a member or a client.
+//   - 403 if the secret is wrong.
+//   - 503 if the member, or for a client the wire.Server, is not running.
+//   - 500 if [Port.Check] fails, or the connection cannot be hijacked.
 func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	protocol := r.Header.Get("Upgrade")
 	if r.Method != http.MethodGet || protocol != memberProtocol && protocol != clientProtocol {
@@ -147,7 +162,8 @@ func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// notListening is the answer that a dialer takes for a refused connection.
+// notListening is the body of the 503 response. A Dialer recognizes it, and
+// reports it as a refused connection.
 const notListening = "zk: not listening"
 
 func upgrade(w http.ResponseWriter, r *http.Request, protocol string, l *listener) {
@@ -163,7 +179,8 @@ func upgrade(w http.ResponseWriter, r *http.Request, protocol string, l *listene
 	cn.SetDeadline(time.Now().Add(upgradeTimeout))
 	_, err = fmt.Fprintf(cn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", protocol)
 	cn.SetDeadline(time.Time{})
-	// A dialer sends nothing before the answer, so buffered bytes are not ours.
+	// A Dialer sends nothing until it has read the response, so buffered bytes
+	// mean that the peer does not follow our protocol.
 	if err != nil || rw.Reader.Buffered() > 0 || !l.offer(cn) {
 		cn.Close()
 	}

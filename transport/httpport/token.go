@@ -11,13 +11,14 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// The values of the header Upgrade.
+// These are the values of the Upgrade header for members and for clients.
 const (
 	memberProtocol = "zk-member/1"
 	clientProtocol = "zk-client/1"
 )
 
-// split returns the valid secrets, as transport.Secret describes them.
+// split returns the individual secrets in a transport.Secret, following the
+// rules in that type's documentation.
 func split(secrets transport.Secret) (list []string) {
 	for s := range strings.FieldsSeq(string(secrets)) {
 		if bare, marked := strings.CutPrefix(s, "\ufeff"); marked {
@@ -28,8 +29,9 @@ func split(secrets transport.Secret) (list []string) {
 	return list
 }
 
-// tokens returns a token for each of the secrets. A token does not reveal its
-// secret, and is good for one protocol only.
+// tokens returns one token for each of the secrets. A token is an HMAC of the
+// protocol's name, so it does not reveal the secret, and is valid for only that
+// protocol.
 func tokens(secrets transport.Secret, protocol string) (list []string) {
 	for _, secret := range split(secrets) {
 		mac := hmac.New(sha256.New, []byte(secret))
@@ -39,13 +41,15 @@ func tokens(secrets transport.Secret, protocol string) (list []string) {
 	return list
 }
 
-// authorization returns the header that proves the secrets.
+// authorization returns the value of the Authorization header, which contains a
+// token for each of the secrets.
 func authorization(secrets transport.Secret, protocol string) string {
 	return "Bearer " + strings.Join(tokens(secrets, protocol), ".")
 }
 
-// authorizes reports whether the header proves one of the secrets. One is
-// enough, so that a secret can be replaced without downtime.
+// authorizes reports whether an Authorization header contains the token of at
+// least one of the secrets. A single match is enough, so that a secret can be
+// rotated without downtime.
 func authorizes(header string, secrets transport.Secret, protocol string) bool {
 	shown, ok := strings.CutPrefix(header, "Bearer ")
 	if !ok {

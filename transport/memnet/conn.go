@@ -12,7 +12,7 @@ import (
 
 const network = "mem"
 
-// address is a host's name.
+// address is the net.Addr of a Host, which is the host's name.
 type address string
 
 // Network returns "mem".
@@ -21,7 +21,8 @@ func (a address) Network() string { return network }
 // String returns the host's name.
 func (a address) String() string { return string(a) }
 
-// connection is the net.Conn at one of the two ends. The network's mutex guards it.
+// connection is one end of a simulated connection, and implements net.Conn. The
+// network's mutex guards its fields.
 type connection struct {
 	host    *Host
 	in, out *flow
@@ -30,13 +31,13 @@ type connection struct {
 	writeBy time.Time
 }
 
-// failure returns err as package net would.
+// failure wraps err in a *net.OpError, as package net does.
 func (cn *connection) failure(op string, err error) error {
 	return &net.OpError{Op: op, Net: network, Source: cn.LocalAddr(), Addr: cn.RemoteAddr(), Err: err}
 }
 
-// Read reads what has arrived, and waits until something has. After what the
-// other end has sent before it was closed it returns io.EOF.
+// Read blocks until data has arrived, and then reads it. If the other end has
+// been closed, Read returns the remaining data and then io.EOF.
 func (cn *connection) Read(p []byte) (int, error) {
 	n := cn.host.net
 	n.mu.Lock()
@@ -70,7 +71,8 @@ func (cn *connection) Read(p []byte) (int, error) {
 	}
 }
 
-// Write sends a copy of p. It waits while the other end has too much to read.
+// Write sends a copy of p. It blocks while the connection's buffer is full of
+// data that the other end has not read.
 func (cn *connection) Write(p []byte) (sent int, err error) {
 	n := cn.host.net
 	n.mu.Lock()
@@ -85,7 +87,9 @@ func (cn *connection) Write(p []byte) (sent int, err error) {
 		case !cn.writeBy.IsZero() && reached(cn.writeBy):
 			return sent, cn.failure("write", os.ErrDeadlineExceeded)
 		case cn.in.ended && cn.in.arrivesLocked(n):
-			// That the other end was closed is known here once its last byte could be.
+			// The other end has been closed. This end only finds out when the
+			// close arrives, which is no earlier than the last byte that was
+			// sent.
 			due = cn.in.last
 			if reached(due) {
 				return sent, cn.failure("write", syscall.ECONNRESET)
@@ -100,9 +104,9 @@ func (cn *connection) Write(p []byte) (sent int, err error) {
 	}
 }
 
-// waitLocked waits until something has moved in f, a fault has begun or ended,
-// or the earlier of two times is there; zero is never. The mutex is released
-// meanwhile.
+// waitLocked blocks until the state of f changes, a fault begins or ends, or
+// the earlier of deadline and due is reached. A zero time is ignored. The
+// network's mutex is released during the wait.
 func (cn *connection) waitLocked(f *flow, deadline, due time.Time) {
 	n := cn.host.net
 	moved, changed := f.moved.wait(), n.changed.wait()
@@ -127,8 +131,8 @@ func (cn *connection) waitLocked(f *flow, deadline, due time.Time) {
 	}
 }
 
-// Close ends the connection: the other end reads what was sent, then io.EOF.
-// Closing again does nothing.
+// Close closes this end of the connection. The other end reads the data that
+// was already sent, and then gets io.EOF. Further calls do nothing.
 func (cn *connection) Close() error {
 	cn.host.net.mu.Lock()
 	defer cn.host.net.mu.Unlock()
@@ -151,7 +155,8 @@ func (cn *connection) closeLocked() {
 	cn.wakeLocked()
 }
 
-// resetLocked breaks the connection at both ends. What was under way is gone.
+// resetLocked breaks the connection at both ends, and discards the data in
+// flight.
 func (cn *connection) resetLocked() {
 	for _, f := range [...]*flow{cn.in, cn.out} {
 		f.reset = true
@@ -166,22 +171,26 @@ func (cn *connection) wakeLocked() {
 	cn.out.moved.broadcast()
 }
 
-// LocalAddr returns this end's host: its name, on the network "mem".
+// LocalAddr returns the name of this end's host, as an address on the network
+// "mem".
 func (cn *connection) LocalAddr() net.Addr { return address(cn.out.from) }
 
-// RemoteAddr returns the other end's host.
+// RemoteAddr returns the name of the other end's host.
 func (cn *connection) RemoteAddr() net.Addr { return address(cn.out.to) }
 
-// SetDeadline sets both deadlines.
+// SetDeadline sets the read and write deadlines.
 func (cn *connection) SetDeadline(t time.Time) error { return cn.setDeadlines(&t, &t) }
 
-// SetReadDeadline bounds Read, also one that waits. Zero is no bound.
+// SetReadDeadline sets the deadline for Read, including a Read that is already
+// blocked. The zero time means no deadline.
 func (cn *connection) SetReadDeadline(t time.Time) error { return cn.setDeadlines(&t, nil) }
 
-// SetWriteDeadline bounds Write, also one that waits. Zero is no bound.
+// SetWriteDeadline sets the deadline for Write, including a Write that is
+// already blocked. The zero time means no deadline.
 func (cn *connection) SetWriteDeadline(t time.Time) error { return cn.setDeadlines(nil, &t) }
 
-// setDeadlines sets those that are not nil.
+// setDeadlines sets the read and write deadlines. A nil argument leaves that
+// deadline unchanged.
 func (cn *connection) setDeadlines(read, write *time.Time) error {
 	cn.host.net.mu.Lock()
 	defer cn.host.net.mu.Unlock()
@@ -199,5 +208,6 @@ func (cn *connection) setDeadlines(read, write *time.Time) error {
 	return nil
 }
 
-// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because it
+// already behaves like a socket.
 func (cn *connection) NeedsNoGuard() {}

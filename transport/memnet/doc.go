@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package memnet is a network of hosts in memory, for tests. Its connections have
-// the faults of real TCP connections: delay, stalls, partitions, resets, refusal
-// and silence. Bytes are never reordered, repeated or altered.
+// Package memnet simulates a network in memory, for tests. A test can inject
+// the faults that real TCP connections suffer: delays, stalls, partitions,
+// resets, refused connections and silent data loss. As with TCP, bytes are
+// never reordered, duplicated or corrupted.
 //
-// Each Host implements zk.Transport:
+// A [Network] contains named hosts, and has the methods that inject faults.
+// Each [Host] implements zk.Transport:
 //
 //	n := memnet.New(seed)
 //	a, err := zk.Open(ctx, zk.Config{ID: "a", Transport: n.Host("a"), ...})
@@ -12,50 +14,55 @@
 //	n.Partition([]string{"a"}, []string{"b"})
 //	n.Heal()
 //
-// # Bubbles
+// # Using testing/synctest
 //
-// The package starts no goroutines, and only waits for channels and timers. So
-// it works in a testing/synctest bubble, where its delays take no real time.
-// Make the Network inside the bubble. A bubble ends when every host is closed,
-// whatever faults there still are. The package also works outside a bubble, in
-// real time.
+// The package starts no goroutines, and blocks only on channels and timers. It
+// therefore works in a testing/synctest bubble, where its delays take no real
+// time. Create the Network inside the bubble. Closing every host is enough to
+// let the bubble end, even if faults are still in effect. Outside a bubble, the
+// package runs in real time.
 //
-// # What a connection does
+// # How connections behave
 //
-// A connection joins two hosts both ways. Each direction holds up to 1 MiB that
-// was sent and not read, and after that its writer waits. What one Write sends,
-// or as much of it as fits, is a chunk. Each chunk is delayed or lost as a
-// whole. On a low-bandwidth link (Narrow) a chunk has at most 4 KiB.
-// Nothing overtakes what was sent earlier. A dial itself takes no time,
-// however slow the link is.
+// Each direction of a connection buffers up to 1 MiB of unread data, and Write
+// blocks when that buffer is full. Data travels in chunks, and each chunk is
+// delayed or lost as a whole. A chunk is the data of one Write, or as much of
+// it as fits into the buffer. On a link whose bandwidth is limited by
+// [Network.Narrow], a chunk has at most 4 KiB. Chunks never overtake each
+// other. Dialing takes no time, however slow the link is.
 //
-// When one end is closed, the other reads what was sent and then io.EOF. Its
-// writes fail with ECONNRESET once the close has arrived. The close travels
-// like bytes, and is delayed and stalled with them. A reset arrives at once,
-// whatever is wrong with the link, and whatever was under way is lost.
+// When one end of a connection is closed, the other end reads the remaining
+// data and then gets io.EOF. The close travels like data, so it is subject to
+// the same delays and stalls. Once the close has arrived, writes at the other
+// end fail with ECONNRESET. A reset, by contrast, arrives immediately whatever
+// the state of the link, and discards the data in flight.
 //
 // # Faults
 //
-//   - Stalled (Partition, Isolate, Cut, Stall, Hold): bytes wait, and are
-//     delivered when the fault ends. A dial hangs as long as either direction
-//     is stalled, or until its context ends.
-//   - Slow (Slow): bytes arrive later than with the network's latency, which is
-//     no fault.
-//   - Silent (Drop): something was lost, so nothing arrives any more in that
-//     direction. The writer notices only when the 1 MiB are full.
-//   - Broken (Reset, Crash): both ends get ECONNRESET.
+// The methods of Network inject four kinds of fault:
 //
-// Heal ends all of them except Hold. It does not bring back hosts or broken
-// connections. It keeps Latency, which is what the network is like without faults.
+//   - Stalled (Partition, Isolate, Cut, Stall, Hold): data is held back, and is
+//     delivered when the fault ends. A dial blocks while either direction is
+//     stalled, or until its context is done.
+//   - Slow (Slow): data is delayed in addition to the network's normal latency.
+//   - Silent (Drop): after a chunk has been lost, nothing more arrives in that
+//     direction. The writer notices only when the 1 MiB buffer is full.
+//   - Broken (Reset, Crash): both ends of a connection get ECONNRESET.
 //
-// Stalls belong to the names of hosts. So they outlast a crash, and also affect
-// the next host with that name. A host's connections to itself only stall with
-// Hold.
+// [Network.Heal] ends all of these faults except Hold, but does not bring back
+// crashed hosts or broken connections. It keeps the setting of
+// [Network.Latency], which describes the healthy network and is not a fault.
 //
-// # Chance
+// Stalls are attached to host names. A stall therefore remains in effect after
+// its host has crashed, and also applies to the next host with that name. Only
+// Hold stalls the connections from a host to itself.
 //
-// All random choices come from the seed. Those of a connection also depend on the
-// names of its ends, and on how many connections were dialled between them before.
-// So what happens to a connection does not depend on what others send meanwhile.
-// The seed does not fix in which order goroutines run.
+// # Randomness
+//
+// All random choices are derived from the seed that is passed to [New]. Each
+// connection has its own random source, which also depends on the names of its
+// two hosts, and on how many connections were dialed between them before. The
+// delays and losses of one connection therefore do not depend on the traffic of
+// other connections. The seed does not control the order in which goroutines
+// run.
 package memnet

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// fault changes what is wrong with the network, and wakes the dials, reads and
-// writes that wait.
+// fault calls change with the network's mutex held, and then wakes all blocked
+// dials, reads and writes, so that they see the new faults.
 func (n *Network) fault(change func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -16,9 +16,10 @@ func (n *Network) fault(change func()) {
 	n.changed.broadcast()
 }
 
-// Partition lets hosts talk only within their group. Hosts that are in no group
-// form one more group. It replaces the last partition. Without groups it ends
-// it.
+// Partition splits the network into groups of hosts, and stalls all traffic
+// between different groups. The hosts that are not listed form one additional
+// group. Each call replaces the previous partition, and a call without
+// arguments ends it.
 func (n *Network) Partition(groups ...[]string) {
 	n.fault(func() {
 		n.group = nil
@@ -33,56 +34,64 @@ func (n *Network) Partition(groups ...[]string) {
 	})
 }
 
-// Isolate stalls everything between a host and all others.
+// Isolate stalls all traffic between the named host and every other host.
 func (n *Network) Isolate(name string) { n.fault(func() { n.isolated[name] = true }) }
 
-// Cut stalls what from sends to to. The other direction still works on existing
-// connections, but a dial needs both.
+// Cut stalls the traffic in one direction, from the first host to the second.
+// Existing connections still carry data in the opposite direction, but new
+// dials block, because a dial needs both directions.
 func (n *Network) Cut(from, to string) { n.fault(func() { n.cut[link{from, to}] = true }) }
 
-// Stall cuts both directions between two hosts.
+// Stall stalls the traffic between two hosts in both directions.
 func (n *Network) Stall(a, b string) {
 	n.fault(func() { n.cut[link{a, b}], n.cut[link{b, a}] = true, true })
 }
 
 // Hold stalls everything that a host sends and receives, as if the host were
-// paused, until Release. Heal does not end it.
+// paused, until [Network.Release] is called. [Network.Heal] does not end a
+// hold.
 func (n *Network) Hold(name string) { n.fault(func() { n.held[name] = true }) }
 
-// Release ends Hold, and delivers what was held. If a host is not held, nothing
-// changes.
+// Release ends a [Network.Hold], and delivers the data that was held back. It
+// does nothing if the host is not held.
 func (n *Network) Release(name string) { n.fault(func() { delete(n.held, name) }) }
 
-// Latency delays each chunk on every link by a random time from min to max. If
-// max is not above min, the delay is min, and zero means no delay. It replaces
-// the last latency, for everything that is sent from now on. It is no fault, so
-// Heal keeps it.
+// Latency delays each chunk of data on every link by a random time between min
+// and max. If max is not greater than min, the delay is exactly min, and zero
+// means no delay. The setting replaces the previous latency, and applies to
+// data that is sent from now on. Latency is not a fault, so [Network.Heal] does
+// not reset it.
 func (n *Network) Latency(min, max time.Duration) {
 	n.fault(func() { n.min, n.max = min, max })
 }
 
-// Slow delays everything between two hosts by d, both ways and in addition to
-// the latency. It replaces the last d of that link, for everything that is sent
-// from now on. Zero means no delay.
+// Slow delays the traffic between two hosts by d in both directions, in
+// addition to the network's latency. The setting replaces the link's previous
+// delay, and applies to data that is sent from now on. Zero removes the delay.
 func (n *Network) Slow(a, b string, d time.Duration) {
 	n.fault(func() { n.slow[link{a, b}], n.slow[link{b, a}] = d, d })
 }
 
-// Narrow limits the link between two hosts to rate bytes a second each way, for
-// everything that is sent from now on. Zero or less means no limit. Each connection
-// has that rate to itself. Like Latency it is no fault, so Heal keeps it.
+// Narrow limits the bandwidth between two hosts to rate bytes per second in
+// each direction, for data that is sent from now on. The limit applies to each
+// connection separately. Zero or less means no limit. Like latency, a bandwidth
+// limit is not a fault, so [Network.Heal] does not reset it.
 func (n *Network) Narrow(a, b string, rate int) {
 	n.fault(func() { n.bandwidth[link{a, b}], n.bandwidth[link{b, a}] = rate, rate })
 }
 
-// Drop loses chunks and dials at that rate, from 0 for none to 1 for all. If a
-// connection has lost something in one direction, nothing more arrives there, not
-// even its close, until it is reset. Heal does that. A dial that is lost hangs
-// until its context ends, or until Heal.
+// Drop makes the network lose each chunk of data and each dial with the given
+// probability, from 0 (none) to 1 (all).
+//
+// Lost data is not retransmitted. Once a connection has lost a chunk, nothing
+// more arrives in that direction, not even a close, until the connection is
+// reset. [Network.Heal] resets such connections. A dial that is lost blocks
+// until its context is done or Heal is called.
 func (n *Network) Drop(rate float64) { n.fault(func() { n.drop = rate }) }
 
 // Reset breaks every existing connection between two hosts. Both ends get
-// ECONNRESET, and whatever was under way is lost. New connections can be dialled.
+// ECONNRESET, and the data in flight is lost. The hosts can still dial new
+// connections.
 func (n *Network) Reset(a, b string) {
 	n.fault(func() {
 		for _, l := range [...]link{{a, b}, {b, a}} {
@@ -97,10 +106,10 @@ func (n *Network) Reset(a, b string) {
 	})
 }
 
-// Crash ends a host as if its process were killed. Both ends of its connections get
-// ECONNRESET, and Accept and Dial on it return net.ErrClosed. Others cannot
-// dial it, until Host makes a new one. If there is no such host, Crash does
-// nothing.
+// Crash stops a host as if its process had been killed. Both ends of its
+// connections get ECONNRESET, and its Accept and Dial methods return
+// net.ErrClosed. Other hosts cannot dial that name until [Network.Host] creates
+// a new host for it. Crash does nothing if there is no such host.
 func (n *Network) Crash(name string) {
 	n.fault(func() {
 		if h := n.hosts[name]; h != nil {
@@ -109,10 +118,13 @@ func (n *Network) Crash(name string) {
 	})
 }
 
-// Heal ends every fault: partitions, isolation, cuts, stalls, slow links and
-// losses. It keeps Latency and Narrow, which are what the network is like without
-// faults, and Hold, which only Release ends. Whatever was stalled is delivered,
-// connections that have lost something are reset, and dials that hang resume.
+// Heal ends all partitions, isolations, cuts, stalls, slow links and data loss.
+// Stalled data is delivered, blocked dials resume, and connections that have
+// lost data are reset.
+//
+// Heal keeps the settings of [Network.Latency] and [Network.Narrow], which
+// describe the healthy network. It also keeps a [Network.Hold], which only
+// [Network.Release] ends.
 func (n *Network) Heal() {
 	n.fault(func() {
 		n.heals++
@@ -130,7 +142,8 @@ func (n *Network) Heal() {
 	})
 }
 
-// stalledLocked reports whether what from sends to to waits.
+// stalledLocked reports whether the traffic from the first host to the second
+// is stalled.
 func (n *Network) stalledLocked(from, to string) bool {
 	if n.held[from] || n.held[to] {
 		return true
@@ -141,7 +154,7 @@ func (n *Network) stalledLocked(from, to string) bool {
 	return n.cut[link{from, to}] || n.isolated[from] || n.isolated[to] || n.group[from] != n.group[to]
 }
 
-// delayLocked returns how long a chunk takes on l.
+// delayLocked picks the delay for one chunk on the link l.
 func (n *Network) delayLocked(l link, rng *rand.Rand) time.Duration {
 	d := n.min + n.slow[l]
 	if n.max > n.min {
@@ -150,5 +163,5 @@ func (n *Network) delayLocked(l link, rng *rand.Rand) time.Duration {
 	return d
 }
 
-// losesLocked decides whether something is lost.
+// losesLocked decides at random whether a chunk or a dial is lost.
 func (n *Network) losesLocked(rng *rand.Rand) bool { return n.drop > 0 && rng.Float64() < n.drop }

@@ -9,42 +9,45 @@ import (
 )
 
 const (
-	// window is how many bytes a direction holds before its writer waits, as a
-	// socket's buffers do.
+	// window is how many unread bytes one direction of a connection holds
+	// before Write blocks. It models a socket's buffers.
 	window = 1 << 20
 
-	// small bounds the chunks that are joined: writes of a few bytes must not cost
-	// a hundred each.
+	// small is the size up to which consecutive chunks are merged, so that a
+	// write of a few bytes does not cost a hundred bytes of bookkeeping. It is
+	// also the chunk size on a link with limited bandwidth.
 	small = 4 << 10
 )
 
-// flow is one direction of a connection. The network's mutex guards it.
+// flow is one direction of a connection. The network's mutex guards its fields.
 type flow struct {
 	link
 	rng    *rand.Rand
-	moved  signal    // something has changed for its reader or its writer
-	chunks []chunk   // in order, and each due no earlier than the one before
-	bytes  int       // sent and not read, lost ones too
-	last   time.Time // when the last chunk is due, or the writer's close
-	busy   time.Time // until when a low-bandwidth link carries what was sent
-	lost   bool      // something was lost: nothing arrives any more
-	ended  bool      // the writer's end was closed
-	unread bool      // the reader's end was closed: bytes are kept no more
+	moved  signal    // wakes the flow's reader and writer when its state changes
+	chunks []chunk   // unread data, in order of sending and of arrival time
+	bytes  int       // bytes sent but not read, including lost bytes
+	last   time.Time // when the last chunk, or the writer's close, arrives
+	busy   time.Time // with limited bandwidth, when the link finishes sending the queued data
+	lost   bool      // a chunk was lost, so nothing more arrives
+	ended  bool      // the writing end was closed
+	unread bool      // the reading end was closed, so data is discarded
 	reset  bool
 }
 
-// chunk is what arrives together.
+// chunk is a piece of data that arrives as a whole.
 type chunk struct {
 	data []byte
-	due  time.Time // zero: at once
+	due  time.Time // the arrival time; zero means immediately
 }
 
 func newFlow(l link, rng *rand.Rand) *flow { return &flow{link: l, rng: rng} }
 
-// arrivesLocked reports whether bytes, and the writer's close, come through.
+// arrivesLocked reports whether data, and the writer's close, can currently
+// reach the reader.
 func (f *flow) arrivesLocked(n *Network) bool { return !f.lost && !n.stalledLocked(f.from, f.to) }
 
-// sendLocked takes as much of p as there is room for.
+// sendLocked sends as much of p as fits into the window, and returns the number
+// of bytes sent.
 func (f *flow) sendLocked(n *Network, p []byte) int {
 	k := min(len(p), window-f.bytes)
 	if k <= 0 {
@@ -56,7 +59,7 @@ func (f *flow) sendLocked(n *Network, p []byte) int {
 		return k
 	}
 	size := k
-	if n.bandwidth[f.link] > 0 { // the first bytes arrive long before the last
+	if n.bandwidth[f.link] > 0 { // split the data, so that its start arrives long before its end
 		size = small
 	}
 	for data := range slices.Chunk(p[:k], size) {
@@ -76,7 +79,7 @@ func (f *flow) addLocked(data []byte, due time.Time) {
 	}
 }
 
-// dueLocked returns when size bytes that are sent now arrive.
+// dueLocked returns the arrival time of a chunk of size bytes that is sent now.
 func (f *flow) dueLocked(n *Network, size int) time.Time {
 	d := n.delayLocked(f.link, f.rng)
 	if rate := n.bandwidth[f.link]; rate > 0 {
@@ -91,8 +94,9 @@ func (f *flow) dueLocked(n *Network, size int) time.Time {
 	return f.last
 }
 
-// takeLocked fills p with what has arrived. It returns 0 if nothing has, and
-// then when something is due.
+// takeLocked copies the data that has arrived into p, and returns the number of
+// bytes. If nothing has arrived yet, it returns 0 and the arrival time of the
+// next chunk, if there is one.
 func (f *flow) takeLocked(p []byte) (k int, due time.Time) {
 	for k < len(p) && len(f.chunks) > 0 {
 		c := &f.chunks[0]
@@ -115,7 +119,7 @@ func (f *flow) takeLocked(p []byte) (k int, due time.Time) {
 	return k, due
 }
 
-// discardLocked drops what was not read.
+// discardLocked discards the unread data.
 func (f *flow) discardLocked() { f.chunks = nil }
 
 // reached reports whether t is not in the future.

@@ -8,21 +8,22 @@ import (
 	"syscall"
 )
 
-// backlog is how many connections wait to be accepted; more are refused, as by a
-// full listen queue.
+// backlog is how many connections can wait to be accepted. Further dials are
+// refused, as if a listen queue were full.
 const backlog = 1024
 
-// Host is one place in a network. It implements zk.Transport. Its methods are
+// Host is a named endpoint of a [Network], which accepts and dials connections.
+// Get one from [Network.Host]. It implements zk.Transport, and its methods are
 // safe for concurrent use.
 type Host struct {
 	net     *Network
 	name    string
 	backlog chan *connection
-	stop    chan struct{} // closed when the host ends
+	stop    chan struct{} // closed when the host is closed or crashes
 
-	// Guarded by the network's mutex:
+	// The network's mutex guards the fields below.
 	closed      bool
-	connections map[*connection]struct{} // ends at this host that are not closed
+	connections map[*connection]struct{} // this host's open connection ends
 }
 
 func newHost(n *Network, name string) *Host {
@@ -38,9 +39,9 @@ func newHost(n *Network, name string) *Host {
 // Addr returns the host's name.
 func (h *Host) Addr() string { return h.name }
 
-// Accept waits for the next connection. Once the host is closed or has crashed, it
-// returns net.ErrClosed, and it never returns another error. At most 1024
-// connections wait for it, and further ones are refused.
+// Accept waits for the next incoming connection. The only error that it returns
+// is net.ErrClosed, once the host has been closed or has crashed. At most 1024
+// connections can wait to be accepted, and further dials are refused.
 func (h *Host) Accept() (net.Conn, error) {
 	select {
 	case <-h.stop:
@@ -55,12 +56,17 @@ func (h *Host) Accept() (net.Conn, error) {
 	}
 }
 
-// Dial opens a connection to the host called addr, which may be this one. Several
-// goroutines may dial at the same time. If there is no such host, it is refused
-// at once, with a *net.OpError that matches syscall.ECONNREFUSED. While the
-// link is stalled in either direction, it hangs until that ends, or until ctx
-// does. The error then matches ctx's. On a host that is closed or has crashed
-// it returns net.ErrClosed. It does not wait for Accept.
+// Dial opens a connection to the host named addr, which may be this host. It
+// does not wait for the other host to call Accept. It may be called from
+// several goroutines at the same time.
+//
+// While the link is stalled in either direction, Dial blocks until the stall
+// ends or ctx is done. The error from Dial matches:
+//
+//   - The context's error if ctx is done.
+//   - syscall.ECONNREFUSED if there is no host named addr. This error is a
+//     *net.OpError, and is returned without delay.
+//   - net.ErrClosed if this host has been closed or has crashed.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	n := h.net
 	l := link{h.name, addr}
@@ -96,7 +102,9 @@ func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	}
 }
 
-// connectLocked makes a connection whose way there is out, or nil if it is refused.
+// connectLocked creates a connection to the host named addr, with out as its
+// outgoing direction. It returns nil if there is no such host, or if that
+// host's backlog is full.
 func (h *Host) connectLocked(out *flow, addr string) *connection {
 	other := h.net.hosts[addr]
 	if other == nil {
@@ -113,9 +121,10 @@ func (h *Host) connectLocked(out *flow, addr string) *connection {
 	return mine
 }
 
-// Close ends the host in an orderly way, whatever faults there are. Its own
-// ends return net.ErrClosed. The other ends read what was sent, and then
-// io.EOF. Closing again, or after a crash, does nothing. The error is nil.
+// Close shuts the host down cleanly, whatever faults are in effect. Calls on
+// this host's ends of its connections then return net.ErrClosed. The other ends
+// read the remaining data, and then get io.EOF. Close does nothing if the host
+// is already closed or has crashed, and it always returns nil.
 func (h *Host) Close() error {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()

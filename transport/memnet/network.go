@@ -13,28 +13,32 @@ import (
 // link is one direction between two hosts.
 type link struct{ from, to string }
 
-// Network is a set of hosts, with the faults between them. Its methods are safe
-// for concurrent use, and none of them waits.
+// Network is a simulated network, which consists of hosts and of the faults
+// between them. Create one with [New]. Its methods are safe for concurrent use,
+// and never block.
 type Network struct {
 	seed uint64
 
-	mu        sync.Mutex // guards everything below, all hosts and all their connections; never held while waiting
+	// mu guards the fields below, as well as all hosts and their connections.
+	// It is never held while waiting.
+	mu sync.Mutex
+
 	hosts     map[string]*Host
-	dials     map[link]uint64 // how many there were
-	changed   signal          // a fault has begun or ended
-	heals     int             // how many there were
-	group     map[string]int  // nil without a partition; 0 is the group of those not listed
+	dials     map[link]uint64 // the number of random sources created for each link
+	changed   signal          // broadcast when a fault begins or ends
+	heals     int             // the number of calls to Heal
+	group     map[string]int  // each host's group in the partition, or 0 if unlisted; nil without a partition
 	isolated  map[string]bool
 	held      map[string]bool
 	cut       map[link]bool
 	slow      map[link]time.Duration
-	bandwidth map[link]int // bytes a second
+	bandwidth map[link]int // bytes per second
 	min, max  time.Duration
 	drop      float64
 }
 
-// New returns a network without hosts and faults. The seed fixes its random
-// choices: delays and losses.
+// New returns a network that has no hosts and no faults. The seed determines
+// the network's random delays and losses.
 func New(seed uint64) *Network {
 	return &Network{
 		seed:      seed,
@@ -48,8 +52,9 @@ func New(seed uint64) *Network {
 	}
 }
 
-// Host returns the host with that name. It makes a new one if there is none, or
-// if the last one was closed or has crashed. Its name is its address.
+// Host returns the host with the given name, which is also the host's address.
+// It creates a new host if none has that name, or if the previous host with
+// that name was closed or has crashed.
 func (n *Network) Host(name string) *Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -73,7 +78,7 @@ func (n *Network) newRandLocked(l link) *rand.Rand {
 // signal wakes all goroutines that wait for it. The zero value is ready to use.
 type signal struct{ c chan struct{} }
 
-// wait returns a channel that is closed by the next raise.
+// wait returns a channel that is closed by the next call to broadcast.
 func (s *signal) wait() <-chan struct{} {
 	if s.c == nil {
 		s.c = make(chan struct{})

@@ -10,24 +10,29 @@ import (
 	"time"
 )
 
-// busyGap is the longest pause between the requests of a client that is not idle.
+// busyGap is the longest pause between two requests for which a client still
+// counts as busy. Only a busy client's round trips count towards breaking its
+// connection.
 const busyGap = 50 * time.Millisecond
 
-// brittleConn is a client's connection that breaks after some round trips. It
-// counts those and not time, because many of them take no virtual time at all.
+// brittleConn implements Cluster.MoveClients. It wraps a client's connection,
+// and breaks it after a number of round trips. It counts round trips instead of
+// measuring time, because many round trips take no simulated time at all.
 type brittleConn struct {
 	net.Conn
 	enabled  *atomic.Bool
-	delivers bool // the last request arrives, and only its reply is lost
+	delivers bool // the request that breaks the connection is delivered, and only its reply is lost
 
 	mu       sync.Mutex // guards the fields below
-	left     int        // round trips
-	answered bool       // since the last write
+	left     int        // round trips until the connection breaks
+	answered bool       // a Read has returned since the last Write
 	wrote    time.Time
 }
 
-// newBrittleConn returns a client's nth connection. Every second one lasts twice
-// as long, every fourth four times and so on, so any call gets through in the end.
+// newBrittleConn wraps nc, which is a client's nth connection. Every second
+// connection lasts twice as many round trips, every fourth connection four
+// times as many, and so on. Any call therefore succeeds eventually, however
+// many round trips it needs.
 func newBrittleConn(nc net.Conn, n uint32, enabled *atomic.Bool) *brittleConn {
 	return &brittleConn{Conn: nc, enabled: enabled, left: int(3+n%5) << bits.TrailingZeros32(n), delivers: n%3 != 0}
 }
@@ -57,5 +62,6 @@ func (c *brittleConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because it
+// already behaves like a socket.
 func (c *brittleConn) NeedsNoGuard() {}

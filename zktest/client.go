@@ -13,10 +13,13 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Client returns what wire.Open gives a process that is not a member. It
-// connects to the given members, or to any member if there are none. name is
-// its host on the ClientNetwork. It has the identities of Config.Base.Auth, as
-// the members do. Close closes the client too.
+// Client opens a client of the ensemble, like the one that wire.Open returns to
+// a process that is not a member. The client connects only to the members with
+// the given indexes, or to any member if none are given. name is the client's
+// host name on [Cluster.ClientNetwork].
+//
+// Like the members, the client has the identities in Config.Base.Auth.
+// [Cluster.Close] also closes the client.
 func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.Remote, error) {
 	members = slices.Clone(members)
 	var dials atomic.Uint32
@@ -52,17 +55,21 @@ func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.
 	return r, nil
 }
 
-// ClientNetwork returns the network between clients and members. It is apart
-// from the members' own, so a member that Isolate has partitioned still has its
-// clients until they move. Crash, Pause and Heal act on both networks.
+// ClientNetwork returns the network between clients and members, so that a test
+// can inject faults into it. It is separate from the network between the
+// members. For example, a member that [Cluster.Isolate] has cut off from the
+// other members keeps its clients until they move to another member.
+// [Cluster.Crash], [Cluster.Pause] and [Cluster.Heal] act on both networks.
 func (c *Cluster) ClientNetwork() *memnet.Network { return c.clients.net }
 
-// MoveClients makes the connections that clients open from now on break every few
-// round trips, so that their sessions keep attaching again. An idle client keeps
-// its connection. With false, no connection breaks that way any more.
+// MoveClients(true) makes every connection that a client opens from now on
+// break after a few round trips, so that the clients' sessions have to reattach
+// again and again. An idle client keeps its connection. MoveClients(false)
+// turns this off, including for connections that are already open.
 func (c *Cluster) MoveClients(on bool) { c.clients.moving.Store(on) }
 
-// clients has the clients of a Cluster, and the members' side of their network.
+// clients holds the clients of a Cluster, and serves their connections on
+// behalf of the members.
 type clients struct {
 	net     *memnet.Network
 	serving sync.WaitGroup
@@ -70,10 +77,11 @@ type clients struct {
 
 	mu        sync.Mutex // guards the fields below
 	remotes   []*zk.Remote
-	listening map[string]*zk.Member // by name
+	listening map[string]*zk.Member // the members that accept clients, by ID
 }
 
-// listen lets a member accept clients, from when the first one dials it.
+// listen makes m accept connections on the client network, unless it already
+// does. It is called whenever a client dials m.
 func (cs *clients) listen(m *zk.Member) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -84,7 +92,7 @@ func (cs *clients) listen(m *zk.Member) {
 		cs.listening = map[string]*zk.Member{}
 	}
 	cs.listening[m.ID()] = m
-	cs.net.Crash(m.ID()) // the host of an earlier incarnation that has stopped by itself
+	cs.net.Crash(m.ID()) // remove the host of an earlier incarnation that stopped by itself
 	host := cs.net.Host(m.ID())
 	cs.serving.Go(func() {
 		for nc, err := host.Accept(); err == nil; nc, err = host.Accept() {
@@ -93,7 +101,9 @@ func (cs *clients) listen(m *zk.Member) {
 	})
 }
 
-// close ignores a session that lives on, because its ensemble ends next.
+// close closes all clients, and stops accepting their connections. It ignores a
+// failure to end a client's session, because the ensemble is about to be
+// stopped.
 func (cs *clients) close() {
 	cs.mu.Lock()
 	remotes := cs.remotes

@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// wallClock returns now, or the real clock, with what Advance has added.
+// wallClock returns a clock that is ahead of now by the total time that Advance
+// has skipped. If now is nil, it uses time.Now.
 func (c *Cluster) wallClock(now func() time.Time) func() time.Time {
 	if now == nil {
 		now = time.Now
@@ -18,23 +19,30 @@ func (c *Cluster) wallClock(now func() time.Time) func() time.Time {
 	return func() time.Time { return now().Add(time.Duration(c.advanced.Load())) }
 }
 
-// Advance sets the wall clocks of all members forward by d, and waits until the
-// leader's zk.Session.Now has followed. It costs the same for a day as for a
-// minute, because the time in between is skipped and not simulated. Use it to
-// test a nightly job:
+// Advance sets the wall clocks of all members forward by d, and waits until
+// zk.Session.Now on the leader reflects the change. The time in between is
+// skipped and not simulated, so advancing by a day is as fast as advancing by a
+// minute. For example, to test a nightly job:
 //
 //	c.Advance(ctx, 24*time.Hour)
 //	tick := <-ran // the job of a recipes.Cron sends it
 //
-// A Cron notices the new time within two simulated minutes. For it the skipped
-// ticks were missed, so wait for its first Status before you advance. Delayed
-// jobs and retries, a Rate, a TimedLease and the deadline of a TwoPhase notice
-// it within ten simulated seconds, or on a client once it has heard from its
-// member. Nothing else ages: time.Now, timers, contexts, sessions, znodes with
-// a time to live and a waiter for a Lock's Grace go on as before.
+// Advance needs a quorum. If ctx is done first, Advance returns an error, but
+// the clocks are still set forward. A negative d is an error.
 //
-// Advance needs a quorum. If ctx ends first, the clocks are set all the same. A
-// negative d is an error.
+// # What Advance affects
+//
+// A recipes.Cron notices the new time within two simulated minutes, and treats
+// the skipped ticks as missed. Make sure that the Cron has started, by waiting
+// for the first successful call of its Status method, before you call Advance.
+//
+// Delayed jobs, retries, a Rate, a TimedLease and the deadline of a TwoPhase
+// notice the new time within ten simulated seconds. On a client, they notice it
+// once the client has heard from its member.
+//
+// Advance affects nothing else. In particular, it does not affect time.Now,
+// timers, contexts, sessions, znodes with a TTL, or a wait for the Grace period
+// of a Lock.
 func (c *Cluster) Advance(ctx context.Context, d time.Duration) error {
 	if d < 0 {
 		return fmt.Errorf("zktest: cannot advance by %v: %w", d, zk.ErrBadArguments)
@@ -47,7 +55,8 @@ func (c *Cluster) Advance(ctx context.Context, d time.Duration) error {
 	return err
 }
 
-// awaitTime returns the ensemble's time once it has reached goal.
+// awaitTime waits until the ensemble's time has reached goal, and returns that
+// time.
 func (c *Cluster) awaitTime(ctx context.Context, goal time.Time) (time.Time, error) {
 	for {
 		now, err := c.leaderTime(ctx)
@@ -62,10 +71,11 @@ func (c *Cluster) awaitTime(ctx context.Context, goal time.Time) (time.Time, err
 	}
 }
 
-// leaderTime opens a session on the leader. That is a write, from which the
-// members learn the time.
+// leaderTime returns the ensemble's time as the leader sees it. It opens a
+// session to do so, because that is a write, and the members learn the time
+// from writes.
 func (c *Cluster) leaderTime(ctx context.Context) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // the leader may have been partitioned
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // the leader may be cut off by a partition
 	defer cancel()
 	i, err := c.Leader(ctx)
 	if err != nil {

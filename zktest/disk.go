@@ -19,32 +19,33 @@ import (
 	"github.com/zk/zk"
 )
 
-// disk is a member's storage in memory: what a call has written when it returns
-// is there after a crash. A crashed incarnation cannot write to it any more,
-// and a paused one's calls do not return.
+// disk is a member's simulated disk, which is kept in memory. Everything that a
+// call has written by the time it returns survives a crash. After a crash, the
+// crashed incarnation of the member can no longer write to the disk. While the
+// member is paused, its calls to the disk block.
 type disk struct {
-	mu          sync.Mutex // guards all of it: a copy is a consistent snapshot
+	mu          sync.Mutex // guards all fields, so that a copy of the disk is consistent
 	stored      content
-	incarnation int           // of the incarnation that may write
+	incarnation int           // identifies the only mount that may use the disk
 	paused      chan struct{} // not nil while paused; closed by resume
-	slow        time.Duration // what each write takes
-	stallUntil  time.Time     // no write ends before
+	slow        time.Duration // how long each write takes
+	stallUntil  time.Time     // no write finishes before this time
 	changed     chan struct{} // closed and replaced when stallUntil or incarnation changes
 	size        int64         // capacity in bytes; 0 for no limit
 }
 
-// content is what is on a disk.
+// content is the data that is stored on a disk.
 type content struct {
 	log    *raft.InmemStore
-	values map[string][]byte // term, vote and identity
-	snaps  []snapshot        // the two newest complete ones, the newest first
-	made   int               // snapshots that were begun
+	values map[string][]byte // the stable store: raft's term and vote, and the member's identity
+	snaps  []snapshot        // the two newest complete snapshots, newest first
+	made   int               // how many snapshots have been started
 
-	logBytes     int64 // what the log takes
-	partialBytes int64 // what incomplete snapshots take
+	logBytes     int64 // the size of the log
+	partialBytes int64 // the size of the incomplete snapshots
 }
 
-// used returns how many bytes the log and the snapshots take.
+// used returns the total size of the log and the snapshots, in bytes.
 func (c *content) used() int64 {
 	n := c.logBytes + c.partialBytes
 	for _, s := range c.snaps {
@@ -53,7 +54,8 @@ func (c *content) used() int64 {
 	return n
 }
 
-// entryBytes returns what an entry takes on a disk, with its index and term.
+// entryBytes returns the size of a log entry on the disk, including its index
+// and term.
 func entryBytes(l *raft.Log) int64 { return int64(len(l.Data)+len(l.Extensions)) + 16 }
 
 type snapshot struct {
@@ -65,7 +67,9 @@ func newDisk() *disk {
 	return &disk{stored: content{log: raft.NewInmemStore(), values: map[string][]byte{}}, changed: make(chan struct{})}
 }
 
-// copy copies what may change: entries, values and snapshots never do.
+// copy returns a copy of c that later writes do not affect. The copy shares the
+// bytes of entries, values and snapshots with c, because those are never
+// modified.
 func (c content) copy() (content, error) {
 	c.values, c.snaps = maps.Clone(c.values), slices.Clone(c.snaps)
 	from := c.log
@@ -90,7 +94,7 @@ func (d *disk) copy() (content, error) {
 	return d.stored.copy()
 }
 
-// restore puts a copy in the place of what is there.
+// restore replaces the disk's content with a copy of old.
 func (d *disk) restore(old content) error {
 	now, err := old.copy()
 	if err != nil {
@@ -133,7 +137,8 @@ func (d *disk) used() int64 {
 	return d.stored.used()
 }
 
-// checkSpaceLocked fails as a volume does if so many more bytes do not fit.
+// checkSpaceLocked returns ENOSPC, as a real volume would, if the disk has no
+// room for the given number of additional bytes.
 func (d *disk) checkSpaceLocked(bytes int64) error {
 	if d.size > 0 && d.stored.used()+bytes > d.size {
 		return fmt.Errorf("zktest: %w", syscall.ENOSPC)
@@ -141,7 +146,8 @@ func (d *disk) checkSpaceLocked(bytes int64) error {
 	return nil
 }
 
-// open gives the disk to the next incarnation.
+// open returns the stores for a new incarnation of the member. The stores of
+// earlier incarnations stop working.
 func (d *disk) open() zk.Storage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -182,20 +188,23 @@ func (d *disk) resumeLocked() {
 
 var errCrashed = errors.New("zktest: the member has crashed")
 
-// mount is the disk as one incarnation sees it.
+// mount gives one incarnation of a member access to the disk. It implements
+// raft's log store and stable store.
 type mount struct {
 	disk        *disk
 	incarnation int
 }
 
-// Paused tells the member not to take the calls that hang for a broken disk.
+// Paused reports whether the test has paused the member. The member checks this
+// so that it does not mistake the blocked calls for a broken disk.
 func (m *mount) Paused() bool {
 	m.disk.mu.Lock()
 	defer m.disk.mu.Unlock()
 	return m.disk.paused != nil
 }
 
-// do runs fn on the disk, unless this incarnation has crashed.
+// do waits while the disk is paused, and then calls fn with the disk's content.
+// It returns errCrashed instead if this incarnation has crashed.
 func (m *mount) do(fn func(*content) error) error {
 	d := m.disk
 	d.mu.Lock()
@@ -212,8 +221,8 @@ func (m *mount) do(fn func(*content) error) error {
 	return fn(&d.stored)
 }
 
-// write is do for what changes the disk. A crash before its end leaves nothing
-// of it.
+// write is like do, for calls that modify the disk. It first waits for any
+// simulated delay. If the member crashes during that wait, nothing is written.
 func (m *mount) write(fn func(*content) error) error {
 	m.awaitWrite()
 	return m.do(fn)
@@ -310,8 +319,9 @@ func (m *mount) GetUint64(k []byte) (uint64, error) {
 
 type mountSnapshots struct{ mount *mount }
 
-// Free returns the free bytes, if the disk has a capacity. Like a volume, it
-// answers at once even while writes hang.
+// Free returns the number of free bytes, and whether the disk has a limited
+// capacity. Like a real volume, it responds immediately even while writes are
+// blocked.
 func (s *mountSnapshots) Free() (bytes int64, ok bool) {
 	d := s.mount.disk
 	d.mu.Lock()
@@ -368,7 +378,8 @@ func (s *mountSnapshots) Open(id string) (meta *raft.SnapshotMeta, data io.ReadC
 	return meta, data, err
 }
 
-// sink collects one snapshot; it counts once it is closed.
+// sink collects the data of one snapshot. The snapshot becomes visible when the
+// sink is closed.
 type sink struct {
 	mount *mount
 	meta  raft.SnapshotMeta

@@ -1,15 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zktest opens a whole ensemble inside a test: members in this process,
-// a network in memory, disks in memory that survive a crash, and faults of
-// every kind.
+// Package zktest runs a whole ensemble inside a test, so that you can test how
+// your code behaves during failures. The members run in the test's process,
+// with a network and disks that are simulated in memory. A [Cluster] gives
+// access to the members, and injects faults such as crashes, partitions and
+// slow disks. The simulated disks keep their data when a member crashes.
 //
 //	c, err := zktest.Open(ctx, 3, zktest.Config{})
 //	defer c.Close()
 //	s, err := c.Member(0).Session(ctx)
 //
-// Use it inside a testing/synctest bubble. An expiry or an election takes
-// almost no real time there, and a goroutine that is left behind fails the test
-// by itself. But one real socket stops a bubble's clock, so for code that has one,
-// call [Open] outside a bubble.
+// Run the ensemble inside a testing/synctest bubble, which [Run] sets up for
+// you. In a bubble, a session expiry or an election takes almost no real time,
+// and a leaked goroutine fails the test automatically. However, a single real
+// socket stops the bubble's clock. To test code that uses real sockets, call
+// [Open] outside a bubble.
+//
+// If you implement zk.Transport or zk.Storage yourself, check your
+// implementation with [TestTransport] or [TestStorage].
 package zktest

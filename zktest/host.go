@@ -11,10 +11,11 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// host is a member's place in the network, with answers that can get lost.
+// host is a member's transport. It wraps a memnet.Host so that
+// Cluster.DropForwards can discard the responses to the member's requests.
 type host struct {
 	*memnet.Host
-	drop atomic.Int64 // answers still to be lost
+	drop atomic.Int64 // how many more responses to discard
 }
 
 func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -25,8 +26,9 @@ func (h *host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return &lossy{Conn: c, host: h}, nil
 }
 
-// lossy is a connection whose answers can get lost: the question has arrived, the
-// connection breaks instead of answering.
+// lossy is an outgoing connection that can lose a response. The request has
+// reached the peer, but the connection breaks instead of delivering the
+// response.
 type lossy struct {
 	net.Conn
 	host *host
@@ -41,5 +43,6 @@ func (l *lossy) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// NeedsNoGuard tells socket.Guard that this connection behaves like a socket.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because it
+// already behaves like a socket.
 func (l *lossy) NeedsNoGuard() {}

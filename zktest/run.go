@@ -10,28 +10,35 @@ import (
 	"time"
 )
 
-// Run opens an ensemble for one test, in a testing/synctest bubble. Time is
-// simulated there, so an expiry or an election takes almost no real time. But
-// every heartbeat is simulated too, so a long sleep costs processor time. To
-// reach a job that is due hours later, call Cluster.Advance and do not sleep.
-// ctx ends after a simulated hour, not counting what Advance skips.
-//
-// One real socket, as of httptest or a database, stops the simulated clock, and the
-// test hangs. Test such code with [Open], which runs in real time outside a bubble.
-//
-// When fn has returned, Run closes all members, and anything that is still
-// running fails the test. The members log to the test's output, unless cfg has
-// a Logger. In fn do not call t.Run, t.Parallel and t.Deadline, as in every
-// bubble.
+// Run opens an ensemble with the given number of members inside a
+// testing/synctest bubble, and calls fn with it:
 //
 //	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 //		...
 //	})
+//
+// When fn returns, Run closes all members, and the test fails if any goroutine
+// is left running. As in any bubble, fn must not call t.Run, t.Parallel or
+// t.Deadline. The members log to the test's output, unless cfg.Base.Logger is
+// set.
+//
+// # Simulated time
+//
+// Time is simulated in the bubble, so a session expiry or an election takes
+// almost no real time. A long sleep still costs CPU time, because every
+// heartbeat during the sleep is simulated. To reach a job that is due hours
+// later, call [Cluster.Advance] instead of sleeping. The context that fn
+// receives times out after one simulated hour, not counting the time that
+// Advance skips.
+//
+// A single real socket, such as that of an httptest server or a database
+// connection, stops the simulated clock and makes the test hang. Test such code
+// with [Open], which runs in real time outside a bubble.
 func Run(t *testing.T, members int, cfg Config, fn func(t *testing.T, ctx context.Context, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Hour)
-		t.Cleanup(cancel) // after Close
+		t.Cleanup(cancel) // runs after the cleanup below has closed the Cluster
 		if cfg.Base.Logger == nil {
 			cfg.Base.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 		}

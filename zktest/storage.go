@@ -15,13 +15,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// TestStorage checks that stores do what a member needs of a [zk.Storage]. Its error
-// names the first demand that they do not meet. Fields that are nil are not checked.
+// TestStorage checks that custom stores meet the requirements of [zk.Storage].
+// It returns an error that names the first requirement that is not met. Fields
+// of the Storage that are nil are not checked. Run it with the race detector.
 //
-// open returns the stores, and a function that closes them or nil. They must be empty
-// at first. TestStorage closes and opens them again after each change, as a restart
-// does, and leaves its data in them. It cannot tell whether a write would survive a
-// power loss. Run it with the race detector.
+// open must return the stores, and either a function that closes them or nil.
+// The stores must be empty the first time. After each change, TestStorage
+// closes the stores and calls open again, to simulate a restart. It leaves its
+// test data in the stores when it returns.
+//
+// TestStorage cannot tell whether a write would survive a power loss.
 func TestStorage(open func() (stores zk.Storage, closeAll func() error, err error)) error {
 	c := &storageCheck{open: open, values: map[string][]byte{}}
 	if err := errors.Join(c.run(), c.close()); err != nil {
@@ -30,25 +33,30 @@ func TestStorage(open func() (stores zk.Storage, closeAll func() error, err erro
 	return nil
 }
 
-// storageCheck has the open stores, and what they should contain.
+// storageCheck holds the stores under test, and the data that they are expected
+// to contain.
 type storageCheck struct {
 	zk.Storage
 	open     func() (zk.Storage, func() error, error)
 	closeAll func() error
 
 	entries   []*raft.Log
-	deleted   []uint64 // the indexes that the last change has deleted
+	deleted   []uint64 // the first and last index that the latest change deleted
 	values    map[string][]byte
-	snapshots []uint64 // their indexes, the newest first
+	snapshots []uint64 // the indexes of the complete snapshots, newest first
 }
 
-// storageDemand is met if the store has what it should after change, and after a restart.
+// storageDemand is one requirement on a store. It is met if the store has the
+// expected content after change has run, and again after the store has been
+// reopened.
 type storageDemand struct {
 	text   string
 	change func() error
 }
 
-// beyond32 is a term as it is after a recovery, or the index of an old ensemble.
+// beyond32 is a value that does not fit into 32 bits. Terms are this large
+// after a lost quorum has been recovered, and indexes are this large in a
+// long-lived ensemble.
 const beyond32 = 1 << 40
 
 func (c *storageCheck) run() error {
@@ -128,7 +136,8 @@ func (c *storageCheck) reopen() error {
 	return nil
 }
 
-// storedBytes returns bytes of all values, which differ with seed.
+// storedBytes returns test data that depends on seed and cycles through all
+// byte values.
 func storedBytes(seed uint64, size int) []byte {
 	b := make([]byte, size)
 	for i := range b {
@@ -193,7 +202,9 @@ func (c *storageCheck) verifyLog() error {
 	return c.verifyEntries(c.entries)
 }
 
-// verifyEntries reads all before it compares any, to notice a buffer that is reused.
+// verifyEntries checks that the log contains the given entries. It reads all of
+// them before comparing any, to detect a store that reuses its buffer between
+// reads.
 func (c *storageCheck) verifyEntries(entries []*raft.Log) error {
 	read := make([]raft.Log, len(entries))
 	for i, want := range entries {
@@ -251,7 +262,7 @@ func snapshotAt(index uint64) snapshot {
 
 func (c *storageCheck) snapshot(index uint64, complete bool) error {
 	s := snapshotAt(index)
-	_, peers := raft.NewInmemTransport("x") // raft's stores encode addresses with it
+	_, peers := raft.NewInmemTransport("x") // raft's snapshot stores need a transport to encode addresses
 	k, err := c.Snapshots.Create(
 		s.meta.Version, index, s.meta.Term, s.meta.Configuration, s.meta.ConfigurationIndex, peers)
 	if err != nil {

@@ -21,20 +21,23 @@ import (
 )
 
 const (
-	// transportPatience is how long a transport may take to meet one demand.
+	// transportPatience is the time limit for checking one requirement.
 	transportPatience = 20 * time.Second
 
-	// transportSettle lets a transport's goroutines act on what has happened.
+	// transportSettle is how long a check pauses to let the transport's
+	// goroutines react to the previous step.
 	transportSettle = 50 * time.Millisecond
 
-	// largestWrite is the most that zk writes at once to a connection that is no socket.
+	// largestWrite is the most bytes that zk passes to a single Write on a
+	// connection that is not a socket.
 	largestWrite = 32 << 10
 
-	// refusedOnWindows is WSAECONNREFUSED, which zk takes for ECONNREFUSED.
+	// refusedOnWindows is WSAECONNREFUSED, which zk treats as ECONNREFUSED.
 	refusedOnWindows = syscall.Errno(10061)
 )
 
-// The first byte on a connection says what the end that has accepted it does.
+// The dialer sends one of these values as the first byte of a connection, to
+// tell the accepting end how to behave.
 const (
 	peerEchoes = iota
 	peerStalls
@@ -42,9 +45,12 @@ const (
 	peerReceives
 )
 
-// TestTransport checks that a transport meets the demands of [zk.Transport]. a and b
-// are those of two members: new, and able to dial each other's Addr. It closes them.
-// The error names the first demand that is not met. A call that hangs fails after 20 s.
+// TestTransport checks that a custom transport meets the requirements of
+// [zk.Transport]. It returns an error that names the first requirement that is
+// not met. A call that hangs fails the check after 20 s.
+//
+// a and b stand for the transports of two members. They must be newly created,
+// and each must be able to dial the other's Addr. TestTransport closes both.
 //
 //	if err := zktest.TestTransport(newTransport(t), newTransport(t)); err != nil {
 //		t.Fatal(err)
@@ -83,7 +89,9 @@ func TestTransport(a, b zk.Transport) error {
 	return nil
 }
 
-// awaitTransport leaves fn behind if it hangs, because a connection need not have deadlines.
+// awaitTransport runs fn, and waits at most transportPatience for its result.
+// If fn hangs, its goroutine is abandoned. It cannot be interrupted, because
+// the connections under test need not support deadlines.
 func awaitTransport(fn func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- fn() }()
@@ -96,11 +104,11 @@ func awaitTransport(fn func() error) error {
 }
 
 type transportCheck struct {
-	ctx      context.Context // ends with the check, and closes its connections
+	ctx      context.Context // canceled when the check ends, which closes its connections
 	a, b     zk.Transport
 	closeB   func() error
-	accepted chan error // what has ended the Accept of b
-	received chan error // the outcome of peerReceives
+	accepted chan error // the error that ended b's accept loop
+	received chan error // the result of a connection in the role peerReceives
 }
 
 func (c *transportCheck) accept(t zk.Transport) error {
@@ -113,7 +121,8 @@ func (c *transportCheck) accept(t zk.Transport) error {
 	}
 }
 
-// checkedConn is closed once, and without waiting.
+// checkedConn is a connection under test. Its close function does not block,
+// and closes the underlying connection only once.
 type checkedConn struct {
 	io.ReadWriter
 	close context.CancelFunc
@@ -143,7 +152,9 @@ func (c *transportCheck) serve(conn checkedConn) {
 	}
 }
 
-// dial writes first, as members do. Some transports tell the peer of a connection only then.
+// dial opens a connection and sends the role byte. The dialer writes first, as
+// members do, because some transports announce a connection to the peer only at
+// the first write.
 func (c *transportCheck) dial(ctx context.Context, from, to zk.Transport, role byte) (checkedConn, error) {
 	conn, err := from.Dial(ctx, to.Addr())
 	if err != nil {
@@ -164,7 +175,7 @@ func (c *transportCheck) dialAndEcho(from, to zk.Transport, size int) error {
 
 func (c *transportCheck) connects() error {
 	err := cmp.Or(c.dialAndEcho(c.a, c.b, 1), c.dialAndEcho(c.b, c.a, 1))
-	if err != nil { // transport.Wrap cancels the context as soon as the dial returns
+	if err != nil { // a likely cause, because transport.Wrap cancels the context as soon as the dial returns
 		return fmt.Errorf("%w (is the connection tied to the context of its Dial?)", err)
 	}
 	return nil
@@ -225,14 +236,16 @@ func (c *transportCheck) flushes() error {
 }
 
 func (c *transportCheck) closes() error {
-	c.closeB() // a member ignores the error too
+	c.closeB() // ignore the error, as a member does
 	if err := <-c.accepted; !errors.Is(err, net.ErrClosed) {
 		return err
 	}
 	return nil
 }
 
-// refuses allows a dial to succeed, because a shared port stays open.
+// refuses checks that a dial to a closed transport times out or is refused. A
+// successful dial is also allowed, because a port that is shared with other
+// protocols stays open.
 func (c *transportCheck) refuses() error {
 	<-time.After(transportSettle)
 	ctx, cancel := context.WithTimeout(c.ctx, time.Second)
@@ -248,14 +261,16 @@ func (c *transportCheck) refuses() error {
 	return err
 }
 
-// pattern returns random bytes that depend only on their number.
+// pattern returns size pseudo-random bytes. The same size always gives the same
+// bytes.
 func pattern(size int) []byte {
 	b := make([]byte, size)
 	rand.NewChaCha8([32]byte{byte(size)}).Read(b)
 	return b
 }
 
-// sendPattern reuses its buffer, so that it shows if Write keeps that.
+// sendPattern writes pattern(size) to w. It overwrites its buffer after each
+// Write, to detect a Write that keeps a reference to the buffer.
 func sendPattern(w io.Writer, size int) error {
 	var buf []byte
 	for chunk := range slices.Chunk(pattern(size), largestWrite) {
@@ -268,7 +283,8 @@ func sendPattern(w io.Writer, size int) error {
 	return nil
 }
 
-// receivePattern reads less at a time than sendPattern writes.
+// receivePattern checks that r yields pattern(size). It reads in smaller pieces
+// than sendPattern writes.
 func receivePattern(r io.Reader, size int) error {
 	buf := make([]byte, 3000)
 	for want := range slices.Chunk(pattern(size), len(buf)) {

@@ -16,33 +16,40 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Config describes an ensemble. The zero value works.
+// Config configures a [Cluster]. The zero value is ready to use.
 type Config struct {
-	// Base is the template of each member's configuration. ID, Peers, Join,
-	// Transport, Advertise, and Storage or Dir are filled in. Secret is ignored.
+	// Base is the template for each member's configuration. The Cluster fills
+	// in ID, Peers, Join, Transport, Advertise, and either Storage or Dir. It
+	// ignores Secret.
 	Base zk.Config
 
-	// Configure, if not nil, changes the configuration of member i, which is Base
-	// with everything filled in, each time before that member is opened: a clock
-	// of its own, say, or a Transport or Storage around the one that is there. It
-	// is called for several members at once.
+	// Configure, if not nil, is called each time before member i is opened. It
+	// receives a copy of Base that the Cluster has filled in, and may modify
+	// it, for example to give the member its own clock, or to wrap its
+	// Transport or Storage. Configure may be called for several members
+	// concurrently.
 	Configure func(i int, cfg *zk.Config)
 
-	// Seed fixes the network's random choices.
+	// Seed determines the random delays and losses of the simulated network.
 	Seed uint64
 
-	// OnDisk is a directory below which each member keeps its files; "" keeps them
-	// in memory, where they survive Crash but not Close. Real files do not go with
-	// a synctest bubble's idea of time, but work.
+	// OnDisk is a directory under which each member stores real files. If it is
+	// empty, the members use simulated disks in memory, whose data survives
+	// Cluster.Crash but not Cluster.Close. Real files also work in a synctest
+	// bubble, although file I/O does not follow the bubble's simulated time.
 	OnDisk string
 
-	// NonVoters makes the last so many members observers.
+	// NonVoters is how many of the members are observers, which have no vote.
+	// The observers are the members with the highest indexes.
 	NonVoters int
 }
 
-// Cluster is an ensemble of members named "m0", "m1", and so on. Its methods
-// are safe for concurrent use, but two faults on one member at the same time
-// make no sense.
+// Cluster is an ensemble that runs inside a test. Create one with [Run] or
+// [Open]. Its methods identify members by index, starting at 0, and the members
+// have the IDs "m0", "m1", and so on.
+//
+// The methods are safe for concurrent use, but do not inject two faults into
+// the same member concurrently.
 type Cluster struct {
 	cfg     Config
 	net     *memnet.Network
@@ -54,10 +61,11 @@ type Cluster struct {
 	slots []*slot
 }
 
-// slot is one member through all its incarnations.
+// slot holds the state of one member, and persists when that member is
+// restarted.
 type slot struct {
 	name    string
-	begin   func(cfg *zk.Config) // says how it bootstraps or joins an ensemble
+	begin   func(cfg *zk.Config) // sets the options with which the member bootstraps or joins
 	disk    *disk
 	member  *zk.Member
 	host    *host
@@ -69,9 +77,10 @@ func newSlot(i int, begin func(cfg *zk.Config)) *slot {
 	return &slot{name: Name(i), begin: begin, disk: newDisk(), down: true}
 }
 
-// Open opens an ensemble, and returns once a leader is ready and every member
-// is up to date. With 0 members there is only a network: open members one after
-// the other with Start.
+// Open starts an ensemble with the given number of members, and returns once a
+// leader is ready and every member is up to date. If members is 0, the Cluster
+// has only a network, and you can add members one at a time with
+// [Cluster.Start].
 func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 	if members < 0 || cfg.NonVoters < 0 || cfg.NonVoters >= max(members, 1) {
 		return nil, fmt.Errorf("zktest: %d members, %d of them observers", members, cfg.NonVoters)
@@ -101,29 +110,32 @@ func Open(ctx context.Context, members int, cfg Config) (*Cluster, error) {
 	return c, nil
 }
 
-// Name returns the id of member i, which is also its address.
+// Name returns the ID of member i, which is also its address on the simulated
+// network.
 func Name(i int) string { return fmt.Sprintf("m%d", i) }
 
-// Len returns the number of members.
+// Len returns the number of members, including those that are down or have been
+// removed.
 func (c *Cluster) Len() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return len(c.slots)
 }
 
-// Member returns member i. If it is down, this is the member as it last ran.
+// Member returns member i. If that member is down, Member returns the stopped
+// zk.Member from its last run.
 func (c *Cluster) Member(i int) *zk.Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.slots[i].member
 }
 
-// Network returns the network, for faults that Cluster does not have. Hosts
-// have the names of members.
+// Network returns the simulated network between the members. Use it to inject
+// faults for which Cluster has no method. Member i is the host named [Name](i).
 func (c *Cluster) Network() *memnet.Network { return c.net }
 
-// Up reports whether member i runs: it has neither crashed nor stopped by
-// itself.
+// Up reports whether member i is running, meaning that it has neither crashed
+// nor stopped by itself.
 func (c *Cluster) Up(i int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -139,8 +151,8 @@ func (c *Cluster) Up(i int) bool {
 	}
 }
 
-// Leader returns the leader, once there is one that most running members agree
-// on.
+// Leader waits until a majority of the running members agree on a leader, and
+// returns the leader's index.
 func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	for {
 		votes := map[string]int{}
@@ -169,9 +181,10 @@ func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	}
 }
 
-// Crash stops member i as if its process were killed: its connections break, it
-// loses what it has not synced, and its callers get no answer from the
-// ensemble. It ends a pause.
+// Crash stops member i as if its process had been killed. The member's
+// connections break, it loses any data that it has not synced to disk, and its
+// pending calls get no response from the ensemble. If the member is paused,
+// Crash also ends the pause.
 func (c *Cluster) Crash(i int) error {
 	c.mu.Lock()
 	s := c.slots[i]
@@ -189,8 +202,9 @@ func (c *Cluster) Crash(i int) error {
 	return c.close(s.member)
 }
 
-// close waits for a member whose store calls return again, even if it has given
-// up on them itself.
+// close closes m. Member.Close returns ErrStalled if it has given up waiting
+// for a blocked call to the store. On a simulated disk, such a call does
+// return, so close then waits for the member to stop, and reports no error.
 func (c *Cluster) close(m *zk.Member) error {
 	err := m.Close()
 	if errors.Is(err, zk.ErrStalled) && c.cfg.OnDisk == "" {
@@ -200,8 +214,9 @@ func (c *Cluster) close(m *zk.Member) error {
 	return err
 }
 
-// Restart opens member i again, with what it had synced. It is then no longer
-// paused.
+// Restart opens member i again after it has stopped, with the data that it had
+// synced to disk. The restarted member is not paused. Restart does nothing if
+// the member is running.
 func (c *Cluster) Restart(ctx context.Context, i int) error {
 	if c.Up(i) {
 		return nil
@@ -219,7 +234,7 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	cfg := c.cfg.Base
 	cfg.ID, cfg.Peers, cfg.Join = s.name, nil, nil
 	s.host = &host{Host: c.net.Host(s.name)}
-	cfg.Transport, cfg.Advertise, cfg.Secret = s.host, s.name, nil // the network in memory needs no secret
+	cfg.Transport, cfg.Advertise, cfg.Secret = s.host, s.name, nil // the simulated network needs no secret
 	if c.cfg.OnDisk != "" {
 		cfg.Dir = filepath.Join(c.cfg.OnDisk, s.name)
 	} else {
@@ -240,8 +255,9 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	return nil
 }
 
-// Add opens one more member, which joins as a voter or as an observer. It does
-// not wait until the member has joined.
+// Add opens a new member, which joins the ensemble as a voter or as an
+// observer, and returns its index. Add does not wait until the member has
+// joined.
 func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 	var join []string
 	c.mu.Lock()
@@ -254,11 +270,13 @@ func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 	return c.Start(ctx, func(cfg *zk.Config) { cfg.Join, cfg.NonVoter = join, !voter })
 }
 
-// Start opens one more member, in the way that begin says. begin sets Peers or
-// Join in a configuration that is otherwise complete, now and whenever the
-// member restarts. So a member can bootstrap an ensemble, or join one in any
-// way, even a wrong one. If it cannot be opened, it is down, and Restart tries
-// again.
+// Start opens a new member and returns its index. Unlike [Cluster.Add], it lets
+// the test decide how the member bootstraps or joins an ensemble, even in a way
+// that is wrong. begin receives a configuration that is otherwise complete, and
+// sets Peers or Join in it. begin is called again whenever the member restarts.
+//
+// If the member cannot be opened, it remains in the Cluster as a member that is
+// down, and [Cluster.Restart] tries to open it again.
 func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, error) {
 	c.mu.Lock()
 	i := len(c.slots)
@@ -267,9 +285,9 @@ func (c *Cluster) Start(ctx context.Context, begin func(cfg *zk.Config)) (int, e
 	return i, c.Restart(ctx, i)
 }
 
-// Remove removes member i from the ensemble permanently, and stops it. If it
-// fails, the member may still belong to the ensemble. Call it again before you
-// do anything else with that member.
+// Remove permanently removes member i from the ensemble, and stops it. If
+// Remove fails, the member may still belong to the ensemble, so call Remove
+// again before you do anything else with that member.
 func (c *Cluster) Remove(ctx context.Context, i int) error {
 	s := c.slot(i)
 	err := fmt.Errorf("zktest: no running member can remove %s", s.name)
@@ -290,14 +308,17 @@ func (c *Cluster) Remove(ctx context.Context, i int) error {
 	return c.Crash(i)
 }
 
-// Isolate partitions member i from all others.
+// Isolate cuts member i off from all other members, until [Cluster.Heal] is
+// called.
 func (c *Cluster) Isolate(i int) { c.net.Isolate(Name(i)) }
 
-// CutLink cuts the link between members i and j, which both still reach the others.
-// That is a partial partition. Network has slow links, and links cut in one direction.
+// CutLink creates a partial partition: members i and j cannot reach each other,
+// but both can still reach the other members. To slow a link down, or to cut it
+// in only one direction, use [Cluster.Network].
 func (c *Cluster) CutLink(i, j int) { c.net.Stall(Name(i), Name(j)) }
 
-// Partition lets members talk only to those in the same group.
+// Partition splits the members into the given groups of indexes. A member can
+// then communicate only with the members in its own group.
 func (c *Cluster) Partition(groups ...[]int) {
 	var names [][]string
 	for _, g := range groups {
@@ -310,56 +331,68 @@ func (c *Cluster) Partition(groups ...[]int) {
 	c.net.Partition(names...)
 }
 
-// Heal ends every fault of both networks, but keeps their latency. Crashed
-// members stay down, and paused ones stay paused.
+// Heal ends all faults of the members' network and of the client network, but
+// keeps their latency settings. Crashed members stay down, and paused members
+// stay paused.
 func (c *Cluster) Heal() {
 	c.net.Heal()
 	c.clients.net.Heal()
 }
 
-// Pause makes member i stop, as far as a process can do that to a part of
-// itself: its store calls do not return, and its links stand still. Its timers
-// go on. For a complete stop use SIGSTOP on a real process.
+// Pause simulates a frozen process, as far as that is possible within the
+// test's process. Until [Cluster.Resume] is called, member i's calls to its
+// disk block, and its network traffic is held back. Its timers keep running. To
+// freeze a member completely, run it in a real process and send that process
+// SIGSTOP.
 //
-// The member survives a pause of any length. But if Configure has wrapped its
-// Storage.Log, a store call that hangs counts as it does with StallDisk.
+// The member survives a pause of any length, unless Config.Configure has
+// wrapped its Storage.Log. In that case, the member treats a blocked call as a
+// stalled disk, as described at [Cluster.StallDisk].
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
 	c.clients.net.Hold(Name(i))
 }
 
-// Resume ends a pause, and everything that was held is delivered.
+// Resume ends the pause of member i, and delivers the traffic that was held
+// back.
 func (c *Cluster) Resume(i int) {
 	c.net.Release(Name(i))
 	c.clients.net.Release(Name(i))
 	c.slot(i).disk.resume()
 }
 
-// SlowDisk makes each write of member i to its disk take that long, until you
-// call it again with 0. It slows down appends to the log, votes, and each part
-// of a snapshot. With OnDisk it does nothing.
+// SlowDisk makes each write to member i's disk take the given time, until
+// SlowDisk is called again with 0. The delay applies to log appends, to votes,
+// and to each part of a snapshot. SlowDisk does nothing if Config.OnDisk is
+// set.
 func (c *Cluster) SlowDisk(i int, each time.Duration) { c.slot(i).disk.slowDown(each) }
 
-// StallDisk holds all writes of member i to its disk for that long from now on, as
-// a cloud volume may. 0 ends a stall. The member is not ready once a write has
-// waited for 5 s, and stops after Config.DiskTimeout. With OnDisk it does nothing.
+// StallDisk blocks all writes to member i's disk for the given time, starting
+// now, as can happen with a cloud volume. A length of 0 ends the stall. The
+// member stops being ready once a write has been blocked for 5 s, and stops
+// altogether after zk.Config.DiskTimeout. StallDisk does nothing if
+// Config.OnDisk is set.
 func (c *Cluster) StallDisk(i int, length time.Duration) { c.slot(i).disk.stall(length) }
 
-// ResizeDisk sets the capacity of member i's disk in bytes; 0 means no limit,
-// as at first. The log and the snapshots count against it, and a write that
-// does not fit fails with syscall.ENOSPC. A capacity at or below DiskUsage is a
-// volume that another program has filled. With OnDisk it does nothing.
+// ResizeDisk sets the capacity of member i's disk in bytes. The default is 0,
+// which means no limit. The log and the snapshots count against the capacity,
+// and a write that does not fit fails with syscall.ENOSPC. To simulate a volume
+// that another program has filled, set the capacity to [Cluster.DiskUsage] or
+// less. ResizeDisk does nothing if Config.OnDisk is set.
 func (c *Cluster) ResizeDisk(i int, bytes int64) { c.slot(i).disk.resize(bytes) }
 
-// DiskUsage returns how many bytes the log and the snapshots of member i take.
-// With OnDisk it is 0.
+// DiskUsage returns the total size of member i's log and snapshots, in bytes.
+// It returns 0 if Config.OnDisk is set.
 func (c *Cluster) DiskUsage(i int) int64 { return c.slot(i).disk.used() }
 
-// CopyDisk copies what member i has on its disk now. restore puts that copy
-// back, as if a virtual machine or the member's directory were reset to an
-// older state. You can call it any number of times, while the member is down.
-// With OnDisk it is an error: copy the files instead.
+// CopyDisk saves a copy of member i's disk, and returns a function that
+// restores the copy. Use it to simulate a virtual machine or a data directory
+// that is rolled back to an older state. You can call restore any number of
+// times, but only while the member is down.
+//
+// CopyDisk returns an error if Config.OnDisk is set. In that case, copy the
+// files instead.
 func (c *Cluster) CopyDisk(i int) (restore func() error, err error) {
 	s := c.slot(i)
 	if c.cfg.OnDisk != "" {
@@ -383,15 +416,17 @@ func (c *Cluster) slot(i int) *slot {
 	return c.slots[i]
 }
 
-// DropForwards loses the next n answers that member i gets from others. What it
-// has asked for was done, but its connection breaks instead of saying so.
+// DropForwards discards the next n responses that other members send to member
+// i. Each of those requests has been carried out, but member i sees a broken
+// connection instead of the response.
 func (c *Cluster) DropForwards(i, n int) { c.slot(i).host.drop.Store(int64(n)) }
 
-// Expire makes a session expire, as if its owner had stopped renewing it, and
-// waits for that. It takes the session's timeout, or twice as long.
+// Expire makes a session expire as if its owner had stopped renewing it, and
+// waits until it has expired. This takes the session's timeout, or twice that
+// time.
 func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	m := s.Member()
-	if m == nil { // a client's
+	if m == nil { // the session belongs to a client
 		i, err := c.Leader(ctx)
 		if err != nil {
 			return err
@@ -409,11 +444,13 @@ func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	}
 }
 
-// Quiesce waits until all running members have applied the same, which means
-// that the digests of their states are equal. If other members of the ensemble
-// do not run, it then returns an error that names them, and says why they have
-// stopped if they did so by themselves. Restart them first. Members that were
-// removed or have left do not count.
+// Quiesce waits until all running members have applied the same writes, which
+// it checks by comparing the digests of their states.
+//
+// If any member of the ensemble is down at that point, Quiesce returns an error
+// that names the member, so restart crashed members first. For a member that
+// stopped by itself, the error includes the reason. Members that were removed
+// or have left the ensemble are ignored.
 func (c *Cluster) Quiesce(ctx context.Context) error {
 	for {
 		digests := map[uint64][]string{}
@@ -446,8 +483,8 @@ func (c *Cluster) Quiesce(ctx context.Context) error {
 	}
 }
 
-// missing returns an error if members that are down belong to the ensemble, as
-// m knows it.
+// missing returns an error for each member in down that still belongs to the
+// ensemble, according to m's list of members.
 func (c *Cluster) missing(ctx context.Context, m *zk.Member, down []int) error {
 	if len(down) == 0 {
 		return nil
@@ -487,7 +524,7 @@ func (c *Cluster) Close() error {
 	c.mu.Unlock()
 	all.Wait()
 	for i := range c.Len() {
-		c.slot(i).disk.crash() // ends the slow writes that the members have given up on
+		c.slot(i).disk.crash() // abort slow writes that the members no longer wait for
 	}
 	c.clients.serving.Wait()
 	return errors.Join(errs...)

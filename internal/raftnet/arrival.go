@@ -4,18 +4,21 @@ package raftnet
 
 import "time"
 
-// Arrival is the progress of a call that has needed more than one read. Only its receiver
-// knows that, because the network's buffers hide it from the caller.
+// Arrival describes how much of a request has been received, for a request that
+// needs more than one read. Only the receiver can measure this progress,
+// because the network's buffers hide it from the sender.
 type Arrival struct {
-	Began, Last time.Time // when its first and its newest bytes came
+	Began, Last time.Time // when the first and the latest bytes arrived
 	Bytes       int
 }
 
-// arrivals has one member's calls by their kind.
+// arrivals holds the latest Arrival from one member for each kind of call.
 type arrivals map[byte]Arrival
 
-// Arrival returns the progress of the call of this kind from a member that has last got
-// bytes. It is zero once that member has no connection left.
+// Arrival returns the progress of the request of the given kind from the given
+// member. If there have been several such requests, it describes the one that
+// received bytes most recently. The result is zero once that member has no
+// connection to this member left.
 func (n *Net) Arrival(from string, kind byte) Arrival {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// breaks records when a call has last found a connection to a member broken. That may be in a
-// handshake. A timeout is no break, and neither is a refused dial. The zero value has none.
+// breaks records the last time that a connection to a member was found broken,
+// during either a call or a handshake. Timeouts and refused dials do not count
+// as breaks. The zero value means that no connection has broken.
 type breaks struct{ last atomic.Pointer[time.Time] }
 
 func (b *breaks) add() { b.last.Store(new(time.Now())) }

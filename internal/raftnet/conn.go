@@ -23,32 +23,33 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// The handshake:
+// Every connection begins with a handshake of three messages:
 //
-//	dialler   magic, version, class, identity
+//	dialer    magic, version, class, identity
 //	acceptor  magic, version, identity, verdict
-//	dialler   verdict
+//	dialer    verdict
 //
-// An identity has its length (uint16) in front. A verdict is one byte, zero
-// to accept, else followed by the reason with its length (uint16) in front. From
-// 2 on the byte is 2 plus an index into Config.Causes.
-// After a refusal both ends close.
+// An identity is prefixed with its length as a uint16. A verdict is one byte,
+// where zero accepts the connection. Any other value refuses it, and is
+// followed by the reason as text, also prefixed with its length as a uint16. A
+// value of 2 or more identifies the error Config.Causes[value-2]. After a
+// refusal, both ends close the connection.
 const (
-	magic   = 0xd2 // neither text nor the start of TLS
+	magic   = 0xd2 // cannot be mistaken for text or for the start of TLS
 	version = 1
 
-	tlsAlert     = 0x15 // how records of TLS begin
+	tlsAlert     = 0x15 // the first byte of a TLS alert or handshake record
 	tlsHandshake = 0x16
 
-	classRaft  = 1 // carries raft's RPCs
-	classCalls = 2 // carries all other calls
+	classRaft  = 1 // the connection carries raft's RPCs
+	classCalls = 2 // the connection carries all other calls
 
 	maxIdentityString = 255
 	maxIdentity       = 4*(2+maxIdentityString) + binary.MaxVarintLen64
 	maxReason         = 512
 )
 
-// Kinds and status bytes of frames.
+// A request frame has a kind byte, and a response frame has a status byte.
 const (
 	kindReserved = 0xf0 // this kind and all higher ones are reserved for raft
 
@@ -59,35 +60,36 @@ const (
 	kindTimeoutNow      = 0xf4
 
 	statusOK      = 0
-	statusError   = 1 // the body is a text
-	statusOngoing = 2 // not done yet: keep sending, or keep waiting
+	statusError   = 1 // the body is the error's text
+	statusOngoing = 2 // a snapshot is in progress: the sender should keep sending or waiting
 )
 
 const (
 	frameHeader = 5
-	// chunkSize bounds what is allocated ahead of arriving bytes, and what is
-	// sent under one deadline.
+	// chunkSize limits how much memory readFrame allocates before the bytes
+	// have arrived, and how much writeFrame sends under a single deadline.
 	chunkSize      = 1 << 20
-	maxSingleWrite = 16 << 10 // header and body in one write, up to here
-	maxText        = 1024     // of a RemoteError
+	maxSingleWrite = 16 << 10 // up to this much of the body is written together with the header
+	maxText        = 1024     // the maximum length of a RemoteError's text
 )
 
 // errViolation marks a peer's violation of the protocol.
 var errViolation = errors.New("raftnet: protocol violation")
 
-// errTLS is what a member without TLS finds at the other end of a connection.
+// errTLS is the error that a member without TLS gets when its peer uses TLS.
 var errTLS = errors.New("raftnet: the peer uses TLS, so give this member its secret or a certificate")
 
-// past is a deadline that ends I/O under way.
+// past is a time in the past. Setting it as a deadline interrupts blocked I/O.
 var past = time.Unix(1, 0)
 
-// Identity is what each end of a connection says about itself.
+// Identity is what each end of a connection announces about itself in the
+// handshake.
 type Identity struct {
-	Cluster     string // the ensemble; empty while not known
-	ID          string // the member
-	Storage     string // random, as old as the member's data directory
-	Incarnation uint64 // grows with each start of the member
-	Addr        string // where the member says it can be reached
+	Cluster     string // the ensemble's ID; empty while the member does not know it
+	ID          string // the member's ID
+	Storage     string // a random ID that is created with the member's data directory
+	Incarnation uint64 // increases each time the member starts
+	Addr        string // the address that the member advertises
 }
 
 func appendIdentity(b []byte, id Identity) []byte {
@@ -120,25 +122,27 @@ func (id Identity) check() error {
 	return nil
 }
 
-// A connection carries calls between two members. One goroutine uses it at a time,
-// but any may call close.
+// A connection carries calls between two members. Only one goroutine may use it
+// at a time, but any goroutine may call close.
 type connection struct {
 	conn   net.Conn
 	in     *bufio.Reader
 	class  byte
 	remote Identity
 	closed atomic.Bool
-	load   *load.Meter // stretches the wait for a response
+	load   *load.Meter // extends the wait for a response while the process is busy
 
-	arriving func(kind byte, a Arrival) // hears of a frame that comes in pieces; may be nil
+	// arriving, if not nil, is told the progress of a frame that needs several
+	// reads.
+	arriving func(kind byte, a Arrival)
 
-	out           []byte    // reused for what is sent
-	answered      bool      // has carried a response
-	wasIdle       bool      // has been idle in a pool
-	responseBegun bool      // a byte of the response to the present call has come
-	spoiled       bool      // a canceled context may still set a deadline
-	idleSince     time.Time // when it last came into a pool
-	provenBy      time.Time // see Net.unproven; zero once the peer is known as the member
+	out           []byte    // a reusable buffer for outgoing messages
+	answered      bool      // a response has been received on this connection
+	wasIdle       bool      // the connection has been idle in a pool
+	responseBegun bool      // the first byte of the response to the current call has arrived
+	spoiled       bool      // must not be reused, because a canceled context may still set a deadline
+	idleSince     time.Time // when the connection was last put into its pool
+	provenBy      time.Time // see Net.unproven; zero once Config.IsMember has confirmed the peer
 }
 
 func newConn(conn net.Conn) *connection {
@@ -152,7 +156,8 @@ func (cn *connection) close() {
 	}
 }
 
-// dialHandshake is the dialler's handshake.
+// dialHandshake performs the dialer's side of the handshake. If want is not
+// empty, the peer must be the member with that ID.
 func (n *Net) dialHandshake(ctx context.Context, cn *connection, want string) error {
 	if err := handshakeTLS(ctx, cn.conn); err != nil {
 		return err
@@ -181,7 +186,7 @@ func (n *Net) dialHandshake(ctx context.Context, cn *connection, want string) er
 	if rejection == nil && want != "" {
 		rejection = n.cfg.CheckPeer(cn.remote)
 	}
-	if rejection == nil { // before the verdict, because the peer may act on that at once
+	if rejection == nil { // call Met first, because the peer may act on the verdict immediately
 		n.cfg.Met(cn.remote, true)
 	}
 	if _, err := cn.conn.Write(n.appendVerdict(cn.out[:0], rejection)); err != nil && rejection == nil {
@@ -190,8 +195,9 @@ func (n *Net) dialHandshake(ctx context.Context, cn *connection, want string) er
 	return rejection
 }
 
-// acceptHandshake is the acceptor's handshake. It calls enter last, to reserve
-// room for the connection.
+// acceptHandshake performs the acceptor's side of the handshake. Once the peer
+// has passed all other checks, it calls enter, which counts the connection
+// against the peer's limit and may still refuse it.
 func (n *Net) acceptHandshake(ctx context.Context, cn *connection, enter func() error) error {
 	if err := handshakeTLS(ctx, cn.conn); err != nil {
 		return err
@@ -222,7 +228,7 @@ func (n *Net) acceptHandshake(ctx context.Context, cn *connection, enter func() 
 	return n.readVerdict(cn)
 }
 
-// handshakeTLS completes TLS, if that is what conn is.
+// handshakeTLS completes the TLS handshake if conn is a TLS connection.
 func handshakeTLS(ctx context.Context, conn net.Conn) error {
 	if c, ok := conn.(interface{ HandshakeContext(context.Context) error }); ok {
 		return c.HandshakeContext(ctx)
@@ -250,10 +256,11 @@ func (n *Net) checkPeer(cn *connection, local Identity) error {
 	return nil
 }
 
-// checkCertificate checks that the other end's certificate bears its id, exactly, as
-// a DNS name or as the URI zk://id, or as the path of a URI, zk:///id, which
-// can hold every id. Whether to trust the certificate is for the TLS
-// configuration to say.
+// checkCertificate checks that the peer's certificate contains exactly the ID
+// that the peer has announced. The ID may appear as a DNS name, as the URI
+// zk://id, or as the URI zk:///id, which works for any ID. Whether the
+// certificate is trusted is not checked here, because the TLS configuration
+// decides that.
 func checkCertificate(state tls.ConnectionState, id string) error {
 	if len(state.PeerCertificates) == 0 {
 		return &IdentityError{Claimed: id, Problem: "shows no certificate"}
@@ -275,15 +282,17 @@ func checkCertificate(state tls.ConnectionState, id string) error {
 	}
 }
 
-// isRejection reports whether err means that one of the two ends refused.
+// isRejection reports whether err means that either end refused the connection
+// during the handshake.
 func isRejection(err error) bool {
 	var refused *RefusedError
 	var identity *IdentityError
 	return errors.As(err, &refused) || errors.As(err, &identity)
 }
 
-// readHello reads the other end's announcement, with the class if that is
-// wanted.
+// readHello reads the peer's magic byte, version and identity. The acceptor
+// passes a non-nil class, to also read the connection class that the dialer
+// sends.
 func (cn *connection) readHello(class *byte) (Identity, error) {
 	var head [2]byte
 	if _, err := io.ReadFull(cn.in, head[:]); err != nil {
@@ -315,7 +324,8 @@ func (cn *connection) readHello(class *byte) (Identity, error) {
 	return decodeIdentity(b)
 }
 
-// readVerdict returns why we are refused, or nothing if we are not.
+// readVerdict reads the peer's verdict. It returns nil if the peer has accepted
+// the connection, and a *RefusedError if the peer has refused it.
 func (n *Net) readVerdict(cn *connection) error {
 	v, err := cn.in.ReadByte()
 	if err != nil {
@@ -352,7 +362,7 @@ func (n *Net) appendVerdict(b []byte, rejection error) []byte {
 	return sized(append(b, v), func(b []byte) []byte { return append(b, clip(rejection.Error(), maxReason)...) })
 }
 
-// readSized reads a uint16 and as many bytes.
+// readSized reads a uint16 length, followed by that many bytes.
 func (cn *connection) readSized(limit int) ([]byte, error) {
 	var head [2]byte
 	if _, err := io.ReadFull(cn.in, head[:]); err != nil {
@@ -369,7 +379,7 @@ func (cn *connection) readSized(limit int) ([]byte, error) {
 	return b, nil
 }
 
-// sized appends what add appends, with its length as a uint16 in front.
+// sized appends the output of add to b, prefixed with its length as a uint16.
 func sized(b []byte, add func([]byte) []byte) []byte {
 	at := len(b)
 	b = add(append(b, 0, 0))
@@ -377,9 +387,9 @@ func sized(b []byte, add func([]byte) []byte) []byte {
 	return b
 }
 
-// call sends a request, unless written is set, and reads the response. A
-// timeout above zero bounds each period without progress; otherwise ctx is the
-// only bound.
+// call sends a request and reads the response. If written is true, the request
+// has already been sent. A positive timeout limits each period in which no
+// progress is made. With a zero timeout, only ctx limits the call.
 func (cn *connection) call(
 	ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool,
 ) ([]byte, error) {
@@ -391,7 +401,7 @@ func (cn *connection) call(
 			return nil, err
 		}
 	}
-	if timeout > 0 && len(req) > maxSingleWrite { // writing it may have taken long
+	if timeout > 0 && len(req) > maxSingleWrite { // restart the timeout after a possibly long write
 		cn.conn.SetReadDeadline(time.Now().Add(timeout))
 	}
 	if err := cn.awaitResponse(ctx, timeout); err != nil {
@@ -408,8 +418,10 @@ func (cn *connection) call(
 	return resp, nil
 }
 
-// awaitResponse waits for the first byte, and moves the deadline while the load explains
-// the wait. Giving up would cost the connection just when a dial is slowest.
+// awaitResponse waits for the first byte of a response. While the process is
+// busy, it extends the deadline by the extra time that cn.load allows. Timing
+// out would close the connection, and a busy process is also slowest to dial a
+// new one.
 func (cn *connection) awaitResponse(ctx context.Context, timeout time.Duration) error {
 	for due := time.Now().Add(timeout); ; {
 		_, err := cn.in.Peek(1)
@@ -418,7 +430,9 @@ func (cn *connection) awaitResponse(ctx context.Context, timeout time.Duration) 
 		}
 		left := cn.load.Stretch(time.Until(due))
 		cn.conn.SetReadDeadline(time.Now().Add(left))
-		if left <= 0 || ctx.Err() != nil { // checked last, because bindContext's deadline may be overwritten
+		// Check ctx only after setting the deadline, which may have overwritten
+		// the deadline that bindContext sets on cancellation.
+		if left <= 0 || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -446,8 +460,8 @@ func (cn *connection) setDeadline(timeout time.Duration) {
 	}
 }
 
-// readResponse reads a response of status OK or Ongoing. An error response
-// becomes a RemoteError.
+// readResponse reads a response whose status is statusOK or statusOngoing. It
+// returns a response with statusError as a *RemoteError.
 func (cn *connection) readResponse(timeout time.Duration, limit int) (byte, []byte, error) {
 	status, body, err := cn.readFrame(timeout, max(limit, maxText), &cn.responseBegun)
 	if err != nil {
@@ -463,8 +477,8 @@ func (cn *connection) readResponse(timeout time.Duration, limit int) (byte, []by
 	return 0, nil, fmt.Errorf("%w: status %d", errViolation, status)
 }
 
-// writeFrame sends a request or response. With a timeout, each chunk of a large
-// one has that long.
+// writeFrame sends a request or a response. If timeout is positive, it applies
+// separately to each chunk of a large frame.
 func (cn *connection) writeFrame(timeout time.Duration, kind byte, body []byte) error {
 	cn.out = binary.BigEndian.AppendUint32(cn.out[:0], uint32(len(body)))
 	cn.out = append(cn.out, kind)
@@ -484,8 +498,10 @@ func (cn *connection) writeFrame(timeout time.Duration, kind byte, body []byte) 
 	return nil
 }
 
-// readFrame reads a request or response. It allocates as bytes arrive, and does
-// not trust the announced size. A timeout bounds each wait for more bytes.
+// readFrame reads a request or a response. It does not trust the announced
+// size, and allocates memory only as the bytes arrive. If timeout is positive,
+// it limits each wait for more of the body. If heard is not nil, it is set as
+// soon as the first byte has arrived.
 func (cn *connection) readFrame(timeout time.Duration, limit int, heard *bool) (byte, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := cn.in.Peek(1); err != nil {
@@ -537,7 +553,7 @@ func timedOut(err error) bool {
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// clip cuts a text to what may be sent.
+// clip truncates text to at most limit bytes.
 func clip(text string, limit int) string {
 	return text[:min(len(text), limit)]
 }

@@ -14,11 +14,13 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// headStart is how long one address may take before the next is tried as well.
+// headStart is how long a dial to one address runs by itself before the next
+// address is tried in parallel.
 const headStart = 100 * time.Millisecond
 
-// open is dial. If that fails or hangs, it uses a connection that the member has
-// offered. Errors are those of the dial.
+// open is like dial, but if the dial fails or hangs, it falls back to a
+// connection that the member has offered (see Net.Offer). If the fallback does
+// not work either, open returns the dial's error.
 func (n *Net) open(ctx context.Context, class byte, id string, at target) (*connection, Identity, error) {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -36,8 +38,10 @@ func (n *Net) open(ctx context.Context, class byte, id string, at target) (*conn
 	return cn, remote, err
 }
 
-// dial dials at a target, or without one wherever the member id may be, and does the
-// handshake. It returns the peer's identity, if that was announced, even with an error.
+// dial opens a connection and performs the handshake. It dials the target at,
+// or all known addresses of the member id if at is empty. If the peer has
+// announced its identity, dial returns that identity even when it also returns
+// an error.
 func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*connection, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport
@@ -66,7 +70,7 @@ func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*conn
 
 // dialResult is the outcome of a dial.
 type dialResult struct {
-	cn     *connection // nil with an error
+	cn     *connection // nil if err is set
 	addr   string
 	remote Identity
 	err    error
@@ -91,7 +95,8 @@ func (n *Net) openAt(ctx context.Context, class byte, id string, at target) dial
 	return dialResult{cn: cn, addr: addr, remote: cn.remote}
 }
 
-// openOn does the dialler's handshake on cn, and closes it if that fails.
+// openOn performs the dialer's side of the handshake on cn, and closes cn if
+// the handshake fails.
 func (n *Net) openOn(ctx context.Context, cn *connection, class byte, id string) error {
 	cn.class, cn.load = class, n.cfg.Load
 	if !n.track(cn) {
@@ -109,9 +114,12 @@ func (n *Net) openOn(ctx context.Context, cn *connection, class byte, id string)
 	return err
 }
 
-// dialFirst dials all addresses and the member's route, staggered, and returns the first
-// connection that reaches the member. A dead address, or one with another member, does not
-// delay the others. A member that returns meanwhile is dialed again, where it is now.
+// dialFirst dials each of addrs, followed by the address of the member's last
+// handshake (its route), and returns the first connection that reaches the
+// member. The dials are staggered but overlap, so an address that is dead, or
+// that now belongs to another member, does not hold up the other addresses. If
+// the member restarts in the meantime and a handshake reveals its new address,
+// that address is dialed too.
 func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []string) dialResult {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -150,7 +158,7 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 			}
 			begun++
 		}
-		// Try the next address after headStart, or at once after a failure.
+		// Try the next address after headStart, or as soon as a dial fails.
 		select {
 		case <-time.After(headStart):
 		case o := <-results:
@@ -165,18 +173,19 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 	}
 }
 
-// rankError ranks the error of one address by how much it says about the
-// member.
+// rankError scores the error from dialing one address by how much it reveals
+// about the member id. If all addresses fail, dialFirst returns the error with
+// the highest score.
 func rankError(err error, id string) int {
 	var refused *RefusedError
 	var identity *IdentityError
 	switch {
 	case errors.As(err, &refused) && refused.ID == id:
-		return 3 // the member is there, and rejects us
+		return 3 // the member is at this address, and rejects us
 	case errors.As(err, &identity), refused != nil:
-		return 1 // another member is there
+		return 1 // a different member is at this address
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return 0
 	}
-	return 2 // it may be there
+	return 2 // the member may be at this address
 }

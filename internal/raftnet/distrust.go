@@ -10,13 +10,14 @@ import (
 	"strings"
 )
 
-// Refusals counts the connections that failed because their ends do not
-// trust each other's certificates.
+// Refusals returns the number of connections that have failed because one end
+// did not trust the other end's certificate.
 func (n *Net) Refusals() int64 { return n.refusals.Load() }
 
 // logDistrust counts and logs err if it means that this member and the peer at
-// addr do not trust each other. Nothing else would report it, because the peer
-// has not identified itself yet.
+// addr cannot authenticate each other. Nothing else would report such an error,
+// because it happens before the peer has identified itself. caller is true if
+// the peer opened the connection.
 func (n *Net) logDistrust(addr string, caller bool, err error) {
 	why := distrustReason(err)
 	if why == "" || n.ctx.Err() != nil {
@@ -24,14 +25,14 @@ func (n *Net) logDistrust(addr string, caller bool, err error) {
 	}
 	n.refusals.Add(1)
 	if host, _, err := net.SplitHostPort(addr); err == nil && caller {
-		addr = host // a caller's port changes with each connection
+		addr = host // omit the port, which differs for each incoming connection
 	}
 	n.log.failed(slog.LevelWarn, logKey{id: addr, caller: caller}, why, err)
 }
 
-// distrustReason says in what way the ends of a connection do not trust each other,
-// or "" for any other error. Such a failure is permanent, so it deserves a
-// warning at once.
+// distrustReason returns a log message if err means that the two ends of a
+// connection cannot authenticate each other, and "" for any other error. Such
+// failures are permanent, so they deserve an immediate warning.
 func distrustReason(err error) string {
 	var verification *tls.CertificateVerificationError
 	var header tls.RecordHeaderError
@@ -44,7 +45,7 @@ func distrustReason(err error) string {
 		return "peer does not speak TLS, and this member does"
 	case errors.Is(err, errTLS):
 		return "peer speaks TLS, and this member does not"
-	case errors.As(err, &remote) && remote.Op == "remote error": // how package tls passes on an alert
+	case errors.As(err, &remote) && remote.Op == "remote error": // package tls reports the peer's alerts this way
 		return "peer does not trust this member's certificate"
 	case strings.HasSuffix(err.Error(), "client didn't provide a certificate"):
 		return "peer presented no certificate"

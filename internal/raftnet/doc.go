@@ -1,53 +1,67 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package raftnet is the network between the members of an ensemble. Its
-// invariant is that raft sees only requests that were validated in full, one at
-// a time, under the identity of the connection they came on.
+// Package raftnet implements the communication between the members of an
+// ensemble. Each member has one [Net], which runs on top of a [Transport]. Raft
+// uses the Net through [RaftTransport], and the rest of the member uses
+// [Net.Call] and [Config].Handle.
 //
-// It has one mechanism, the call: a request goes out on a connection and its
-// response comes back on the same connection. Raft's five RPCs are calls, and so
-// are all other requests between members.
+// All communication consists of calls. A call sends a request on a connection,
+// and receives the response on the same connection. Raft's five RPCs are calls,
+// and so are all other requests between members.
+//
+// Invariant: raft receives only requests that have been fully validated,
+// receives them one at a time, and sees as their sender the member that
+// identified itself in the connection's handshake.
 //
 // # Connections
 //
-// A connection belongs to the member that dialled it, which alone starts calls, one
-// after the other. It opens with a handshake in which both ends say who they
-// are, check each other and may refuse. After that it carries
+// A connection begins with a handshake, in which both ends identify themselves,
+// check each other, and may refuse the connection. After that, only the member
+// that dialed the connection starts calls on it, one call at a time. The frames
+// have this format:
 //
 //	request   [length uint32] [kind byte]   [length bytes]
 //	response  [length uint32] [status byte] [length bytes]
 //
-// Connections are pooled per member, those for raft apart from all others. A caller
-// takes an idle connection or has one dialled, so no call waits behind another one:
-// a heartbeat never behind a large AppendEntries, and neither behind a
-// snapshot, which has a connection of its own. Any error closes the connection it
-// happened on, and nothing else.
+// The Net keeps two pools of connections for each peer: one for raft, and one
+// for all other calls. A caller takes an idle connection, or the pool dials a
+// new one, so calls do not queue up on a connection. For example, a heartbeat
+// never waits behind a large AppendEntries, and neither waits behind a
+// snapshot, which gets a dedicated connection. An error closes only the
+// connection on which it happened.
 //
-// An instance that is no member yet is called by its address. Repeated calls
-// share a connection too: see [Net.Poll].
+// An instance that is not a member yet is called by its address instead of its
+// ID. [Net.Poll] reuses a connection for repeated calls of this kind.
 //
-// A member that cannot be dialled can offer connections: it dials them, and the
-// other end uses them as if it had. See [Net.Offer].
+// A member that cannot be dialed can instead offer connections to a peer. The
+// member dials these connections, and the peer uses them as if it had dialed
+// them itself. See [Net.Offer].
 //
 // # Identity
 //
-// Raft knows no network addresses: those are looked up by id at each dial, which
-// also tries the IP address of the member's last handshake. A
-// raft.ServerAddress is the member's storage id, or its id if that is unknown.
-// Requests do not carry the sender's id. The leader or candidate is the owner
-// of the connection, so a member cannot impersonate another. If connections are TLS,
-// the certificate must bear the id; without TLS an id is only a claim.
+// Raft never sees network addresses. For each dial, the Net looks up the
+// member's addresses by its ID, and also tries the IP address of the last
+// handshake with that member. A raft.ServerAddress holds the member's storage
+// ID, which identifies its data directory, or the member's ID if the storage ID
+// is unknown.
+//
+// Requests do not contain the sender's ID. The receiver takes the leader or
+// candidate to be the member at the other end of the connection, so one member
+// cannot send requests in the name of another. With TLS, the peer's certificate
+// must contain the ID that the peer announces. Without TLS, the announced ID is
+// not authenticated.
 //
 // # What reaches raft
 //
-// Bytes from the network are checked in full before anything is handed to raft,
-// which panics on some of what it does not expect. No AppendEntries names a
-// commit index beyond its entries, neither where it is sent nor where it
-// arrives: raft would commit entries that the leader has not checked against
-// its own.
+// Raft panics on some unexpected input, so the Net fully validates each request
+// before passing it to raft. In addition, both the sender and the receiver of
+// an AppendEntries cap its commit index at the request's last entry. Otherwise
+// a follower could commit entries of its own log that have not been checked
+// against the leader's log.
 //
-// Raft gets one request at a time. While it is busy with one from its leader,
-// the Net answers that leader's heartbeats. The Net also makes sure that raft
-// installs only snapshots that it lacks, and afterwards knows where its log
-// ends. That needs a log store that knows it too, as raftstore's does.
+// While raft is busy with a request from its leader, the Net answers that
+// leader's heartbeats on raft's behalf. The Net also ensures that raft installs
+// a snapshot only if it lacks that state, and that raft knows where its log
+// ends afterwards. This requires a log store that also knows where the log ends
+// after a snapshot, as the store of package raftstore does.
 package raftnet

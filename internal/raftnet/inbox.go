@@ -13,17 +13,17 @@ import (
 )
 
 // Raft handles one request at a time, and a slow disk or a snapshot can keep it
-// busy for long. So the Net submits a request only after raft has answered the
-// previous one. The Net thus knows what raft is doing, can answer heartbeats
-// for it, and can keep other requests out from between the steps of an
-// installation.
+// busy for a long time. The Net therefore submits a request only after raft has
+// answered the previous request. This way the Net always knows what raft is
+// working on, so it can answer heartbeats on raft's behalf, and can prevent
+// other requests from running between the steps of a snapshot installation.
 
 // inbox hands requests to raft, one at a time.
 type inbox struct {
-	ctx   context.Context   // ends when the Net closes
+	ctx   context.Context   // canceled when the Net is closed
 	spawn func(func()) bool // see Net.spawn
 
-	// These are from Config.
+	// These fields are copied from Config.
 	callTimeout time.Duration
 	stalled     func() bool
 	writing     func() bool
@@ -31,12 +31,12 @@ type inbox struct {
 	oldest      func() (index, term uint64)
 	flushed     func(ctx context.Context, index uint64) error
 
-	consumer   chan raft.RPC // raft receives from it
-	permit     chan struct{} // its holder may submit a request to raft
-	installing atomic.Int32  // snapshots being installed
+	consumer   chan raft.RPC // raft receives its requests from this channel
+	permit     chan struct{} // a semaphore that must be held to submit a request to raft
+	installing atomic.Int32  // the number of snapshots being installed
 
 	mu      sync.Mutex
-	current raftRequest // what raft is handling; zero if nothing
+	current raftRequest // the request that raft is handling; zero if there is none
 }
 
 func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
@@ -56,15 +56,15 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 
 // raftRequest describes the request that raft is handling.
 type raftRequest struct {
-	from         peerIncarnation // the leader that sent it; zero for an election
-	term         uint64          // in which it leads
+	from         peerIncarnation // the leader that sent the request; zero for election requests
+	term         uint64          // that leader's term
 	since        time.Time
-	install      *snapshotReader // nil unless it is a snapshot, which may take any time
-	precondition func() bool     // if not nil, must report true just before raft gets it
+	install      *snapshotReader // set only for a snapshot, which may take arbitrarily long
+	precondition func() bool     // if not nil, must return true just before the request is submitted
 }
 
-// acquire waits until raft has answered all earlier requests. The caller must
-// call release.
+// acquire takes the permit, which means waiting until raft has answered all
+// earlier requests. If it succeeds, the caller must call release.
 func (in *inbox) acquire(ctx context.Context) error {
 	select {
 	case in.permit <- struct{}{}:
@@ -85,8 +85,8 @@ func (in *inbox) setCurrent(w raftRequest) {
 	in.current = w
 }
 
-// submit gives raft a request, and returns the channel for its response. The
-// caller has the permit.
+// submit passes a request to raft, and returns the channel on which raft will
+// respond. The caller must hold the permit.
 func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
 	response := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = response
@@ -100,8 +100,9 @@ func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-cha
 	}
 }
 
-// deliver submits a request and waits for the response. If ctx ends first, the
-// permit is kept until raft responds.
+// deliver takes the permit, submits a request and waits for raft's response. If
+// ctx is done while raft is handling the request, deliver returns early, and a
+// background goroutine holds the permit until raft responds.
 func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
 	if err := in.acquire(ctx); err != nil {
 		return raft.RPCResponse{}, err
@@ -128,7 +129,7 @@ func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCR
 	return raft.RPCResponse{}, errAbandoned
 }
 
-// await waits for raft's response, or for Close.
+// await waits until raft responds or the Net is closed.
 func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
 	select {
 	case got := <-response:
@@ -138,9 +139,13 @@ func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, erro
 	}
 }
 
-// entries delivers an AppendEntries. If responses were lost, the leader may repeat entries
-// that a snapshot has replaced here. Raft cannot compare those, and would reject every
-// request from then on. So it gets the request again, from the oldest entry that it knows.
+// entries delivers an AppendEntries request to raft.
+//
+// If earlier responses were lost, the leader may resend entries that this
+// member has already compacted into a snapshot. Raft cannot compare such
+// entries with its log, so it would reject this request and every later one. In
+// that case, entries delivers the request a second time, trimmed to start after
+// the oldest entry that raft can still read.
 func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	got, err := in.deliver(ctx, w, a)
 	r, ok := got.Response.(*raft.AppendEntriesResponse)
@@ -159,26 +164,30 @@ func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntri
 	return in.deliver(ctx, w, &rest)
 }
 
-// compacted reports whether a snapshot has replaced a leader's entry here. Such entries are
-// committed, so every leader has the same. A later term would prove that it has another log.
+// compacted reports whether the leader's entry with the given index and term
+// has been compacted into a snapshot on this member. Compacted entries are
+// committed, so every leader has the same entries, and no comparison is needed.
+// However, a term later than that of our oldest entry would prove that the
+// leader has a different log, so compacted then returns false.
 func (in *inbox) compacted(index, term uint64) bool {
 	oldest, oldestTerm := in.oldest()
 	return index < oldest && term <= oldestTerm
 }
 
-// isHeartbeat reports whether a is a heartbeat, which carries no log position.
+// isHeartbeat reports whether the request is a heartbeat, which has neither
+// entries nor a previous log index.
 func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 	return a.PrevLogEntry == 0 && len(a.Entries) == 0
 }
 
 // heartbeatTimeout is how long a heartbeat waits for raft before the Net
-// considers answering it.
+// considers answering it on raft's behalf.
 const heartbeatTimeout = 20 * time.Millisecond
 
-// heartbeat answers a heartbeat. If raft is busy with entries or a snapshot
-// from the same leader and term, the Net answers in its place. The leader only
-// learns that this member is alive, and must not step down because a follower's
-// disk is slow.
+// heartbeat returns the response to a heartbeat. If raft is busy with entries
+// or a snapshot from the same leader and term, the Net answers on raft's
+// behalf, so that the leader does not step down just because a follower's disk
+// is slow. Such a response only tells the leader that this member is alive.
 func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	for {
 		short, cancel := context.WithTimeout(ctx, heartbeatTimeout)
@@ -198,8 +207,10 @@ func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEnt
 }
 
 // busyFor reports whether raft is handling a request from the same leader and
-// term. After CallTimeout raft counts as stuck, unless it waits for the disk or
-// for a snapshot. The store and snapshotReader have timeouts for those.
+// term as w, so that the Net may answer a heartbeat for it. If that request has
+// taken longer than Config.CallTimeout, raft is considered stuck, and busyFor
+// returns false. This limit does not apply while raft waits for the disk or for
+// a snapshot, because the store and snapshotReader have their own timeouts.
 func (in *inbox) busyFor(w raftRequest) bool {
 	if in.stalled() {
 		return false
@@ -211,20 +222,26 @@ func (in *inbox) busyFor(w raftRequest) bool {
 		(writing || in.current.install != nil || time.Since(in.current.since) < in.callTimeout)
 }
 
-// install makes raft install a snapshot, unless it has that state. It closes
-// begun once raft waits for the contents, and until then it ends with ctx.
+// install makes raft install a snapshot, unless raft already has that state. It
+// closes begun once raft has taken the request and is waiting for the contents.
+// Until then, canceling ctx aborts the installation.
 //
-// Raft alone would install any snapshot, even one older than its state. And if
-// its log ended beyond the snapshot, it would keep that last index afterwards.
-// Two AppendEntries in the leader's name correct this, and claim only that the
-// snapshot's last entry is in the leader's log. The first asks whether raft has
-// that entry. The second, after the installation, makes it raft's last entry.
-// The store knows that entry and writes nothing.
+// By itself, raft has two problems. It installs any snapshot, even one that is
+// older than its state. And if its log extended beyond the snapshot, it keeps
+// the old last index afterwards. install works around these with two
+// AppendEntries requests in the leader's name, which assert only that the
+// snapshot's last entry is in the leader's log:
 //
-// Other requests wait for the permit, so none comes in between. Raft may time
-// out and campaign with its old log, which is safe because that log is still
-// stored (see raftstore.Store.DeleteRange). The Net requests no vote until the
-// installation is done, so no newer term can begin.
+//  1. Before the installation, a request asks whether raft already has that
+//     entry.
+//  2. After the installation, a request makes that entry raft's last entry. The
+//     store already knows the entry, and writes nothing.
+//
+// install holds the permit throughout, so no other request can run between
+// these steps. Raft may still time out and campaign with its old log, which is
+// safe because that log is still stored (see raftstore.Store.DeleteRange). The
+// Net sends no vote requests until the installation is done, so such a campaign
+// cannot begin a newer term.
 func (in *inbox) install(
 	ctx context.Context,
 	w raftRequest,
@@ -276,12 +293,14 @@ func (in *inbox) install(
 		if err != nil || r.Term <= term {
 			return got, err
 		}
-		term = r.Term // an earlier election has raised the term; the entry is valid in any term
+		// An earlier election has raised raft's term. Retry in that term,
+		// because the entry is valid in any term.
+		term = r.Term
 	}
 }
 
-// appendOwn submits an AppendEntries that the Net has made, and returns the
-// response. The caller has the permit.
+// appendOwn submits an AppendEntries request that the Net has created itself,
+// and returns raft's response. The caller must hold the permit.
 func (in *inbox) appendOwn(
 	ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest,
 ) (*raft.AppendEntriesResponse, error) {
@@ -303,13 +322,15 @@ func (in *inbox) appendOwn(
 	return r, nil
 }
 
-// outdatedTimeout is how long a snapshot may stall once there is a newer term.
-// It is short because the others need this member's raft, which handles no
-// request while it reads.
+// outdatedTimeout is how long an incoming snapshot may stall once a term newer
+// than its sender's has been seen. It is short because raft handles no other
+// request while it reads a snapshot, and the other members now need it to
+// respond.
 const outdatedTimeout = time.Second
 
-// observeTerm shortens the timeout of a snapshot being received if term is
-// newer than its sender's.
+// observeTerm is called with the term of an incoming request. If a snapshot is
+// being received from the leader of an older term, it shortens that snapshot's
+// read timeout to outdatedTimeout.
 func (in *inbox) observeTerm(term uint64) {
 	in.mu.Lock()
 	c, newer := in.current.install, term > in.current.term
@@ -319,6 +340,6 @@ func (in *inbox) observeTerm(term uint64) {
 	}
 }
 
-// Installing reports whether raft is receiving or restoring a snapshot.
-// Meanwhile the Net requests no vote, and raft handles no request for one.
+// Installing reports whether raft is receiving or restoring a snapshot. During
+// that time, this member neither requests votes nor handles vote requests.
 func (n *Net) Installing() bool { return n.inbox.installing.Load() > 0 }

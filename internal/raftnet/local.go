@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Extend is Append for entries that follow one of prevTerm in this member's log.
+// Extend is like [Net.Append], but adds the entries to an existing log. The
+// entry that precedes them in this member's log must have the term prevTerm.
 func (n *Net) Extend(ctx context.Context, precondition func() bool, term, prevTerm uint64, entries ...*raft.Log) error {
 	got, err := n.deliverLocal(ctx, precondition, &raft.AppendEntriesRequest{
 		RPCHeader:    localHeader,
@@ -19,42 +20,45 @@ func (n *Net) Extend(ctx context.Context, precondition func() bool, term, prevTe
 		Entries:      entries,
 	})
 	if err == nil && !got.(*raft.AppendEntriesResponse).Success {
-		return errAbandoned // raft has seen a newer term, or has another log
+		return errAbandoned // raft has seen a newer term, or its log does not match
 	}
 	return err
 }
 
-// TimeoutNow makes this member's own raft campaign, as a leadership transfer
-// would, if precondition is still true. precondition is called after raft has
-// answered all earlier requests, because it may have voted for another
-// candidate meanwhile. TimeoutNow returns once raft has taken the request, or
-// it was dropped.
+// TimeoutNow makes this member's own raft start a campaign, as a leadership
+// transfer would, provided that precondition still returns true. precondition
+// is called only after raft has answered all earlier requests, because raft may
+// have voted for another candidate in one of them. TimeoutNow returns once raft
+// has taken the request, or the request has been dropped.
 func (n *Net) TimeoutNow(ctx context.Context, precondition func() bool) error {
 	_, err := n.deliverLocal(ctx, precondition, &raft.TimeoutNowRequest{RPCHeader: localHeader})
 	return err
 }
 
-// AbandonPreVote makes this member's own raft a follower again, if it is waiting
-// for pre-votes in term and precondition is still true. Raft ignores TimeoutNow
-// until then.
+// AbandonPreVote turns this member's own raft back into a follower, if it is
+// waiting for pre-votes in term and precondition still returns true. This is
+// needed because raft ignores TimeoutNow while it waits for pre-votes.
 //
-// Any AppendEntries of that term has this effect. This one fits no log, so raft
-// rejects it, and does not count it as contact with a leader.
+// Any AppendEntries of that term ends the wait. The request that is used here
+// cannot match any log, so raft rejects it, and does not count it as contact
+// with a leader.
 func (n *Net) AbandonPreVote(ctx context.Context, precondition func() bool, term uint64) error {
 	unfit := &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, PrevLogEntry: math.MaxInt64}
 	_, err := n.deliverLocal(ctx, precondition, unfit)
 	return err
 }
 
-// AwaitRaft returns once raft's main goroutine has finished what it was doing. Raft
-// rejects a request of term 0, and changes nothing.
+// AwaitRaft returns once raft's main goroutine has finished its current work.
+// It does so by submitting a request with term 0, which raft rejects without
+// changing anything.
 func (n *Net) AwaitRaft(ctx context.Context) error {
 	_, err := n.deliverLocal(ctx, nil, &raft.AppendEntriesRequest{RPCHeader: localHeader})
 	return err
 }
 
-// Append makes this member's own raft append entries from the first index on,
-// as if the leader of term had sent them, if precondition is still true.
+// Append makes this member's own raft store entries at the start of its log, as
+// if the leader of term had sent them, provided that precondition still returns
+// true.
 func (n *Net) Append(ctx context.Context, precondition func() bool, term uint64, entries ...*raft.Log) error {
 	got, err := n.deliverLocal(ctx, precondition, &raft.AppendEntriesRequest{
 		RPCHeader: localHeader,
@@ -69,7 +73,8 @@ func (n *Net) Append(ctx context.Context, precondition func() bool, term uint64,
 
 var localHeader = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 
-// deliverLocal gives this member's own raft a request.
+// deliverLocal passes a locally created request to this member's own raft, and
+// returns the response.
 func (n *Net) deliverLocal(ctx context.Context, precondition func() bool, cmd any) (any, error) {
 	if n.cfg.Stalled() {
 		return nil, ErrStalled

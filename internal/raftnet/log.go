@@ -11,38 +11,40 @@ import (
 	"time"
 )
 
-// peerLog logs failures per peer, without repeating itself.
+// peerLog logs failures to communicate with peers, and limits how often it does
+// so for each peer.
 type peerLog struct {
 	log     *slog.Logger
 	mu      sync.Mutex
 	entries map[logKey]*peerLogEntry
 }
 
-// logKey identifies a peer: one that we call, or one that calls us.
+// logKey identifies a peer and a direction. caller is true if the peer calls
+// this member, and false if this member calls the peer.
 type logKey struct {
 	id     string
 	caller bool
 }
 
 type peerLogEntry struct {
-	what  string    // empty if all is well
-	at    time.Time // of the last line logged
-	since time.Time // since when the peer is unreachable; zero if it is reachable
-	err   error     // why it could not be reached last; nil if it was
+	what  string    // the last message logged; empty if there is no problem
+	at    time.Time // when the last message was logged
+	since time.Time // when the peer became unreachable; zero if it is reachable
+	err   error     // why the last dial failed; nil if it succeeded
 }
 
 const (
-	// unreachableAfter is how long a peer may be unreachable before the log
-	// says so. It keeps restarts, and the shutdown of a whole ensemble, out of
-	// the log.
+	// unreachableAfter is how long a peer must be unreachable before a warning
+	// is logged. The delay avoids warnings for ordinary restarts, and for the
+	// shutdown of a whole ensemble.
 	unreachableAfter = 5 * time.Second
 
 	logInterval   = 10 * time.Second
-	maxLogEntries = 256 // unknown peers may make up ids
+	maxLogEntries = 256 // bounds memory, because unknown peers can announce arbitrary IDs
 )
 
-// failed logs a problem with a peer, at most once per logInterval: at level if
-// it is a new problem, and otherwise at debug level.
+// failed logs a problem with a peer, at most once per logInterval. It logs a
+// new problem at the given level, and a repeated problem at debug level.
 func (c *peerLog) failed(level slog.Level, key logKey, what string, err error) {
 	c.mu.Lock()
 	was := c.entryLocked(key)
@@ -66,7 +68,8 @@ func (c *peerLog) recordError(key logKey, err error) {
 	c.entryLocked(key).err = err
 }
 
-// errors returns why members could not be reached last, by id.
+// errors returns the last dial error of each member that could not be reached,
+// by member ID.
 func (c *peerLog) errors() map[string]error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,15 +82,16 @@ func (c *peerLog) errors() map[string]error {
 	return errs
 }
 
-// forget drops what is known of a member that was called.
+// forget discards the record of this member's calls to the member id.
 func (c *peerLog) forget(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.entries, logKey{id: id})
 }
 
-// Unreached says why members could not be reached last, in the order of their
-// ids; "" if all that were called were reached.
+// Unreached returns a text that lists each unreachable member with its last
+// dial error, sorted by member ID. It returns "" if every member that was
+// called has been reached.
 func (n *Net) Unreached() string {
 	var list []string
 	for id, err := range n.log.errors() {
@@ -97,7 +101,9 @@ func (n *Net) Unreached() string {
 	return strings.Join(list, "; ")
 }
 
-// unreachable is failed for a member that is known and cannot be reached.
+// unreachable records that a member that was reached before cannot be reached
+// now. Once that has lasted for unreachableAfter, it logs a warning through
+// failed.
 func (c *peerLog) unreachable(key logKey, err error) {
 	c.mu.Lock()
 	was := c.entryLocked(key)

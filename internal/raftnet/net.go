@@ -23,72 +23,77 @@ const (
 	defaultCallTimeout = 10 * time.Second
 	defaultMaxFrame    = 4 << 20
 
-	// openTimeout bounds opening a connection: dial, TLS and handshake together.
+	// openTimeout limits the total time to open a connection, including the
+	// dial, the TLS handshake and raftnet's own handshake.
 	openTimeout = 5 * time.Second
 
-	// closeTimeout is how long Close waits for the transport, which may in turn
-	// wait for a silent peer.
+	// closeTimeout limits how long Close waits for the transport to close,
+	// because the transport may itself be waiting for an unresponsive peer.
 	closeTimeout = 2 * time.Second
 
-	// stallTimeout is how long a transfer under way may stand still.
+	// stallTimeout is how long a transfer may make no progress before it fails.
 	stallTimeout = 30 * time.Second
 
-	// inboundIdle is how long an accepted connection may wait for a request. The
-	// dialler finds it closed at the next call and dials again.
+	// inboundIdle is how long an accepted connection may be idle before this
+	// end closes it. The dialer notices at its next call, and dials again.
 	inboundIdle = 10 * time.Minute
 
-	// outboundIdle is how long a dialled connection may be idle if its pool has
-	// another idle one. The last one stays open, because a peer that has lost
-	// all our connections suspects that we have crashed.
+	// outboundIdle is how long a dialed connection may be idle before it is
+	// closed. The last idle connection of a pool is never closed this way,
+	// because a peer that loses all connections from this member suspects that
+	// this member has crashed.
 	outboundIdle = time.Minute
 
-	// maxPoolConns limits the open connections of one pool. Two pools fit twice
-	// into maxInboundPerPeer, so a restarted member is accepted while the
-	// connections of its previous incarnation still linger.
+	// maxPoolConns limits the open connections of one pool. A member has two
+	// pools per peer, and maxInboundPerPeer is twice their combined size. A
+	// peer therefore accepts the connections of a restarted member even while
+	// those of its previous incarnation are still open.
 	maxPoolConns = 16
 
-	maxInbound        = 4096 // accepted connections: several for each member of the largest ensemble
-	maxInboundPerPeer = 64   // accepted connections of one member
-	maxOpening        = 256  // accepted connections whose handshake is not done
+	maxInbound        = 4096 // limit on accepted connections; several per member of the largest ensemble
+	maxInboundPerPeer = 64   // limit on accepted connections from one member
+	maxOpening        = 256  // limit on accepted connections that are still in their handshake
 )
 
 var (
-	// ErrNoTransport is returned for calls of a Net without a Transport.
+	// ErrNoTransport is returned by calls on a Net that has no Transport.
 	ErrNoTransport = errors.New("raftnet: no transport")
 
-	// ErrClosed is returned for everything after Close.
+	// ErrClosed is returned by all operations after Close.
 	ErrClosed = errors.New("raftnet: closed")
 
-	// ErrStalled is returned instead of sending what a member with a stalled
-	// disk must not send.
+	// ErrStalled is returned in place of sending a message that a member must
+	// not send while its disk is stalled. See Config.Stalled.
 	ErrStalled = errors.New("raftnet: storage stalled")
 
 	// errElecting is the answer to a pre-vote while Config.Electing is true.
 	errElecting = errors.New("raftnet: an election is waiting for a slow disk")
 
-	// errInstalling is returned for votes while raft installs a snapshot.
+	// errInstalling is returned in place of sending a vote request while raft
+	// installs a snapshot.
 	errInstalling = errors.New("raftnet: a snapshot is being installed")
 
-	// ErrTooLarge is returned for a request above the limit.
+	// ErrTooLarge is returned for a request that exceeds the size limit.
 	ErrTooLarge = errors.New("raftnet: message too large")
 )
 
-// A RefusedError says that the other end refused a connection.
+// A RefusedError reports that the peer refused a connection during the
+// handshake.
 type RefusedError struct {
-	ID     string // who refused, as far as known
-	Reason string // as the peer has put it
-	Cause  error  // one of Config.Causes, if it has said so; the first release does not
+	ID     string // the ID of the peer that refused, if known
+	Reason string // the peer's explanation
+	Cause  error  // one of Config.Causes, if the peer sent one; the first release never does
 }
 
 func (e *RefusedError) Error() string {
 	return fmt.Sprintf("raftnet: refused by %q: %s", e.ID, e.Reason)
 }
 
-// An IdentityError says that the other end of a connection is not who it should
-// be, or cannot prove that it is who it claims to be.
+// An IdentityError reports that the peer is not the expected member, or cannot
+// prove the identity that it has announced.
 type IdentityError struct {
-	Want    string // the id we meant to reach; empty if any
-	Claimed string // the id the other end announced
+	Want    string // the ID that we meant to reach; empty if any member would do
+	Claimed string // the ID that the peer announced
 	Problem string
 }
 
@@ -99,8 +104,8 @@ func (e *IdentityError) Error() string {
 	return fmt.Sprintf("raftnet: identity %q: %s", e.Claimed, e.Problem)
 }
 
-// A RemoteError is an error that the other end answered a call with. The
-// connection is fine.
+// A RemoteError is an error that the peer sent as its response to a call. The
+// connection remains usable.
 type RemoteError struct {
 	Text string
 }
@@ -111,164 +116,190 @@ func (e *RemoteError) Error() string {
 
 // A Transport carries connections between members.
 type Transport interface {
-	// Dial opens a connection to the member at addr. Several goroutines may dial
-	// at once. It returns early when ctx ends. If nothing listens at addr
-	// the error matches syscall.ECONNREFUSED.
+	// Dial opens a connection to the member at addr. It may be called from
+	// several goroutines at the same time, and returns early when ctx is done.
+	// If nothing is listening at addr, the error matches syscall.ECONNREFUSED.
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 
-	// Accept waits for the next connection. One goroutine calls it. After Close
-	// it returns an error.
+	// Accept waits for the next incoming connection. It is called from only one
+	// goroutine. After Close, it returns an error.
 	Accept() (net.Conn, error)
 
-	// Close stops accepting and makes a waiting Accept return.
+	// Close stops accepting connections, and unblocks a pending Accept.
 	Close() error
 
-	// Addr is where other members reach this one.
+	// Addr returns the address at which other members reach this member.
 	Addr() string
 }
 
-// Config says how a Net reaches its peers, and holds its callbacks. Callbacks
-// may run on several goroutines at once, and never under a lock of the Net.
+// Config holds the settings and callbacks of a Net. The callbacks may be called
+// from several goroutines at the same time, and are never called while the Net
+// holds a lock.
 type Config struct {
-	// Transport carries the connections. The Net closes it. Nil means that there are
-	// no peers: calls fail with ErrNoTransport.
+	// Transport carries the connections, and is closed by the Net. If it is
+	// nil, the member has no peers, and calls fail with ErrNoTransport.
 	Transport Transport
 
-	// Local is what this member announces; asked at each handshake. Its ID
-	// never changes.
+	// Local returns the identity that this member announces. It is called for
+	// each handshake, and must always return the same ID.
 	Local func() Identity
 
-	// Resolve lists the addresses where a member may be, the likeliest first;
-	// asked at each dial, which tries them all. Nil means that the id is the
-	// address.
+	// Resolve returns the addresses at which a member may be found, the most
+	// likely first. It is called for each dial, which tries all of the
+	// addresses. If Resolve is nil, a member's ID is used as its address.
 	Resolve func(ctx context.Context, id string) ([]string, error)
 
-	// Met is called after each handshake that both ends have accepted. dialed
-	// says that this member has opened the connection. It must not block.
+	// Met is called for each handshake that both ends accept. dialed is true if
+	// this member opened the connection. Met must not block.
 	Met func(remote Identity, dialed bool)
 
-	// IsMember reports whether a peer has proven to be the member whose id it
-	// has. Of any other the Net keeps no address, no offer, and no connection for
-	// long. It must not block. Nil means always.
+	// IsMember reports whether a peer has proven that it is the member whose ID
+	// it announces. For any other peer, the Net does not remember the address,
+	// does not accept offered connections, and keeps connections only briefly.
+	// IsMember must not block. If it is nil, every peer counts as a member.
 	IsMember func(remote Identity) bool
 
-	// Admit decides on each connection, dialled or accepted, once the other end
-	// has said who it is. An error refuses the connection: its text goes to the
-	// other end as a RefusedError, and a local dialler gets the
-	// error wrapped. Nil admits all. Two different clusters, both known, never
-	// talk, whatever Admit says.
+	// Admit decides whether to allow a connection, either dialed or accepted,
+	// once the peer has announced its identity. Returning an error refuses the
+	// connection. The peer then gets the error's text in a RefusedError, and if
+	// this member was dialing, the caller gets the error wrapped.
+	//
+	// If Admit is nil, all peers are admitted. Regardless of Admit, a
+	// connection is refused if both ends know their Identity.Cluster and the
+	// two differ.
 	Admit func(remote Identity) error
 
-	// CheckPeer is called in addition to Admit for a peer that this member has
-	// dialled by id. It returns an error, which refuses the connection, if the peer
-	// has that id but not the member's data directory. Ask calls it again before it
-	// returns a response. Nil admits all.
+	// CheckPeer is called in addition to Admit when this member has dialed a
+	// peer by ID. If the peer has that ID but not the member's data directory,
+	// CheckPeer returns an error, which refuses the connection. Ask calls
+	// CheckPeer again before it returns a response. If CheckPeer is nil, all
+	// peers pass.
 	CheckPeer func(remote Identity) error
 
-	// Causes lists the errors of Admit that the peer can match, and not only
-	// read. There are at most 254. Their indexes are sent on the wire, so they
-	// never change.
+	// Causes lists the errors from Admit that the peer receives as error
+	// values, in RefusedError.Cause, and not just as text. It can have at most
+	// 254 elements. An error is sent as its index in this list, so the indexes
+	// must never change.
 	Causes []error
 
-	// AdmitRaft decides on each request for raft; rpc is a pointer to one of
-	// raft's five request types. An error is the answer, and raft does not
-	// see the request. Nil admits all.
+	// AdmitRaft decides whether an incoming request may be passed to raft. rpc
+	// is a pointer to one of raft's five request types. If AdmitRaft returns an
+	// error, that error is sent as the response, and raft does not see the
+	// request. If AdmitRaft is nil, all requests are admitted.
 	AdmitRaft func(remote Identity, rpc any) error
 
-	// Handle answers calls. Each connection has its own goroutine. The context
-	// ends when the connection breaks or the Net closes, and Handle must then
-	// return. It may keep req. A request may arrive twice: see Call.
+	// Handle returns the response to an incoming call that is not for raft. It
+	// runs on the connection's own goroutine, and may retain req. Its context
+	// is canceled when the connection breaks or the Net is closed, and Handle
+	// must then return. The same request may arrive twice (see Net.Call).
 	Handle func(ctx context.Context, from Identity, kind byte, req []byte) []byte
 
-	// ConnLost is called when a peer has broken the last raft connection that its
-	// incarnation had opened to this member: it crashed, closed, or was reset.
-	// It is not called for connections that this end closed. It must not block.
+	// ConnLost is called when the last raft connection from one incarnation of
+	// a peer breaks, because the peer crashed or closed the connection, or the
+	// connection was reset. It is not called for connections that this member
+	// closed. It must not block.
 	ConnLost func(id string, incarnation uint64)
 
-	// Applied returns the last applied index. The Net does not install a
-	// snapshot that ends at or before it. Nil means 0.
+	// Applied returns the index of the last applied entry. The Net does not
+	// install a snapshot that ends at or before that index. If Applied is nil,
+	// the index is 0.
 	Applied func() uint64
 
-	// Oldest returns the oldest entry that raft can read, if a snapshot has
-	// replaced those before it, and else zeros. Nil means zeros.
+	// Oldest returns the index and term of the oldest entry that raft can read,
+	// if the entries before it have been compacted into a snapshot. Otherwise
+	// it returns zeros, which is also the default if Oldest is nil.
 	Oldest func() (index, term uint64)
 
-	// Leads reports whether this member is id's leader in term. While it is, a
-	// failed AppendEntries or snapshot returns only once id is reachable again;
-	// a failed heartbeat returns at once. It must not block. Nil means never.
+	// Leads reports whether this member is the leader of the member id in term.
+	// As long as Leads returns true, a failed AppendEntries or snapshot does
+	// not return to raft until that member is reachable again. A failed
+	// heartbeat always returns immediately. Leads must not block. Nil means
+	// false.
 	Leads func(id string, term uint64) bool
 
-	// Regressed is called on the leader when a follower's log ends before a
-	// committed entry that the same data directory had acknowledged: it was restored
-	// from an old copy, or its disk has lost writes. It is called once for each
-	// loss, before raft sees the response. It must not block.
+	// Regressed is called on the leader when a follower turns out to have lost
+	// data: its log ends before a committed entry that it had acknowledged from
+	// the same data directory. Either the directory was restored from an old
+	// copy, or the disk has lost writes. Regressed is called once for each
+	// loss, before raft sees the follower's response. It must not block.
 	Regressed func(id string, incarnation uint64)
 
-	// Stored is called on the leader when a follower has stored entries up to
-	// index, before raft sees the response. It returns when raft may count the
-	// acknowledgement, or an error if raft must not. Nil means that it always
-	// may.
+	// Stored is called on the leader when a follower has stored the entries up
+	// to index, before raft sees the follower's response. It blocks until raft
+	// may count the acknowledgement, and returns an error if raft must not
+	// count it. If Stored is nil, raft counts every acknowledgement.
 	Stored func(id raft.ServerID, term, index uint64) error
 
-	// Flushed returns once this member's log is on disk up to index, or an
-	// error if it cannot be. The Net acknowledges no entry to a leader before
-	// that. It must return when ctx is canceled, so that a slow disk does not hide
-	// that the leader's connection has broken. Nil means that it always is.
+	// Flushed blocks until this member's log is on disk up to index, and
+	// returns an error if the log cannot be flushed. The Net acknowledges
+	// entries to a leader only after Flushed has returned. Flushed must return
+	// when ctx is canceled, because otherwise a slow disk would keep the Net
+	// from noticing that the leader's connection has broken. If Flushed is nil,
+	// the log always counts as flushed.
 	Flushed func(ctx context.Context, index uint64) error
 
 	// Refused is called each time the peer at addr refuses a connection. It must not
 	// block.
 	Refused func(remote Identity, addr string, err *RefusedError)
 
-	// Logger receives what went wrong, at most once in 10 s per member. Nil
-	// discards it.
+	// Logger receives reports of failures, at most one every 10 s for each
+	// member. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	// CallTimeout is how long a raft RPC may take, not counting the time in
-	// which a large one visibly moves on. Heartbeats, votes and commit notices
-	// have a quarter of it, because a later response is useless. TimeoutNow has
-	// a tenth. Zero means 10 s.
+	// CallTimeout is the time limit for a raft RPC, not counting the time in
+	// which a large RPC is visibly making progress. Heartbeats, votes, commit
+	// notices and raft's TimeoutNow requests get a quarter of CallTimeout,
+	// because a later response would be useless. It defaults to 10 s.
 	CallTimeout time.Duration
 
-	// HeartbeatEvery is the time between two heartbeats to a member. One that is up
-	// to date gets no other request in between. With 0, it gets all that raft sends.
+	// HeartbeatEvery is the interval between heartbeats to a follower. Between
+	// heartbeats, the Net skips raft's other requests to a follower that is up
+	// to date. If HeartbeatEvery is 0, the Net sends everything that raft asks
+	// it to send.
 	HeartbeatEvery time.Duration
 
-	// Urgent lists the kinds of calls that are first to get a connection. When a burst
-	// begins, calls overlap, and each new connection takes seconds.
+	// Urgent lists the kinds of calls that go to the front of the queue when
+	// they wait for a connection. This matters at the start of a burst of load,
+	// when calls overlap and each new connection takes seconds to open.
 	Urgent []byte
 
-	// Load stretches the timeouts of raft's RPCs and of handshakes. It may be nil.
+	// Load extends the timeouts of raft's RPCs and of handshakes while
+	// processes are busy. It may be nil.
 	Load *load.Meter
 
-	// MaxFrame is the size of the largest request and response of a call,
-	// in bytes. Zero means 4 MiB. Raft's RPCs have limits of their own: 64 MiB
-	// for AppendEntries, which are cut at 8 MiB where more than one entry is
-	// sent, none for the contents of a snapshot.
+	// MaxFrame is the maximum size of a call's request or response, in bytes.
+	// It defaults to 4 MiB.
+	//
+	// MaxFrame does not apply to raft's RPCs. An AppendEntries request is
+	// limited to 8 MiB if it has several entries, and to 64 MiB if it has a
+	// single entry. The contents of a snapshot have no limit.
 	MaxFrame int
 
-	// Stalled reports that the disk has failed, or has hung for too long to wait
-	// for it. Meanwhile the Net sends no AppendEntries or snapshot, neither
-	// requests nor grants votes, and rejects TimeoutNow, so that the others elect
-	// a member that can write. Nil means never.
+	// Stalled reports whether the disk has failed, or has been unresponsive for
+	// too long to wait for it. While it returns true, the Net sends no
+	// AppendEntries or snapshots, neither requests nor grants votes, and
+	// rejects TimeoutNow, so that the other members elect a leader that can
+	// write. Nil means false.
 	Stalled func() bool
 
-	// Writing reports that a write to the disk is under way, which raft may be
-	// waiting for. Nil means never.
+	// Writing reports whether a disk write is in progress, for which raft may
+	// be waiting. Nil means false.
 	Writing func() bool
 
-	// Electing reports that an election waits for a slow disk. Meanwhile the Net
-	// grants no pre-vote, which would begin another. Nil means never.
+	// Electing reports whether an election is waiting for a slow disk. While it
+	// returns true, the Net grants no pre-votes, because they would start
+	// another election. Nil means false.
 	Electing func() bool
 }
 
-// Net is a member's end of the network.
+// Net manages one member's connections to its peers. It makes the member's
+// outgoing calls, and serves the incoming calls.
 type Net struct {
-	cfg      Config // with defaults, never changed
+	cfg      Config // has its defaults filled in; never changes
 	log      peerLog
 	refusals atomic.Int64 // see Refusals
 	inbox    *inbox
-	ctx      context.Context // ends at Close
+	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
 	done     chan struct{} // closed when Close has finished
 	wg       sync.WaitGroup
@@ -276,32 +307,33 @@ type Net struct {
 	acceptDone chan struct{} // closed when accept has returned
 	neverOpen  atomic.Bool   // see NeverOpen
 
-	sentTerm atomic.Uint64 // newest term an AppendEntries was sent in
+	sentTerm atomic.Uint64 // the newest term in which this member has sent an AppendEntries
 
 	mu          sync.Mutex // guards the fields below; never held during I/O or a callback
 	closed      bool
-	connections map[*connection]struct{} // all open ones
+	connections map[*connection]struct{} // all open connections
 	peers       map[string]*peer         // the members that we have called
-	inbound     int                      // accepted connections
-	opening     int                      // of those, in handshake
-	perPeer     map[string]int           // of those past it, by claimed id
-	raftIn      map[peerIncarnation]int  // of those, for raft
-	routes      map[string]route         // by id
-	offers      map[string][]*offer      // connections that members have offered, by id
+	inbound     int                      // the number of accepted connections
+	opening     int                      // how many accepted connections are in their handshake
+	perPeer     map[string]int           // accepted connections past the handshake, by announced ID
+	raftIn      map[peerIncarnation]int  // the part of perPeer that carries raft's RPCs
+	routes      map[string]route         // by member ID
+	offers      map[string][]*offer      // connections that members have offered, by member ID
 	polled      map[string]pollConn      // idle connections of Poll, by address
-	arrivals    map[string]arrivals      // by the id of a member that has a connection open to this one
-	leader      peerIncarnation          // the latest leader
-	ledTerm     uint64                   // in which term
-	heard       time.Time                // when its last request arrived
+	arrivals    map[string]arrivals      // by member ID, while that member has a connection to us
+	leader      peerIncarnation          // the latest leader that has sent us a request
+	ledTerm     uint64                   // that leader's term
+	heard       time.Time                // when that leader's last request arrived
 }
 
-// peerIncarnation is one incarnation of a member.
+// peerIncarnation identifies one run of a member, from a start to the following
+// stop.
 type peerIncarnation struct {
 	id          string
 	incarnation uint64
 }
 
-// New starts to accept connections.
+// New returns a Net, which immediately starts accepting connections.
 func New(cfg Config) *Net {
 	if cfg.Local == nil {
 		cfg.Local = func() Identity { return Identity{} }
@@ -394,9 +426,10 @@ func New(cfg Config) *Net {
 	return n
 }
 
-// Close closes the transport and every connection, and waits for every goroutine
-// of the Net, those in Handle included. So Handle must not call it. It may be
-// called any number of times, before raft is shut down or after.
+// Close closes the transport and all connections, and waits for all goroutines
+// of the Net. These include the goroutines that run Config.Handle, so Handle
+// must not call Close. Close may be called any number of times, either before
+// or after raft is shut down.
 func (n *Net) Close() error {
 	n.mu.Lock()
 	first := !n.closed
@@ -423,7 +456,8 @@ func (n *Net) Close() error {
 	return err
 }
 
-// closeTransport closes the transport and open, and waits for accept, but not beyond closeTimeout.
+// closeTransport closes the transport and the given connections, and waits for
+// the accept loop to return. It gives up after closeTimeout.
 func (n *Net) closeTransport(open []*connection) error {
 	closed := make(chan error, 1)
 	go func() {
@@ -446,29 +480,33 @@ func (n *Net) closeTransport(open []*connection) error {
 	}
 }
 
-// Call asks a member and returns its answer. The context alone bounds the
-// call; a call given up costs the connection it is on. At most 16 calls to a member
-// are under way at a time, others wait.
+// Call sends a request to the member id, and returns the response. Kinds of
+// 0xEF and above are reserved.
 //
-// If an idle connection turns out to be broken before the first byte of the
-// answer, because the other end restarted, say, the call is made once more on
-// a fresh connection. The first request may have been handled nevertheless.
-// Requests must be such that doing them twice is doing them once.
+// Only ctx limits how long the call takes, and canceling a call closes the
+// connection that it uses. At most 16 calls to one member are in progress at a
+// time, and further calls wait.
 //
-// Kinds of 0xEF and above are reserved.
+// Requests must be idempotent, because they may be delivered twice. If a reused
+// connection turns out to be broken before the first byte of the response, for
+// example because the peer has restarted, Call retries once on a new
+// connection, although the peer may have handled the first request.
 func (n *Net) Call(ctx context.Context, id string, kind byte, req []byte) ([]byte, error) {
 	resp, _, err := n.Ask(ctx, id, kind, req)
 	return resp, err
 }
 
-// Ask is Call, and also returns who has responded, as of the connection's handshake.
+// Ask is like [Net.Call], but also returns the identity that the responder
+// announced in the connection's handshake.
 func (n *Net) Ask(ctx context.Context, id string, kind byte, req []byte) ([]byte, Identity, error) {
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, Identity{}, err
 	}
 	calls := &n.peer(id).calls
 	resp, from, err := n.do(ctx, calls, nil, 0, kind, req, n.cfg.MaxFrame)
-	if err == nil { // The connection may be older than what this member knows of that one.
+	// Check the peer again, because this member may have learned more about it
+	// since the connection's handshake.
+	if err == nil {
 		if err = n.cfg.CheckPeer(from); err != nil {
 			calls.flush()
 		}
@@ -479,9 +517,9 @@ func (n *Net) Ask(ctx context.Context, id string, kind byte, req []byte) ([]byte
 	return resp, from, nil
 }
 
-// CallAddr calls the member at addr, on a connection of its own, and also
-// returns its identity. The identity is known as soon as the other end has
-// announced it, even when it then refused the connection.
+// CallAddr is like [Net.Ask], but calls whichever member is at addr, on a new
+// connection that it closes afterwards. If the peer has announced its identity,
+// CallAddr returns that identity even if the peer then refused the connection.
 func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) ([]byte, Identity, error) {
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, Identity{}, err
@@ -498,10 +536,10 @@ func (n *Net) CallAddr(ctx context.Context, addr string, kind byte, req []byte) 
 	return resp, remote, nil
 }
 
-// Probe opens a connection to a member and closes it again, to learn whether it
-// is there and in which incarnation. As with CallAddr, the identity is valid
-// when the other end refused. The error matches syscall.ECONNREFUSED when
-// nothing listens where the member was last.
+// Probe opens a connection to a member and closes it again, to find out whether
+// the member is running, and in which incarnation. As with [Net.CallAddr], the
+// identity is valid even if the peer refused the connection. The error matches
+// syscall.ECONNREFUSED if nothing is listening at the member's last address.
 func (n *Net) Probe(ctx context.Context, id string) (Identity, error) {
 	var at target
 	if r := n.route(id); r.dialed {
@@ -525,10 +563,10 @@ func (n *Net) checkRequest(kind byte, req []byte) error {
 	return nil
 }
 
-// do makes a call on a pooled connection, and also returns the responder's
-// identity. A timeout above zero bounds each period without progress; otherwise
-// ctx is the only bound. If cn is not nil, the request was already written to
-// it.
+// do makes a call on a connection from the pool p, and returns the response and
+// the responder's identity. If cn is not nil, the request has already been
+// written to cn. A positive timeout limits each period in which no progress is
+// made. With a zero timeout, only ctx limits the call.
 func (n *Net) do(
 	ctx context.Context, p *pool, cn *connection, timeout time.Duration, kind byte, req []byte, limit int,
 ) (resp []byte, _ Identity, err error) {
@@ -563,8 +601,9 @@ func (n *Net) do(
 	}
 }
 
-// preferCause returns ErrClosed or ctx's error in place of err, if that is what
-// broke the connection.
+// preferCause returns ErrClosed if the Net is closed, and the context's error
+// if ctx is done, because these explain a failure better than the I/O error
+// that they cause. Otherwise it returns err.
 func (n *Net) preferCause(ctx context.Context, err error) error {
 	switch {
 	case n.ctx.Err() != nil:
@@ -575,14 +614,15 @@ func (n *Net) preferCause(ctx context.Context, err error) error {
 	return err
 }
 
-// isRemoteError reports whether err is the peer's response, and not a failure
-// to get one.
+// isRemoteError reports whether err was sent by the peer as its response, as
+// opposed to a failure to get a response.
 func isRemoteError(err error) bool {
 	var remote *RemoteError
 	return errors.As(err, &remote)
 }
 
-// A peer is a member as seen by its caller.
+// A peer holds the connection pools and other state for the calls to one
+// member.
 type peer struct {
 	id        string
 	calls     pool
@@ -590,12 +630,13 @@ type peer struct {
 	progress  progress
 	breaks    breaks
 	cuts      cuts
-	offered   atomic.Int32 // connections that this member is offering to it
+	offered   atomic.Int32 // how many connections this member is offering to the peer
 	forgotten atomic.Bool  // see Forget
 }
 
-// Forget drops a member that has left, with its connections. Its late responses do
-// not count for a new member with the same id.
+// Forget discards the state and the connections of a member that has left the
+// ensemble. If responses from that member are still in flight, they are not
+// credited to a new member with the same ID.
 func (n *Net) Forget(id string) {
 	n.mu.Lock()
 	p := n.peers[id]
@@ -610,13 +651,13 @@ func (n *Net) Forget(id string) {
 	}
 }
 
-// errReplaced is what raft gets instead of a response from a data directory that is no
-// longer the member's.
+// errReplaced is returned to raft in place of a response that came from a data
+// directory that no longer belongs to the member.
 var errReplaced = errors.New("raftnet: this member was replaced by one with another data directory")
 
-// checkStorage checks that a response came from the data directory that raft means.
-// Raft's address for a member is its storage id, or its member id if the
-// storage id is unknown.
+// checkStorage checks that a response came from the data directory that raft
+// meant to reach. addr is raft's address for the member, which is the member's
+// storage ID, or its member ID if the storage ID is unknown.
 func (p *peer) checkStorage(addr raft.ServerAddress, from Identity) error {
 	if p.forgotten.Load() || string(addr) != p.id && string(addr) != from.Storage {
 		p.raft.flush()
@@ -625,7 +666,8 @@ func (p *peer) checkStorage(addr raft.ServerAddress, from Identity) error {
 	return nil
 }
 
-// peer returns the record of a member, made at the first call to it.
+// peer returns the state for calls to the member id, and creates it on first
+// use.
 func (n *Net) peer(id string) *peer {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -651,7 +693,8 @@ func (n *Net) spawn(f func()) bool {
 	return true
 }
 
-// track makes Close close cn. It reports false once the Net is closed.
+// track registers cn, so that Close will close it. It returns false if the Net
+// is already closed.
 func (n *Net) track(cn *connection) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -662,7 +705,7 @@ func (n *Net) track(cn *connection) bool {
 	return true
 }
 
-// drop closes cn.
+// drop unregisters cn and closes it.
 func (n *Net) drop(cn *connection) {
 	n.mu.Lock()
 	delete(n.connections, cn)

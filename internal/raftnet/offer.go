@@ -8,33 +8,40 @@ import (
 	"time"
 )
 
-// A member that can dial but cannot be dialled offers connections:
+// A member that can dial but cannot be dialed, for example because its listener
+// is closed, offers connections to a peer, which holds them until it needs
+// them:
 //
-//	offerer  dials, handshake, a call of kindOffer
-//	holder   an empty response, and keeps the connection
-//	holder   when it cannot dial the offerer: a new handshake, as the dialler
+//	offerer  dials, performs the handshake, and makes a call of kindOffer
+//	holder   sends an empty response, and keeps the connection
+//	holder   if it cannot dial the offerer, starts a new handshake as the dialer
 //
-// From there on it is a connection like any other, checked as all are. An earlier
-// release gives the call to Handle, whose response is not empty.
+// After the second handshake, which makes all the usual checks, the connection
+// is like any other that the holder has dialed. A peer of an earlier release
+// does not know about offers, and passes the call to Config.Handle. The offerer
+// can tell because that response is not empty.
 const (
 	kindOffer = kindReserved - 1
 
-	// maxOffers is how many connections a member offers to another at a time.
-	// A new leader needs that many at once: for entries, heartbeats and calls.
+	// maxOffers is how many connections a member offers to one peer at a time.
+	// A new leader needs that many at the same time, for entries, heartbeats
+	// and other calls.
 	maxOffers = 4
 
-	// offerTTL is how long an offered connection is kept if it is not needed.
+	// offerTTL is how long the holder keeps an offered connection that it does
+	// not use.
 	offerTTL = 10 * time.Second
 )
 
-// An offer is a connection that a peer has dialled for this member to use.
+// An offer is a connection that a peer has dialed for this member to use.
 type offer struct {
 	cn    *connection
 	taken chan struct{}
 }
 
-// Offer lets a member open connections to this one for the next 10 s, even if it
-// cannot dial it. It returns at once, and ignores failures.
+// Offer dials connections that the member id can use to call this member during
+// the next 10 s, even if it cannot dial this member. Offer returns immediately,
+// and ignores failures.
 func (n *Net) Offer(id string) { n.offerMore(n.peer(id)) }
 
 func (n *Net) offerMore(p *peer) {
@@ -43,8 +50,9 @@ func (n *Net) offerMore(p *peer) {
 	}
 }
 
-// offer makes one offer, and waits until it is taken or dropped. Only an offer
-// that the peer has accepted leads to another, so a dead peer costs one dial.
+// offer offers one connection to p, and waits until p uses or drops it. A
+// further connection is offered only after p has accepted this offer, so
+// offering to a dead peer costs only one dial.
 func (n *Net) offer(p *peer) {
 	taken := false
 	if cn, _, err := n.dial(n.ctx, classCalls, p.id, target{}); err == nil {
@@ -66,8 +74,8 @@ func (n *Net) offer(p *peer) {
 	}
 }
 
-// holdOffer keeps an accepted connection until openOffered takes it, or for
-// offerTTL.
+// holdOffer responds to a peer's offer, and keeps the offered connection until
+// openOffered takes it or offerTTL has passed.
 func (n *Net) holdOffer(cn *connection) error {
 	id, o := cn.remote.ID, &offer{cn: cn, taken: make(chan struct{})}
 	if !n.cfg.IsMember(cn.remote) {
@@ -93,15 +101,17 @@ func (n *Net) holdOffer(cn *connection) error {
 	return nil
 }
 
-// hasOffer reports whether a member has offered a connection.
+// hasOffer reports whether this member holds a connection that the member id
+// has offered.
 func (n *Net) hasOffer(id string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.offers[id]) > 0
 }
 
-// takeOffer returns a member's newest offer, or nil. Older ones may be those of
-// a process that has ended.
+// takeOffer removes and returns the newest connection that the member id has
+// offered, or nil if there is none. It prefers the newest because older offers
+// may come from a process that has since exited.
 func (n *Net) takeOffer(id string) *connection {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,12 +125,12 @@ func (n *Net) takeOffer(id string) *connection {
 	return o.cn.detach()
 }
 
-// openOffered makes the handshake on a connection that the member has offered. It
-// returns nil if none works.
+// openOffered takes a connection that the member id has offered, and performs
+// the dialer's handshake on it. It returns nil if no offered connection works.
 func (n *Net) openOffered(ctx context.Context, class byte, id string) *connection {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Load.Stretch(openTimeout))
 	defer cancel()
-	for range maxOffers { // the member replaces each one that is taken
+	for range maxOffers { // limit the attempts, because the member replaces each offer that is taken
 		cn := n.takeOffer(id)
 		if cn == nil {
 			break
@@ -133,15 +143,16 @@ func (n *Net) openOffered(ctx context.Context, class byte, id string) *connectio
 	return nil
 }
 
-// detach moves the socket of cn to a new connection, which awaits its handshake.
-// Closing cn no longer closes the socket.
+// detach moves cn's socket to a new connection value, on which a new handshake
+// can be performed. After that, closing cn does not close the socket.
 func (cn *connection) detach() *connection {
 	cn.closed.Store(true)
 	return &connection{conn: cn.conn, in: cn.in}
 }
 
-// CannotDial reports whether the last attempt to open a connection for a call to a
-// member has failed.
+// CannotDial reports whether the last attempt to open a connection to the
+// member id has failed. It considers only connections for calls other than
+// raft's RPCs.
 func (n *Net) CannotDial(id string) bool {
 	n.mu.Lock()
 	p := n.peers[id]

@@ -10,28 +10,31 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// pollConnTTL is for how long polls of an address share a connection. It bounds
-// the age of the handshake, and the time until a name is looked up again.
+// pollConnTTL is how long Poll reuses a connection. It limits how outdated the
+// identity from the handshake can be, and how long it takes until a host name
+// is resolved again.
 const pollConnTTL = 30 * time.Second
 
-// A pollConn waits for the next poll of its address.
+// A pollConn is a connection that is kept for the next Poll of the same
+// address.
 type pollConn struct {
 	*connection
-	cluster string // as this member has announced it
+	cluster string // the Identity.Cluster that this member announced in the handshake
 	expires time.Time
 }
 
-// Poll is CallAddr for a caller that asks again and again. A TLS handshake costs
-// far more than a call, so polls of one address share a connection for 30 s. The
-// identity that Poll returns may be that old: see HangUp. As with Call, a request
-// may arrive twice.
+// Poll is like [Net.CallAddr], for callers that call the same address
+// repeatedly. A TLS handshake costs far more than a call, so Poll reuses the
+// connection to an address for 30 s. The returned identity may therefore be up
+// to 30 s old, unless [Net.HangUp] is called first. As with [Net.Call], a
+// request may be delivered twice.
 func (n *Net) Poll(ctx context.Context, addr string, kind byte, req []byte) ([]byte, Identity, error) {
 	if err := n.checkRequest(kind, req); err != nil {
 		return nil, Identity{}, err
 	}
 	cluster := n.cfg.Local().Cluster
 	if cn, ok := n.takePollConn(addr); ok && cn.cluster != cluster {
-		n.drop(cn.connection) // the other end has to check the new identity
+		n.drop(cn.connection) // our identity has changed, and the peer must check it again
 	} else if ok {
 		resp, err := n.pollOn(ctx, cn, addr, kind, req)
 		if err == nil {
@@ -51,7 +54,8 @@ func (n *Net) Poll(ctx context.Context, addr string, kind byte, req []byte) ([]b
 	return resp, remote, err
 }
 
-// pollOn makes a call, and leaves the connection for the next one.
+// pollOn makes a call on cn, and then keeps cn for the next Poll if it can be
+// reused.
 func (n *Net) pollOn(ctx context.Context, cn pollConn, addr string, kind byte, req []byte) ([]byte, error) {
 	resp, err := cn.call(ctx, 0, kind, req, n.cfg.MaxFrame, false)
 	if err != nil {
@@ -71,7 +75,8 @@ func (n *Net) pollOn(ctx context.Context, cn pollConn, addr string, kind byte, r
 	return resp, nil
 }
 
-// expirePollConn closes cn when its time is over, unless a poll is using it.
+// expirePollConn waits for pollConnTTL, and then closes cn if it is idle. If a
+// poll is using cn at that time, pollOn closes it afterwards.
 func (n *Net) expirePollConn(addr string, cn *connection) {
 	wait.Sleep(n.ctx, pollConnTTL)
 	n.mu.Lock()
@@ -93,7 +98,8 @@ func (n *Net) takePollConn(addr string) (pollConn, bool) {
 	return cn, ok
 }
 
-// HangUp makes the next Poll of an address begin with a new handshake.
+// HangUp closes the idle connection that Poll keeps for addr, so that the next
+// Poll performs a new handshake.
 func (n *Net) HangUp(addr string) {
 	if cn, ok := n.takePollConn(addr); ok {
 		n.drop(cn.connection)

@@ -11,52 +11,59 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// inflightTimeout is how long an AppendEntries in flight is expected to arrive
-// soon. After that it may be stuck, and commit notices no longer rely on it.
+// inflightTimeout is how long an unanswered AppendEntries is assumed to be
+// about to arrive at the follower. After that time the request may be stuck, so
+// commit notices (see Net.Notify) are no longer sent or skipped on the
+// assumption that it arrives.
 const inflightTimeout = 50 * time.Millisecond
 
-// progress is the leader's record of what one follower was sent and has
-// acknowledged.
+// progress is the leader's record of what it has sent to one follower, and what
+// the follower has acknowledged. It is used to skip redundant requests, and to
+// decide when to send commit notices, which tell the follower that entries have
+// been committed (see Net.Notify).
 type progress struct {
 	load *load.Meter
 
 	mu sync.Mutex
 
-	term          uint64 // the term of the indexes below
-	matched       uint64 // last index acknowledged
-	inflight      uint64 // last index in flight
-	inflightTerm  uint64 // term of that entry
+	term          uint64 // the leader's term, to which the indexes below belong
+	matched       uint64 // the last index that the follower has acknowledged
+	inflight      uint64 // the last index that has been sent
+	inflightTerm  uint64 // the term of the entry at inflight
 	inflightSince time.Time
-	knownCommit   uint64 // commit index that the follower has seen
-	incarnation   uint64 // of the follower; a restart makes it forget its commit index
+	knownCommit   uint64 // the commit index that the follower has received
+	incarnation   uint64 // the follower's incarnation; a restart makes it forget its commit index
 
 	nextBeat    time.Time     // see untilHeartbeat
-	lastSuccess time.Time     // when it last accepted a request
+	lastSuccess time.Time     // when the follower last accepted a request
 	roundTrip   time.Duration // see RoundTrip
 	lastBytes   int           // see LastAppend
 	lastTook    time.Duration
 
-	sentCommit   uint64 // commit index in flight
+	sentCommit   uint64 // the commit index of a request that is in flight
 	sentCommitAt time.Time
 
-	newest        *raft.AppendEntriesRequest // the last commit notice, in case it is lost
-	next          *raft.AppendEntriesRequest // commit notice waiting to be sent
-	partialNotice uint64                     // index up to which a partial notice was sent
-	overtakes     int                        // notices that overtook the entries in flight
-	active        bool                       // a goroutine sends notices
+	newest        *raft.AppendEntriesRequest // the latest commit notice, kept in case it is lost
+	next          *raft.AppendEntriesRequest // the commit notice that is waiting to be sent
+	partialNotice uint64                     // the index of the last partial notice; see dueLocked
+	overtakes     int                        // how many notices arrived before the entries in flight
+	active        bool                       // a goroutine is sending notices
 
 	acked ackedCommit
 }
 
-// ackedCommit is the highest committed index that a data directory has acknowledged.
-// It holds across terms and leaders, so a shorter log later means lost data.
+// ackedCommit is the highest committed index that a follower has acknowledged
+// from a particular data directory. Committed entries survive changes of term
+// and leader, so if the same directory later has a shorter log, it has lost
+// data.
 type ackedCommit struct {
 	storage string
 	upTo    uint64
 }
 
-// inTermLocked resets the record if term is newer. It reports false if term is
-// older.
+// inTermLocked reports whether term is the current term of the record. If term
+// is newer, it first resets the record to that term, so it returns false only
+// for an older term.
 func (p *progress) inTermLocked(term uint64) bool {
 	if term > p.term {
 		p.term, p.matched, p.inflight, p.knownCommit, p.sentCommit, p.partialNotice = term, 0, 0, 0, 0, 0
@@ -64,9 +71,10 @@ func (p *progress) inTermLocked(term uint64) bool {
 	return term == p.term
 }
 
-// recordSend records a request, and returns what the follower had acknowledged
-// before it. The response must be compared with that, because the response to a
-// later request may arrive first.
+// recordSend records that a request is being sent, and returns what the
+// follower had acknowledged up to now. To detect lost data, the response must
+// be compared with this value and not with p.acked, because the response to a
+// later request may arrive first and raise p.acked.
 func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,11 +91,15 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 	return p.acked
 }
 
-// slowestByte is what a byte takes on the slowest link that a request waits for.
+// slowestByte is the time per byte on the slowest link that appendTimeout
+// allows for.
 const slowestByte = time.Millisecond
 
-// appendTimeout returns how long a request with entries may take. The network's buffers
-// hide its progress, so a fixed timeout would have it sent again for ever on a low-bandwidth link.
+// appendTimeout returns the timeout for a request with entries. The network's
+// buffers hide the progress of such a request, so on a low-bandwidth link a
+// fixed timeout would make raft resend it forever. The timeout is therefore
+// raised to twice the duration of the previous request, but not beyond
+// slowestByte for each byte.
 func (p *progress) appendTimeout(usual time.Duration, bytes int) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -100,8 +112,8 @@ func (p *progress) recordAppend(bytes int, took time.Duration) {
 	p.lastBytes, p.lastTook = bytes, took
 }
 
-// LastAppend returns the size of the last request with entries to a member, and how long
-// that has taken, or has waited in vain.
+// LastAppend returns the size of the last request with entries that was sent to
+// a member, and how long that request took to succeed or fail.
 func (n *Net) LastAppend(id string) (bytes int, took time.Duration) {
 	p := &n.peer(id).progress
 	p.mu.Lock()
@@ -109,8 +121,8 @@ func (n *Net) LastAppend(id string) (bytes int, took time.Duration) {
 	return p.lastBytes, p.lastTook
 }
 
-// forget drops an acknowledgement that the follower has lost. It reports false
-// if that loss was already noticed.
+// forget discards the record of an acknowledgement whose entries the follower
+// has lost. It returns false if this loss has already been noticed.
 func (p *progress) forget(broken ackedCommit) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -121,8 +133,8 @@ func (p *progress) forget(broken ackedCommit) bool {
 	return true
 }
 
-// recordResult records the outcome. It reports true if the caller has to start the
-// goroutine that sends notices.
+// recordResult records the outcome of an AppendEntries request. It returns true
+// if a commit notice is now due, and the caller must start sending it.
 func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, from Identity) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,7 +148,7 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, f
 		if p.incarnation != from.Incarnation {
 			p.incarnation, p.knownCommit = from.Incarnation, 0
 		}
-		p.next = p.newest // repeat the last commit notice; dueLocked drops it if the follower has it
+		p.next = p.newest // queue the latest commit notice again; dueLocked drops it if the follower has it
 		p.lastSuccess = time.Now()
 		p.matched = max(p.matched, args.PrevLogEntry+uint64(len(args.Entries)))
 		p.knownCommit = max(p.knownCommit, min(args.LeaderCommitIndex, p.matched))
@@ -144,15 +156,18 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, f
 			p.acked = ackedCommit{storage: from.Storage}
 		}
 		p.acked.upTo = max(p.acked.upTo, args.LeaderCommitIndex)
-		// A notice that overtook the entries says nothing about them.
+		// The else branch skips requests without entries. A commit notice may
+		// be rejected because it arrived before the entries, which does not
+		// mean that the entries have failed.
 	} else if len(args.Entries) > 0 {
 		p.inflight = 0
 	}
 	return p.startLocked()
 }
 
-// recordTrip records how long an accepted request took. Only a heartbeat shows that
-// the link has become slower, because other requests also wait for a disk.
+// recordTrip updates the round-trip time from a request that the follower has
+// accepted. Any request can lower the estimate, but only a heartbeat can raise
+// it, because other requests also wait for the follower's disk.
 func (p *progress) recordTrip(args *raft.AppendEntriesRequest, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,8 +176,8 @@ func (p *progress) recordTrip(args *raft.AppendEntriesRequest, took time.Duratio
 	}
 }
 
-// RoundTrip returns how long a member has last needed to accept a heartbeat of this
-// one, or zero. Heard says how old that is.
+// RoundTrip returns the latest round-trip time of a heartbeat to a member, or
+// zero if there is none. [Net.Heard] tells how recent the measurement is.
 func (n *Net) RoundTrip(id string) time.Duration {
 	p := &n.peer(id).progress
 	p.mu.Lock()
@@ -170,19 +185,22 @@ func (n *Net) RoundTrip(id string) time.Duration {
 	return p.roundTrip
 }
 
-// untilHeartbeat returns how long a heartbeat waits, so that one goes out in each
-// interval. Those to all members then go out together, and wake the leader once.
+// untilHeartbeat returns how long to delay a heartbeat, so that one heartbeat
+// is sent per interval. The intervals are aligned to the wall clock, so the
+// heartbeats to all followers are sent together, and the leader wakes up only
+// once for them.
 func (p *progress) untilHeartbeat(every time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	left := min(max(p.nextBeat.Sub(now), 0), every) // the wall clock may have been set
+	left := min(max(p.nextBeat.Sub(now), 0), every) // clamped, because the wall clock may have jumped
 	p.nextBeat = now.Add(left).Truncate(every).Add(every)
 	return left
 }
 
-// canSkip reports whether a request need not be sent: it has nothing new for a
-// member that has responded within an interval.
+// canSkip reports whether an AppendEntries request is redundant, because it
+// contains nothing new for the follower, and the follower has accepted a
+// request within the last interval.
 func (p *progress) canSkip(args *raft.AppendEntriesRequest, interval time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,8 +217,8 @@ func (p *progress) matchedIn(term uint64) uint64 {
 	return p.matched
 }
 
-// queueNotice queues a notice in place of an older one. It reports true if the
-// caller has to start the goroutine that sends it.
+// queueNotice queues a commit notice, replacing any older notice that is still
+// waiting. It returns true if the caller must start sending notices.
 func (p *progress) queueNotice(args *raft.AppendEntriesRequest) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,8 +230,8 @@ func (p *progress) queueNotice(args *raft.AppendEntriesRequest) bool {
 	return p.startLocked()
 }
 
-// startLocked reports whether a notice is due and no goroutine is sending. If
-// so, the caller must start one.
+// startLocked reports whether a commit notice is due and no goroutine is
+// sending notices. If it returns true, the caller must start sending them.
 func (p *progress) startLocked() bool {
 	if p.active || p.dueLocked() == nil {
 		return false
@@ -222,10 +240,15 @@ func (p *progress) startLocked() bool {
 	return true
 }
 
-// dueLocked returns the notice to send now, if any. That is the waiting notice,
-// or the part of it that covers the entries in flight, because later entries
-// are sent only after those are on disk. It drops a notice from an old term, or
-// one whose index the follower has or is about to get.
+// dueLocked returns the commit notice to send now, or nil if there is none.
+//
+// The queued notice is due once the follower has acknowledged the entries that
+// it covers, or those entries are in flight. If only some of them are in
+// flight, dueLocked returns a partial notice for those, because the remaining
+// entries will not be sent until the follower has the earlier ones on disk.
+//
+// dueLocked drops the queued notice if it belongs to an old term, or if the
+// follower already has its commit index or is about to receive it.
 func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	if p.next == nil || p.next.Term > p.term {
 		return nil
@@ -247,9 +270,9 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	return nil
 }
 
-// nextNotice takes the notice to send. early reports that the follower has not
-// acknowledged its entries yet. If it returns nil, the sending goroutine must
-// end.
+// nextNotice takes the next commit notice to send. early is true if the
+// follower has not yet acknowledged the entries that the notice covers. If
+// nextNotice returns nil, the caller must stop sending notices.
 func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -266,12 +289,13 @@ func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	return args, p.matched < args.PrevLogEntry
 }
 
-// maxOvertakes is how many notices may overtake the same entries. After that
-// the entries count as delayed, and the next notice waits for their
-// acknowledgement.
+// maxOvertakes is how many commit notices may arrive at the follower ahead of
+// the same entries, and so be rejected. After that, the entries are considered
+// delayed, and the next notice waits until the follower has acknowledged them.
 const maxOvertakes = 3
 
-// requeueNotice queues a notice again that overtook its entries.
+// requeueNotice queues a commit notice again after the follower has rejected it
+// because it arrived before its entries.
 func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -285,8 +309,9 @@ func (p *progress) requeueNotice(args *raft.AppendEntriesRequest) {
 	}
 }
 
-// dropNotice stops sending notices, because after one failure the next would
-// fail too. The next request that succeeds resumes them.
+// dropNotice stops sending commit notices after one has failed, because the
+// next notice would fail too. Sending resumes when another request to the
+// follower succeeds.
 func (p *progress) dropNotice() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,12 +17,15 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// A RaftTransport is a Net as raft sees it. It does not pipeline: with one
-// AppendEntries under way per member, replication cannot wedge. Heartbeats do
-// not take raft's fast path, where they would race with its main loop.
+// RaftTransport adapts a Net to the raft.Transport interface.
 //
-// Raft cannot close it. It belongs to the Net, which outlives a raft that is
-// shut down.
+// It leaves out two of raft's optimizations. It does not support pipelining,
+// because replication cannot get stuck if only one AppendEntries per member is
+// in flight. It also does not use raft's fast path for heartbeats, which races
+// with raft's main loop.
+//
+// Raft cannot close a RaftTransport, because the Net must keep working after
+// raft has been shut down.
 type RaftTransport struct {
 	net *Net
 }
@@ -37,24 +40,24 @@ func (n *Net) Raft() *RaftTransport {
 	return &RaftTransport{n}
 }
 
-// Consumer is where raft takes requests from.
+// Consumer returns the channel from which raft receives incoming requests.
 func (t *RaftTransport) Consumer() <-chan raft.RPC {
 	return t.net.inbox.consumer
 }
 
-// LocalAddr is this member's id. In the configuration, a member's address is
-// its storage id if that is known, so that raft can tell two owners of one id
-// apart.
+// LocalAddr returns this member's ID. In raft's configuration, however, a
+// member's address is its storage ID if that is known, so that raft can
+// distinguish two data directories that use the same member ID.
 func (t *RaftTransport) LocalAddr() raft.ServerAddress {
 	return raft.ServerAddress(t.net.cfg.Local().ID)
 }
 
-// EncodePeer returns the member's id.
+// EncodePeer returns the member's ID.
 func (t *RaftTransport) EncodePeer(id raft.ServerID, _ raft.ServerAddress) []byte {
 	return []byte(id)
 }
 
-// DecodePeer returns the member's id.
+// DecodePeer returns the member ID that EncodePeer has encoded.
 func (t *RaftTransport) DecodePeer(b []byte) raft.ServerAddress {
 	return raft.ServerAddress(b)
 }
@@ -67,13 +70,15 @@ func (t *RaftTransport) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress)
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-// AppendEntries sends a request. Of many or large entries it sends the first
-// few and cuts args down to these, so that raft, which looks at args again
-// when the answer is there, goes on with the rest. It names no commit index
-// beyond these entries: see commitIndexFor.
+// AppendEntries sends an AppendEntries request to a follower. If the entries
+// are too many or too large for one request, it sends only the first ones, and
+// truncates args.Entries to match. Raft reads args again after the response, so
+// it continues with the remaining entries. The commit index is capped at the
+// last entry that is sent (see commitIndexFor).
 //
-// After a failure it returns only once the member is reachable: see awaitReachable. A
-// heartbeat, which raft sends from a goroutine of its own, does not wait.
+// If the request fails, AppendEntries does not return until the follower is
+// reachable again (see awaitReachable). This does not apply to heartbeats,
+// which raft sends from a separate goroutine.
 func (t *RaftTransport) AppendEntries(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -93,48 +98,50 @@ func (t *RaftTransport) AppendEntries(
 	return err
 }
 
-// AwaitHeartbeat returns when the next heartbeat to a member is due. Raft would send
-// up to ten in each of its timeouts.
+// AwaitHeartbeat blocks until the next heartbeat to a member is due. Without
+// this wait, raft would send up to ten heartbeats per heartbeat timeout.
 func (t *RaftTransport) AwaitHeartbeat(id raft.ServerID) {
 	wait.Sleep(t.net.ctx, t.net.peer(string(id)).progress.untilHeartbeat(t.net.cfg.HeartbeatEvery))
 }
 
-// RequestVote sends a request.
+// RequestVote asks a member for its vote.
 func (t *RaftTransport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	return t.net.callRaft(id, addr, kindRequestVote, args.RPCHeader, args, resp)
 }
 
-// RequestPreVote sends a request.
+// RequestPreVote asks a member for its pre-vote.
 func (t *RaftTransport) RequestPreVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
 	err := t.net.callRaft(id, addr, kindRequestPreVote, args.RPCHeader, args, resp)
 	if err != nil && strings.Contains(err.Error(), "unexpected command") {
-		// Raft reads this text as a peer without pre-vote, and counts a granted
-		// vote.
+		// Hide this text from raft, which would conclude that the peer does not
+		// support pre-votes, and would count the pre-vote as granted.
 		return errors.New("raftnet: no pre-vote")
 	}
 	return err
 }
 
-// TimeoutNow sends a request.
+// TimeoutNow tells a member to start an election immediately.
 func (t *RaftTransport) TimeoutNow(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) error {
 	return t.net.callRaft(id, addr, kindTimeoutNow, args.RPCHeader, args, resp)
 }
 
-// Campaign tells another member to take over from this one. It needs neither this
-// member's raft nor its disk.
+// Campaign sends TimeoutNow to another member, so that it takes over the
+// leadership from this member. The request involves neither this member's raft
+// nor its disk.
 func (n *Net) Campaign(ctx context.Context, id string, addr raft.ServerAddress, timeout time.Duration) error {
 	args := &raft.TimeoutNowRequest{RPCHeader: localHeader}
 	return n.sendRaft(ctx, timeout, id, addr, kindTimeoutNow, args, new(raft.TimeoutNowResponse))
 }
 
-// InstallSnapshot sends a snapshot on a connection of its own. It fails as
-// AppendEntries does.
+// InstallSnapshot sends a snapshot on a dedicated connection. Like
+// AppendEntries, it does not return from a failure until the follower is
+// reachable again.
 func (t *RaftTransport) InstallSnapshot(
 	id raft.ServerID,
 	_ raft.ServerAddress,
@@ -149,7 +156,8 @@ func (t *RaftTransport) InstallSnapshot(
 	return nil
 }
 
-// shortTimeout is the timeout of requests whose late response is useless.
+// shortTimeout returns the timeout for requests to which a late response is
+// useless, such as heartbeats and votes.
 func (n *Net) shortTimeout() time.Duration {
 	return n.cfg.CallTimeout / 4
 }
@@ -188,8 +196,9 @@ func (n *Net) sendRaft(
 	return decodeResponse(b, id, resp)
 }
 
-// checkSender checks that raft's header names this member, because the receiver
-// takes the sender from the handshake instead.
+// checkSender checks that the header of an outgoing request names this member
+// as the sender. The header's ID is not transmitted, so the receiver attributes
+// every request to the member that it met in the handshake.
 func (n *Net) checkSender(header raft.RPCHeader) error {
 	if id := n.cfg.Local().ID; string(header.ID) != id || string(header.Addr) != id {
 		return fmt.Errorf("raftnet: %q at %q cannot speak for %q", header.ID, header.Addr, id)
@@ -207,12 +216,14 @@ func (n *Net) appendEntries(
 	return err
 }
 
-// appendBuffers are for encoding AppendEntries, which may have megabytes.
+// appendBuffers holds reusable buffers for encoding AppendEntries requests,
+// which can be megabytes long.
 var appendBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
-// startAppend prepares an AppendEntries, and returns a function that waits for
-// its response. With atOnce, the request is written now if a connection is idle.
-// Otherwise that function writes it.
+// startAppend encodes an AppendEntries request, and returns a function that
+// waits for the response. If atOnce is true and a connection is idle,
+// startAppend writes the request itself. Otherwise the returned function writes
+// it.
 func (n *Net) startAppend(
 	p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool,
 ) (response func(*raft.AppendEntriesResponse) error, err error) {
@@ -276,18 +287,20 @@ func (n *Net) startAppend(
 }
 
 const (
-	// redialEvery is how often a member that cannot be reached is dialled for the
-	// sake of replication.
+	// redialEvery is how often the leader redials an unreachable follower in
+	// order to resume replication.
 	redialEvery = 100 * time.Millisecond
 
-	// redialAfterRejection is the same after a failed handshake, which costs more. It
-	// may be with a stranger that has the member's old address.
+	// redialAfterRejection replaces redialEvery after a handshake was refused.
+	// Such an attempt costs more than a failed dial, and the peer may be an
+	// unrelated process that now has the member's old address.
 	redialAfterRejection = time.Second
 )
 
-// awaitReachable returns once a member is reachable, or is no longer led by this
-// member in term. Raft doubles its backoff after each failure, up to 10 s. Turning
-// an outage into a single failure lets replication resume at once.
+// awaitReachable blocks until the follower p is reachable, or this member is no
+// longer its leader in term. Raft doubles its backoff after each failed
+// request, up to 10 s. Blocking here makes a whole outage count as a single
+// failure, so that replication resumes as soon as the follower is back.
 func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
 		next := time.Now().Add(redialEvery)
@@ -304,7 +317,8 @@ func (n *Net) awaitReachable(p *peer, term uint64) {
 	}
 }
 
-// sendSnapshot is the leader's side of serveSnapshot.
+// sendSnapshot is the leader's side of the protocol that is described at
+// serveSnapshot.
 func (n *Net) sendSnapshot(
 	id string, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
@@ -325,7 +339,8 @@ func (n *Net) sendSnapshot(
 	defer n.drop(s)
 	socket.AllowPauses(s.conn) // the follower's disk may stall
 
-	// Raft may be busy before it takes the request.
+	// Allow a long wait, because the follower's raft may be busy before it
+	// takes the request.
 	s.setDeadline(stallTimeout)
 	if err := s.writeFrame(stallTimeout, kindInstallSnapshot, req); err != nil {
 		return n.preferCause(n.ctx, err)
@@ -341,10 +356,11 @@ func (n *Net) sendSnapshot(
 	return decodeResponse(b, id, resp)
 }
 
-// sendContents sends exactly size bytes of data, and returns the response. It
-// waits as long as the follower reports progress, because a slow disk may need
-// long to drain the network buffers. A member of an older release reports
-// nothing until it has received everything.
+// sendContents sends exactly size bytes of snapshot data, and returns the
+// follower's response. It keeps waiting as long as the follower reports
+// progress, because a follower with a slow disk may take a long time to drain
+// the network's buffers. A follower of an older release reports nothing until
+// it has received all of the data.
 func (n *Net) sendContents(cn *connection, data io.Reader, size int64) ([]byte, error) {
 	type response struct {
 		body []byte
@@ -352,7 +368,7 @@ func (n *Net) sendContents(cn *connection, data io.Reader, size int64) ([]byte, 
 	}
 	answered := make(chan response, 1)
 	cn.conn.SetReadDeadline(time.Time{})
-	started := n.spawn(func() { // ends with the connection
+	started := n.spawn(func() { // exits at the latest when the connection is closed
 		for {
 			status, b, err := cn.readResponse(0, maxRaftResponse)
 			if err != nil || status != statusOngoing {
@@ -378,8 +394,8 @@ func (n *Net) sendContents(cn *connection, data io.Reader, size int64) ([]byte, 
 	return a.body, a.err
 }
 
-// contentsWriter writes a snapshot, and fails if the connection or the local disk
-// stalls.
+// contentsWriter writes a snapshot's data to a connection. It fails if the
+// connection or this member's disk stalls.
 type contentsWriter struct {
 	n  *Net
 	cn *connection
@@ -393,8 +409,9 @@ func (w *contentsWriter) Write(p []byte) (int, error) {
 	return w.cn.conn.Write(p)
 }
 
-// Matched returns the last index that a member has acknowledged in the term of
-// the newest AppendEntries that this member has sent, or zero.
+// Matched returns the last index that a follower has acknowledged, or zero if
+// there is none. Only acknowledgements from the newest term in which this
+// member has sent an AppendEntries are considered.
 func (n *Net) Matched(id string) uint64 {
 	n.mu.Lock()
 	p := n.peers[id]
@@ -405,8 +422,9 @@ func (n *Net) Matched(id string) uint64 {
 	return p.progress.matchedIn(n.sentTerm.Load())
 }
 
-// Heard returns when a member has last accepted an AppendEntries of this one, or
-// zero. A heartbeat counts too.
+// Heard returns when a follower last accepted an AppendEntries request from
+// this member, including heartbeats. It returns the zero time if that has never
+// happened.
 func (n *Net) Heard(id string) time.Time {
 	n.mu.Lock()
 	p := n.peers[id]
@@ -419,17 +437,27 @@ func (n *Net) Heard(id string) time.Time {
 	return p.progress.lastSuccess
 }
 
-// Notify sends a commit notice, so that a follower need not wait for raft's
-// next request. A notice is an AppendEntries without entries whose previous
-// entry is the committed one. The leader of term, leaderID, calls it once per
-// follower and commit; index must be committed and of indexTerm.
+// Notify sends a commit notice to the follower id, so that the follower learns
+// of a commit without waiting for raft's next request. A commit notice is an
+// AppendEntries request that has no entries, and whose previous entry is the
+// committed entry.
 //
-// The notice is sent before Notify returns if the follower has acknowledged
-// index or the entries are in flight. Otherwise it waits for that, since other
-// followers may have formed the quorum. It is dropped if an AppendEntries
-// carries the commit index anyway. Per follower, at most one notice is in
-// flight and the newest waits. Notify waits for no response. If the notice is
-// lost, or the follower restarts, it is sent again once another request succeeds.
+// The leader calls Notify once per follower and commit, with its own ID as
+// leaderID and its current term as term. The entry at index must be committed,
+// and must have the term indexTerm. Notify does not wait for a response.
+//
+// When the notice is sent depends on the follower's state:
+//
+//   - If the follower has acknowledged index, or the entries up to index are in
+//     flight, the notice is sent before Notify returns.
+//   - Otherwise, which can happen if other followers formed the quorum, the
+//     notice waits until one of these conditions holds.
+//   - If an AppendEntries request carries the commit index anyway, the notice
+//     is dropped.
+//
+// At most one notice per follower is in flight, and only the newest of the
+// others is kept waiting. If a notice is lost or the follower restarts, the
+// notice is sent again after the next successful request.
 func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) {
 	if leaderID != n.cfg.Local().ID {
 		return
@@ -450,7 +478,8 @@ func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) 
 	}
 }
 
-// sendNotice sends the notice that waits, and the next one when that is answered.
+// sendNotice sends the commit notice that is due, if any. When the response
+// arrives, it continues with the next notice.
 func (n *Net) sendNotice(p *peer) {
 	args, early := p.progress.nextNotice()
 	if args == nil {

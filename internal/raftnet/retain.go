@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Retain forgets all that the Net holds of the peers for which keep is false.
-// The Net makes a record of every peer that it is asked about, even a member
-// that has just left, so its owner calls Retain from time to time.
+// Retain discards all state of the peers for which keep returns false. The
+// owner of the Net must call it periodically, because the Net creates state for
+// every peer that it is asked about, even for a member that has just left.
 func (n *Net) Retain(keep func(id string) bool) {
 	n.mu.Lock()
 	ids := slices.AppendSeq(slices.Collect(maps.Keys(n.peers)), maps.Keys(n.routes))

@@ -9,26 +9,28 @@ import (
 	"time"
 )
 
-// A target is where a dial goes.
+// A target is an address to dial.
 type target struct {
 	addr string
-	ip   netip.Addr // stands in for a lookup of the host name in addr; may be zero
+	ip   netip.Addr // if set, is used instead of resolving the host name in addr
 }
 
-// A route is where a member was at its last handshake. A dial tries it after the
-// addresses from Config.Resolve, so members that have met need no DNS.
+// A route records where a member was at its last handshake. A dial tries the
+// route after the addresses from Config.Resolve, so members that have met
+// before can reconnect without DNS.
 type route struct {
 	target
 	incarnation uint64
-	dialed      bool // a dial has reached it there; otherwise it has only called from there
+	dialed      bool // true if we dialed this address; false if the member only connected to us
 }
 
-// provenWithin is how long a pool keeps a connection whose peer is not known as the member.
-// The next dial may find the member itself, once the DNS has its address.
+// provenWithin is how long a pool keeps a connection to a peer that
+// Config.IsMember has not confirmed. The peer may not be the real member, which
+// a new dial may reach once DNS has the member's current address.
 const provenWithin = 2 * time.Second
 
-// learnRoute notes where the peer of cn is, after a handshake. addr is what was
-// dialed, or "" if the peer has called.
+// learnRoute records the address of cn's peer after a handshake. addr is the
+// address that this member dialed, or "" if the peer opened the connection.
 func (n *Net) learnRoute(cn *connection, addr string) {
 	if !n.cfg.IsMember(cn.remote) {
 		cn.provenBy = time.Now().Add(provenWithin)
@@ -43,13 +45,15 @@ func (n *Net) learnRoute(cn *connection, addr string) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	// A call may come through a proxy or a NAT, so a dial is the better evidence.
+	// Prefer a route that we have dialed ourselves, because an incoming
+	// connection may have passed through a proxy or a NAT.
 	if last := n.routes[cn.remote.ID]; r.dialed || !last.dialed || last.incarnation != r.incarnation {
 		n.routes[cn.remote.ID] = r
 	}
 }
 
-// unproven reports whether the peer of cn has had its time to become known as the member.
+// unproven reports whether cn should be closed, because provenWithin has passed
+// and Config.IsMember still does not confirm its peer.
 func (n *Net) unproven(cn *connection) bool {
 	if cn.provenBy.IsZero() || time.Now().Before(cn.provenBy) {
 		return false
@@ -60,15 +64,17 @@ func (n *Net) unproven(cn *connection) bool {
 	return !cn.provenBy.IsZero()
 }
 
-// route returns the zero route for a member that this one has not met.
+// route returns the route of the member id, or the zero route if this member
+// has not met it.
 func (n *Net) route(id string) route {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.routes[id]
 }
 
-// DialedAt returns the address at which a dial has last reached a member, or "" if none
-// has since that member has started.
+// DialedAt returns the address at which this member last dialed the member id
+// successfully. It returns "" if no dial has succeeded since that member
+// started.
 func (n *Net) DialedAt(id string) string {
 	if r := n.route(id); r.dialed {
 		return r.addr
@@ -76,10 +82,11 @@ func (n *Net) DialedAt(id string) string {
 	return ""
 }
 
-// HasHostName reports whether a dial of addr needs a lookup.
+// HasHostName reports whether addr contains a host name, which must be resolved
+// before dialing.
 func HasHostName(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
-	if u, bad := url.Parse(addr); bad == nil && u.Host != "" { // of a user's transport
+	if u, bad := url.Parse(addr); bad == nil && u.Host != "" { // a custom transport may use URLs as addresses
 		host, err = u.Hostname(), nil
 	}
 	_, notIP := netip.ParseAddr(host)

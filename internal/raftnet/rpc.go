@@ -13,25 +13,28 @@ import (
 	"github.com/zk/zk/internal/codec"
 )
 
-// The encoding of raft's requests and responses. It omits the leader or
-// candidate, which is the owner of the connection, and the indexes of entries,
-// which follow from the previous entry's.
+// This file encodes raft's requests and responses. The encoding omits the
+// leader or candidate, which is always the member that dialed the connection.
+// It also omits the indexes of entries, which follow from the index of the
+// previous entry.
 const (
-	// AppendTarget is up to how many bytes entries are sent together.
+	// AppendTarget is the size in bytes up to which several entries are sent in
+	// one request.
 	AppendTarget = 8 << 20
 
-	// MaxEntries bounds the entries of one request.
+	// MaxEntries is the maximum number of entries in one request.
 	MaxEntries = 1 << 15
 
-	maxRaftFrame    = 64 << 20  // one entry must fit
-	minEntry        = 12        // bytes of an empty entry
-	maxConfig       = 128 << 10 // of a configuration: far more than 100 members with long names
-	maxRaftResponse = 64        // bytes of a response
+	maxRaftFrame    = 64 << 20  // the maximum size of a request, which must be enough for any one entry
+	minEntry        = 12        // the encoded size of an empty entry
+	maxConfig       = 128 << 10 // the maximum size of a configuration; ample for 100 members with long names
+	maxRaftResponse = 64        // the maximum size of a response
 )
 
-// decodeRequest decodes what came on a connection of a member. All that it
-// returns is safe to hand to raft, which takes the sender from the header and
-// needs no Leader or Candidate beside it.
+// decodeRequest decodes and validates a raft request that was received from the
+// member whose ID is from. Any request that it returns is safe to pass to raft.
+// It leaves the Leader and Candidate fields empty, because raft takes the
+// sender from the header.
 func decodeRequest(kind byte, b []byte, from string) (any, error) {
 	r := codec.NewReader(b)
 	header := raft.RPCHeader{ProtocolVersion: protocolVersion(&r), ID: []byte(from), Addr: []byte(from)}
@@ -109,19 +112,24 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 	return nil, fmt.Errorf("raftnet: cannot send %T", req)
 }
 
-// commitIndexFor caps the commit index of a request at the last of its first
-// count entries. The follower's log matches the leader's only up to there, but
-// raft commits up to the end of the follower's log, which may hold a deposed
-// leader's entries. A new leader can produce such a request: it reads its last
+// commitIndexFor returns the commit index to use in a request that contains
+// only the first count entries of req. It caps the commit index at the last of
+// those entries.
+//
+// The cap is needed because the follower's log is only known to match the
+// leader's up to that entry. Beyond it, the log may contain entries from a
+// deposed leader, and raft would commit those too. Raft on a new leader can
+// produce a request whose commit index is too high, because it reads its last
 // index before its first entry is stored, and its commit index afterwards.
 func commitIndexFor(req *raft.AppendEntriesRequest, count int) uint64 {
 	return min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(count))
 }
 
-// appendAppendEntries encodes a request with as many of its entries as fit
-// below target, but at least one, and says how many those are.
+// appendAppendEntries encodes a request with as many of req's entries as fit
+// into target bytes, but at least one entry if there are any. It also returns
+// the number of entries that it has encoded.
 func appendAppendEntries(b []byte, req *raft.AppendEntriesRequest, target int) ([]byte, int, error) {
-	const rest = 64 // an entry's other fields, and the request's, need less
+	const rest = 64 // an upper bound on the size of the other fields of an entry, or of the request
 	count, size := 0, rest
 	for i, e := range req.Entries {
 		if e.Index != req.PrevLogEntry+1+uint64(i) {
@@ -230,7 +238,8 @@ func decodeInstallSnapshot(r *codec.Reader, s *raft.InstallSnapshotRequest) erro
 	return checkConfiguration(s.Configuration)
 }
 
-// CheckConfiguration returns why members would refuse a configuration, or nil.
+// CheckConfiguration returns an error if the members would reject the raft
+// configuration c when they receive it.
 func CheckConfiguration(c raft.Configuration) error {
 	return checkConfiguration(raft.EncodeConfiguration(c))
 }
@@ -242,7 +251,7 @@ func checkConfiguration(b []byte) (err error) {
 		return fmt.Errorf("configuration of %d bytes, at most %d are allowed", len(b), maxConfig)
 	}
 	defer func() {
-		if p := recover(); p != nil { // how DecodeConfiguration reports errors
+		if p := recover(); p != nil { // DecodeConfiguration reports errors by panicking
 			err = fmt.Errorf("%v", p)
 		}
 	}()
@@ -268,7 +277,7 @@ func checkConfiguration(b []byte) (err error) {
 	return nil
 }
 
-// appendResponse encodes what raft answered.
+// appendResponse encodes a response from raft.
 func appendResponse(b []byte, resp any) ([]byte, error) {
 	switch resp := resp.(type) {
 	case *raft.AppendEntriesResponse:
@@ -295,8 +304,8 @@ func appendResponse(b []byte, resp any) ([]byte, error) {
 	return nil, fmt.Errorf("raftnet: cannot answer with %T", resp)
 }
 
-// decodeResponse decodes into resp what a member answered. An error leaves
-// resp as it is.
+// decodeResponse decodes a member's response into resp. If it returns an error,
+// resp is unchanged.
 func decodeResponse(b []byte, from string, resp any) error {
 	r := codec.NewReader(b)
 	header := raft.RPCHeader{ProtocolVersion: protocolVersion(&r), ID: []byte(from), Addr: []byte(from)}
@@ -333,14 +342,15 @@ func decodeResponse(b []byte, from string, resp any) error {
 	return nil
 }
 
-// protocolVersion reads raft's own version number. Raft decides which ones it
-// takes; here it only has to be a number.
+// protocolVersion reads raft's protocol version. It does not validate the
+// version, because raft itself decides which versions it accepts.
 func protocolVersion(r *codec.Reader) raft.ProtocolVersion {
 	return raft.ProtocolVersion(min(r.Uvarint(), math.MaxInt16))
 }
 
-// nanos encodes a time, with zero for the zero time. Times more than 292 years
-// from 1970 overflow, but raft uses them only for information.
+// nanos encodes t as nanoseconds since 1970, and the zero time as 0. Times more
+// than 292 years from 1970 overflow, which is harmless because raft uses these
+// times only for information.
 func nanos(t time.Time) uint64 {
 	if t.IsZero() {
 		return 0
@@ -355,7 +365,8 @@ func fromNanos(x uint64) time.Time {
 	return time.Unix(0, int64(x)).UTC()
 }
 
-// nilIfEmpty returns nil for no bytes, as raft's own entries have it.
+// nilIfEmpty returns nil if p is empty, to match the entries that raft creates
+// itself.
 func nilIfEmpty(p []byte) []byte {
 	if len(p) == 0 {
 		return nil

@@ -17,14 +17,15 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// ongoingEvery is how often a member that restores a snapshot reports progress:
-// several times in a stallTimeout.
+// ongoingEvery is how often a follower reports progress to the leader while it
+// receives and restores a snapshot. Several reports fit into one stallTimeout.
 const ongoingEvery = 5 * time.Second
 
-// errAbandoned ends a call whose caller no longer waits.
+// errAbandoned is the error of a request whose caller is no longer waiting for
+// the response.
 var errAbandoned = errors.New("raftnet: call abandoned")
 
-// accept takes in connections until the transport is closed.
+// accept accepts connections until the Net is closed.
 func (n *Net) accept() {
 	const minPause, maxPause = 5 * time.Millisecond, time.Second
 	defer close(n.acceptDone)
@@ -48,7 +49,9 @@ func (n *Net) accept() {
 				wait.Stop()
 				return
 			}
-			n.neverOpen.Store(!worked && errors.Is(err, net.ErrClosed)) // the next Accept may work, and wait
+			// Unless the transport is certainly closed, clear the flag before
+			// the next Accept, which may work and then block for a long time.
+			n.neverOpen.Store(!worked && errors.Is(err, net.ErrClosed))
 			pause = min(2*pause, maxPause)
 			continue
 		}
@@ -57,17 +60,21 @@ func (n *Net) accept() {
 	}
 }
 
-// isTemporary is true of a lack of descriptors. A closed listener need not return
-// net.ErrClosed, so any other error counts as that if it is repeated.
+// isTemporary reports whether an error from Accept is temporary, such as
+// running out of file descriptors. A closed listener does not always return
+// net.ErrClosed, so accept treats any other error that repeats as a sign that
+// the listener is closed.
 func isTemporary(err error) bool {
 	var e interface{ Temporary() bool }
 	return errors.As(err, &e) && e.Temporary()
 }
 
-// NeverOpen reports whether the transport is closed, and has never accepted a connection.
+// NeverOpen reports whether the transport is closed without ever having
+// accepted a connection.
 func (n *Net) NeverOpen() bool { return n.neverOpen.Load() }
 
-// admit gives an accepted connection a goroutine, if there is room.
+// admit starts a goroutine that serves an accepted connection. If a limit on
+// accepted connections has been reached, it closes the connection instead.
 func (n *Net) admit(cn *connection) {
 	n.mu.Lock()
 	closed := n.closed
@@ -87,7 +94,8 @@ func (n *Net) admit(cn *connection) {
 	}
 }
 
-// inboundConn serves an accepted connection from its handshake to its end.
+// inboundConn performs the handshake on an accepted connection, serves its
+// requests, and cleans up when it ends.
 func (n *Net) inboundConn(cn *connection) {
 	entered := false
 	err := n.acceptConn(cn, func() error {
@@ -101,7 +109,8 @@ func (n *Net) inboundConn(cn *connection) {
 		err = n.serve(cn, err)
 	}
 
-	// An end that this side has brought about is not a loss.
+	// Do not report the connection as lost if this member was the one to end
+	// it.
 	broken := err != nil && !cn.closed.Load() && !timedOut(err) && !isRejection(err) &&
 		!errors.Is(err, errViolation) && !errors.Is(err, errAbandoned)
 	n.drop(cn)
@@ -125,7 +134,8 @@ func (n *Net) inboundConn(cn *connection) {
 	}
 }
 
-// acceptConn does the handshake under openTimeout.
+// acceptConn performs the acceptor's side of the handshake, limited by
+// openTimeout.
 func (n *Net) acceptConn(cn *connection, enter func() error) error {
 	timeout := n.cfg.Load.Stretch(openTimeout)
 	ctx, cancel := context.WithTimeout(n.ctx, timeout)
@@ -134,7 +144,8 @@ func (n *Net) acceptConn(cn *connection, enter func() error) error {
 	return n.acceptHandshake(ctx, cn, enter)
 }
 
-// registerConn counts cn among the connections of its member, if there is room.
+// registerConn counts cn against its peer's limit of connections. It returns an
+// error if the peer has reached that limit.
 func (n *Net) registerConn(cn *connection) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -149,16 +160,17 @@ func (n *Net) registerConn(cn *connection) error {
 	return nil
 }
 
-// HasConnFrom reports whether an incarnation of a member has a raft connection open to
-// this one.
+// HasConnFrom reports whether the given incarnation of a member has an open
+// raft connection to this member.
 func (n *Net) HasConnFrom(id string, incarnation uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.raftIn[peerIncarnation{id, incarnation}] > 0
 }
 
-// unregisterConn undoes the counting. It reports whether cn was the last raft
-// connection of its member's incarnation.
+// unregisterConn removes cn from the counts of accepted connections. entered
+// says whether registerConn had succeeded. The result reports whether cn was
+// the last raft connection from that incarnation of the peer.
 func (n *Net) unregisterConn(cn *connection, entered bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -184,7 +196,8 @@ func (n *Net) unregisterConn(cn *connection, entered bool) bool {
 	return false
 }
 
-// serve handles requests until the connection fails, and returns why.
+// serve handles the requests on cn until the connection fails, and returns the
+// reason. If the handshake has failed with err, it returns err immediately.
 func (n *Net) serve(cn *connection, err error) error {
 	if err != nil {
 		return err
@@ -216,7 +229,8 @@ func (n *Net) serve(cn *connection, err error) error {
 			return n.holdOffer(cn)
 		}
 		if cn.class == classRaft && kind == kindInstallSnapshot {
-			// All further bytes are the snapshot's.
+			// Do not watch the connection here, because the bytes that follow
+			// are the snapshot's contents.
 			if err := n.serveSnapshot(ctx, cn, req); err != nil {
 				return err
 			}
@@ -230,7 +244,8 @@ func (n *Net) serve(cn *connection, err error) error {
 			err = cn.respond(n.cfg.CallTimeout, status, resp)
 		}
 		if err != nil {
-			// If the connection broke, that is the cause.
+			// If the handler failed because the connection broke, return the
+			// connection's error.
 			if cause := context.Cause(ctx); cause != nil && n.ctx.Err() == nil {
 				err = cause
 			}
@@ -239,8 +254,9 @@ func (n *Net) serve(cn *connection, err error) error {
 	}
 }
 
-// watchAfter is how long a request is handled before its connection is watched. Most
-// are answered by then, and never cost a second goroutine.
+// watchAfter is how long a handler runs before connWatch starts watching its
+// connection. Most requests are answered sooner, and so never need the extra
+// goroutine.
 const watchAfter = 10 * time.Millisecond
 
 // connWatch peeks at a connection while a slow request is being handled, so that a
@@ -254,7 +270,7 @@ type connWatch struct {
 
 func (n *Net) newConnWatch(cn *connection, cancel context.CancelCauseFunc) *connWatch {
 	w := &connWatch{cn: cn, seen: make(chan error, 1)}
-	peek := func() { // ends with the connection
+	peek := func() { // exits at the latest when the connection is closed
 		_, err := cn.in.Peek(1)
 		if err != nil {
 			cancel(err)
@@ -270,7 +286,9 @@ func (n *Net) newConnWatch(cn *connection, cancel context.CancelCauseFunc) *conn
 	return w
 }
 
-// start precedes a handler. A timeout above zero cancels the handler too.
+// start is called before a handler runs, and starts watching the connection
+// after watchAfter. If timeout is positive, the handler is also canceled after
+// that time.
 func (w *connWatch) start(timeout time.Duration) {
 	var deadline time.Time
 	if timeout > 0 {
@@ -280,10 +298,13 @@ func (w *connWatch) start(timeout time.Duration) {
 	w.timer.Reset(watchAfter)
 }
 
-// stop follows a handler.
+// stop is called after the handler has returned. A peek that has already begun
+// continues; see wait.
 func (w *connWatch) stop() { w.peeking = !w.timer.Stop() }
 
-// wait returns when the connection may be read again, or has failed.
+// wait blocks until a peek that is still in progress has finished, so that the
+// caller may read from the connection again. It returns an error if the
+// connection has failed.
 func (w *connWatch) wait() error {
 	if !w.peeking {
 		return nil
@@ -316,7 +337,8 @@ func (n *Net) handleRequest(ctx context.Context, cn *connection, kind byte, req 
 	return statusOK, resp, nil
 }
 
-// handleRaft hands a request to raft, if it is one that raft may see.
+// handleRaft validates a request, passes it to raft if it is admitted, and
+// returns the response.
 func (n *Net) handleRaft(ctx context.Context, cn *connection, kind byte, req []byte) (byte, []byte, error) {
 	cmd, err := decodeRequest(kind, req, cn.remote.ID)
 	if err != nil {
@@ -351,14 +373,16 @@ func (n *Net) handleRaft(ctx context.Context, cn *connection, kind byte, req []b
 	if err != nil {
 		return 0, nil, err
 	}
-	if err := n.checkElection(kind); err != nil { // the request may have waited behind a slow write
+	// Check again, because the request may have waited behind a slow write.
+	if err := n.checkElection(kind); err != nil {
 		return statusError, errorText(err), nil
 	}
 	return encodeResponse(got)
 }
 
-// checkElection returns why this member takes no part in an election now. It is
-// nil for the other kinds of requests.
+// checkElection returns an error if kind is an election request, and this
+// member currently takes no part in elections. It returns nil for all other
+// kinds of request.
 func (n *Net) checkElection(kind byte) error {
 	switch {
 	case kind != kindRequestVote && kind != kindRequestPreVote && kind != kindTimeoutNow:
@@ -386,16 +410,18 @@ func errorText(err error) []byte {
 	return []byte(clip(err.Error(), maxText))
 }
 
-// serveSnapshot receives a snapshot:
+// serveSnapshot receives a snapshot from the leader. The protocol is:
 //
-//	leader   the request, without contents
-//	member   ongoing: send      (or an answer, and nothing is sent)
-//	leader   the contents
-//	member   ongoing            (again and again, while contents come in and while it restores)
-//	member   the answer
+//	leader    sends the request, without the contents
+//	follower  responds with statusOngoing, to ask for the contents
+//	leader    sends the contents
+//	follower  repeats statusOngoing while it receives and restores the snapshot
+//	follower  sends the final response
 //
-// The contents are asked for only when raft has taken the request, and raft
-// reads them from the connection. A member that has the snapshot says so at once.
+// The follower asks for the contents only after raft has taken the request, and
+// raft then reads them directly from the connection. A follower that does not
+// need the snapshot sends the final response immediately, and the contents are
+// never sent.
 func (n *Net) serveSnapshot(ctx context.Context, cn *connection, req []byte) error {
 	cmd, err := decodeRequest(kindInstallSnapshot, req, cn.remote.ID)
 	if err != nil {
@@ -422,7 +448,8 @@ func (n *Net) serveSnapshot(ctx context.Context, cn *connection, req []byte) err
 	timer := time.NewTimer(n.cfg.CallTimeout)
 	defer timer.Stop()
 
-	// Raft may read before we have asked for the contents; it just waits.
+	// Raft may start reading before we have asked the leader for the contents.
+	// Its read simply blocks until they arrive.
 	select {
 	case <-begun:
 	case got := <-done:
@@ -444,13 +471,13 @@ func (n *Net) serveSnapshot(ctx context.Context, cn *connection, req []byte) err
 			if errors.Is(got.Error, ErrClosed) { // raft has not responded, and may still be reading
 				return got.Error
 			}
-			if _, err := io.Copy(io.Discard, contents); err != nil { // in case raft left something
+			if _, err := io.Copy(io.Discard, contents); err != nil { // skip any contents that raft did not read
 				return err
 			}
 			return n.respondSnapshot(cn, got)
 		case <-tick.C:
-			// The leader cannot see whether the network buffers drain, so this
-			// end reports its progress.
+			// Report progress to the leader, which cannot see whether the data
+			// in the network's buffers is being read.
 			now := contents.left.Load()
 			moves := now == 0 || now != left
 			if now != left {
@@ -478,7 +505,8 @@ func (n *Net) respondSnapshot(cn *connection, got raft.RPCResponse) error {
 	return cn.respond(n.cfg.CallTimeout, status, resp)
 }
 
-// recordLeader records that the peer of cn leads in term.
+// recordLeader records that cn's peer has sent a request as the leader of term,
+// and returns the description of that request for the inbox.
 func (n *Net) recordLeader(cn *connection, term uint64) raftRequest {
 	n.inbox.observeTerm(term)
 	from := peerIncarnation{cn.remote.ID, cn.remote.Incarnation}
@@ -490,32 +518,35 @@ func (n *Net) recordLeader(cn *connection, term uint64) raftRequest {
 	return raftRequest{from: from, term: term}
 }
 
-// Leader returns the sender of entries, a heartbeat or a snapshot in the newest
-// term. Raft knows it as the leader, or is about to. The id is empty if there
-// was none.
+// Leader returns the member that has sent entries, a heartbeat or a snapshot to
+// this member in the newest term. Raft either knows that member as the leader
+// already, or is about to learn of it. id is empty if no such request has
+// arrived.
 func (n *Net) Leader() (id string, incarnation, term uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leader.id, n.leader.incarnation, n.ledTerm
 }
 
-// LeaderHeard returns when the last request of that leader arrived, however long
-// raft then took to handle it. It is zero if there was none.
+// LeaderHeard returns when the last request arrived from the leader that
+// [Net.Leader] returns, regardless of how long raft took to handle the request.
+// It returns the zero time if no such request has arrived.
 func (n *Net) LeaderHeard() time.Time {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.heard
 }
 
-// snapshotReader gives raft exactly the announced bytes of a snapshot. It fails
-// if nothing arrives for stallTimeout, or for outdatedTimeout once there is a
-// newer term. Raft's goroutine reads it until raft responds, and then the
-// connection's.
+// snapshotReader reads the contents of a snapshot from a connection, and
+// returns exactly the announced number of bytes. It fails if nothing arrives
+// for stallTimeout, or for outdatedTimeout once a newer term has been seen.
+// Raft's goroutine uses the reader until raft responds, and after that the
+// connection's goroutine reads any remainder.
 type snapshotReader struct {
 	cn       *connection
-	outdated atomic.Bool  // a newer term than the sender's was seen
-	left     atomic.Int64 // bytes to come
-	err      error        // what ended it early
+	outdated atomic.Bool  // a term newer than the sender's has been seen
+	left     atomic.Int64 // the number of bytes still to be read
+	err      error        // the error that ended the snapshot early
 }
 
 func (c *snapshotReader) Read(p []byte) (int, error) {

@@ -67,13 +67,13 @@ func (p *peers) contactWith(storage string) contact {
 	return p.contacts[storage]
 }
 
-// observe records that an address list has just connected this instance with
-// the peers in found, and adds two facts to e. It sets e.Several if found has
-// more than one distinct peer, and e.Lasted if the first peer has been seen for
-// at least staleFor.
+// observe collects the evidence that depends on watching a peer over time. The
+// argument found has the peers that an address list has just linked with this
+// instance. observe sets e.Several if these are at least two distinct peers,
+// and e.Lasted if the first peer has been seen for at least staleFor.
 //
-// The sighting is recorded only if time is all that e still lacks to be a
-// proof. As a result, peers that are already proven take up no room in the
+// The first peer is timed only if e is no proof yet, but would become one with
+// e.Lasted. As a result, peers that are already proven take up no room in the
 // bounded set p.sighted, and a call that did not come from an address list does
 // not start the clock.
 func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {

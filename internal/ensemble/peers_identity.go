@@ -44,10 +44,10 @@ import (
 func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	if remote.Cluster == "" || p.cluster() == "" {
 		p.noteContact(remote, dialed)
-		// A peer in Config.Peers may be unable to dial this instance, so a
-		// matching address is accepted as proof too. A matching host name is
-		// not, because a name without a domain is the same in every
-		// installation.
+		// A peer in Config.Peers may be unable to dial this instance, so it is
+		// also accepted if it announces the IP address that Config.Peers lists
+		// for it. A matching host name proves nothing, because the name may
+		// lack its domain, and then be the same in other installations.
 		e := bootstrap.Evidence{Listed: p.node.cfg.inPeers(remote.ID)}
 		e.Named = e.Listed && p.lists(remote) && !raftnet.HasHostName(remote.Addr)
 		p.observe(&e, remote)

@@ -20,9 +20,9 @@ import (
 // after the earlier writes have got their results.
 
 const (
-	// ampleBytes is the free space from which the proposer skips checking
-	// individual requests. It is more than one batch can add to the state and
-	// the log, including parent znodes that the batch creates. If
+	// ampleBytes is how much space must be left for the proposer to skip
+	// checking individual requests. It is more than one batch can add to the
+	// state and the log, including parent znodes that the batch creates. If
 	// Config.MaxValueSize is large, there must also be room for ampleValues
 	// values of that size.
 	ampleBytes  = 32 << 20

@@ -72,10 +72,10 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-// quickRepeats is how many times a failed AppendEntries is retried if it
-// reaches the end of the log. Together, the retries take about one
-// commitTimeout, which is how long raft itself would wait before its next
-// attempt unless new entries arrive.
+// quickRepeats is how many times a failed AppendEntries is retried if the
+// request extends to the leader's last log entry. Together, the retries take
+// about one commitTimeout, which is how long raft itself would wait before its
+// next attempt unless new entries arrive.
 const quickRepeats = 8
 
 // repeats reports whether a failed AppendEntries should be sent again, and
@@ -171,9 +171,9 @@ const (
 	// member with a fast disk, however slow the link is. See also linkCarries.
 	maxAppendSmall = 8 * maxAppendEntries
 
-	// bulkWrite is the write latency from which a member's disk counts as slow.
-	// Such a disk may not keep up if each write has only maxAppendSmall
-	// entries.
+	// bulkWrite is the threshold for a slow disk. If a member's disk takes at
+	// least this long for a write, it may not keep up when each write has only
+	// maxAppendSmall entries.
 	bulkWrite = 20 * time.Millisecond
 )
 

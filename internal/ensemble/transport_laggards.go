@@ -83,9 +83,9 @@ func (ls *laggards) lowest(isMember func(id string) bool) uint64 {
 	return index
 }
 
-// slowAppend is the duration from which an AppendEntries counts as slow. After
-// a slow request, the receiver counts as behind even if it lacks only a few
-// entries, because those entries may be large.
+// slowAppend is the threshold for a slow AppendEntries. After a request that
+// took at least this long, the receiver counts as behind even if it lacks only
+// a few entries, because those entries may be large.
 const slowAppend = 500 * time.Millisecond
 
 // noteProgress updates the set of laggards with the outcome of an

@@ -16,8 +16,8 @@ const (
 	// host is idle.
 	Every = 500 * time.Millisecond
 
-	// Busy is the scheduling delay from which a host counts as busy. Shorter
-	// delays do not stretch timeouts.
+	// Busy is the shortest scheduling delay at which a host counts as busy.
+	// Shorter delays do not stretch timeouts.
 	Busy = 50 * time.Millisecond
 
 	// halfLife is the time in which the allowance halves after a burst of load.

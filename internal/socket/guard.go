@@ -281,7 +281,7 @@ type direction struct {
 	busy     atomic.Bool   // a call has started, and its result has not been taken yet
 	used     atomic.Bool   // at least one call has succeeded
 
-	mu  sync.Mutex // held during each call of the guard's methods; guards the fields below
+	mu  sync.Mutex // held during Read, Write or the handshake; guards the fields below
 	buf []byte     // owned by the call's goroutine while busy is true
 	err error      // the error that has permanently ended this direction
 }

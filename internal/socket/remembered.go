@@ -11,7 +11,8 @@ type rememberedKey struct{}
 
 // Trace returns a context to use for one connection attempt, and a function
 // that reports whether that attempt went to a remembered address. An address is
-// remembered if the client knows it only from an earlier connection.
+// remembered if the client has learned it earlier, for example from a DNS
+// lookup or from a member, but no current lookup confirms it.
 //
 // Callers use this to interpret a rejection. Another ensemble may have taken
 // over a remembered address, so a rejection from there says nothing about the
@@ -21,9 +22,9 @@ func Trace(ctx context.Context) (_ context.Context, remembered func() bool) {
 	return context.WithValue(ctx, rememberedKey{}, noted), noted.Load
 }
 
-// NoteRemembered records that the connection attempt with ctx goes to an
-// address that the client knows only from an earlier connection. It does
-// nothing unless ctx comes from [Trace].
+// NoteRemembered records that the connection attempt with ctx goes to a
+// remembered address, which is one that the client has learned earlier and that
+// no current lookup confirms. It does nothing unless ctx comes from [Trace].
 func NoteRemembered(ctx context.Context) {
 	if noted, ok := ctx.Value(rememberedKey{}).(*atomic.Bool); ok {
 		noted.Store(true)

@@ -55,9 +55,9 @@ func Listen(ctx context.Context, network, addr string) (net.Listener, error) {
 	return l, Normalize(err)
 }
 
-// Adopt sets TCP_USER_TIMEOUT on a connection between members that was accepted
-// by a listener other than [Listen], so that the connection also fails within
-// seconds if the peer is gone. It does nothing unless c is a TCP connection.
+// Adopt sets TCP_USER_TIMEOUT on a connection between members that another
+// listener has accepted, as [Listen] does for its own connections. It does
+// nothing unless c is a TCP connection.
 func Adopt(c net.Conn) { setTimeout(c, userTimeout) }
 
 // AllowPauses turns off TCP_USER_TIMEOUT on c, so that the peer may stop

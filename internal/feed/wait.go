@@ -19,11 +19,13 @@ type Waiter struct {
 	quiet   state.Zxid // set on waking: nothing changed in the subtree up to this zxid
 }
 
-// Wait registers a reader that has seen all changes at or below path up to the
-// zxid after, and wants to wait for more. It does not block. It returns nil if
-// the ring already has newer requests, in which case the reader should read
-// again. Otherwise, the reader waits for the Waiter's Woken channel, and must
-// then call Leave.
+// Wait registers a reader that wants to wait for a change at or below path. The
+// after parameter is the reader's cursor, the zxid up to which it has seen all
+// such changes. Wait itself does not block.
+//
+// It returns nil if the ring already has newer requests, in which case the
+// reader should read again. Otherwise, the reader waits for the Waiter's Woken
+// channel, and must then call Leave.
 func (r *Ring) Wait(path string, after state.Zxid) *Waiter {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -69,8 +69,8 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 
 // checkCursor verifies that a feed's cursor is a zxid of this ensemble's
 // history. It fails with ErrCompacted if the cursor comes from another history,
-// or is too old to check, because the feed could otherwise skip changes
-// silently.
+// for example from a write that was lost in a rollback, or if the cursor is too
+// old to check. The feed could otherwise skip changes silently.
 //
 // It returns false and no error if this member cannot tell yet, because it has
 // not caught up with the cursor.

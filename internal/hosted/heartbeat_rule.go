@@ -47,10 +47,10 @@ func (f renewalFacts) decide() renewal {
 	return renew
 }
 
-// lagsTooFar reports whether a member that is lag behind the leader must stop
-// renewing a session with the given timeout. For short timeouts the limit is
-// half the timeout, so that other sessions can get this session's locks within
-// three timeouts.
+// lagsTooFar reports whether a member has fallen so far behind the leader that
+// it must stop renewing a session with the given timeout. The limit on the lag
+// is ensemble.MaxLag or half the timeout, whichever is shorter. Half the
+// timeout lets other sessions get this session's locks within three timeouts.
 func lagsTooFar(lag, timeout time.Duration) bool { return lag >= min(ensemble.MaxLag, timeout/2) }
 
 // revival records when the heartbeater first tried to renew a suspended session

@@ -294,8 +294,9 @@ func (s *Session) finishUpgrade(code state.Code, sent time.Time) {
 		}
 	})
 	// The leader rejected any heartbeats that arrived before the upgrade, so
-	// extend the lease here. That is safe because the leader's timeout for the
-	// session started after sent.
+	// extend the lease here. It is safe to measure the lease from when the
+	// upgrade was sent, because the leader started the session's timeout later
+	// than that.
 	s.Renew(sent)
 	s.m.RenewAll()
 	s.Log.Debug("local session upgraded", "session", s.ID, "name", s.name)

@@ -46,10 +46,13 @@ func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.Stat
 	return nil
 }
 
-// hasExpired reports whether the session has expired. A read checks this once
-// it has obtained the state, because it may have had to wait for a restore or a
-// recovery. The tree then lacks the ephemeral znodes of owners whose leases are
-// still running, and the read must not show that tree to the expired session.
+// hasExpired reports whether the session has expired. A read must check this
+// after it has obtained the state, because a restore or a quorum recovery may
+// have replaced the tree while the read was waiting.
+//
+// The new tree lacks the ephemeral znodes of the old sessions, although their
+// owners' leases may still be running. An expired session that saw this tree
+// could wrongly conclude that those owners have gone.
 func (s *Session) hasExpired() bool {
 	why, _ := s.Ended()
 	return why == state.ErrSessionExpired

@@ -318,8 +318,8 @@ func (s *Session) finishClose(why *zkerr.Error) error {
 // errUnlessGone decides what Close returns if the close was not confirmed. It
 // returns nil if the replicated state shows that the session has ended, for
 // whatever reason, and ErrSessionMoved if the session has a new owner.
-// Otherwise this member cannot know the outcome, so it returns why with a note
-// that the session may still be alive.
+// Otherwise this member cannot know the outcome, so it returns the given error
+// with a note that the session may still be alive.
 func (s *Session) errUnlessGone(why *zkerr.Error) error {
 	switch rec := s.m.Replica.record(s.ID); {
 	case rec == nil && s.replicated():

@@ -71,7 +71,9 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 // layout.ACLOfDeleted.
 func (s *Session) fillInACLs(steps []state.Op) {
 	var asked state.ACL
-	var copied []state.ACL // the real ACL for the placeholder asked, which many creates may share
+	// Many creates may use the same placeholder. asked is the last ACLOfDeleted
+	// placeholder that was resolved, and copied is the real ACL for it.
+	var copied []state.ACL
 	for i := range steps {
 		switch o := &steps[i]; {
 		case len(o.ACL) != 1 || o.Kind == state.SetACL:

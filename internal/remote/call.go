@@ -180,8 +180,9 @@ func (l *Link) gaveUpLocked(ctx context.Context) error {
 // responds with ErrThrottled, callWhenRoom retries with backoff.
 //
 // It keeps retrying as long as other requests of the same kind are getting
-// through, which the counter taken shows. If none has got through for the
-// duration stuck, a slot may never become free, so it returns the error.
+// through. The taken parameter counts those requests, and stuck is a time
+// limit: if the count does not change for that long, a slot may never become
+// free, so callWhenRoom returns the error.
 func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
 	var seen uint64
 	var since time.Time
@@ -236,8 +237,9 @@ type View struct {
 }
 
 // OpenView pins the member's current state until Release is called. If the
-// client has too many open views, OpenView retries, and gives up once no view
-// could be opened for the duration stuck.
+// client has too many open views, OpenView retries. The stuck parameter is a
+// time limit: OpenView gives up if no caller has been able to open a view for
+// that long.
 func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error) {
 	c, err := l.callWhenRoom(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
 	if err != nil {

@@ -74,10 +74,11 @@ func (c *Conn) setRequestLimit(n int) {
 // threshold is high enough that a single large value does not reach it.
 func (c *Conn) fullLocked() bool { return len(c.queued.b) > 2*c.longest }
 
-// Pace turns on flow control, so that large messages cannot delay lease
-// renewals. From then on, messages sent with SendAhead overtake all queued
-// messages, and the queued messages are released to the network only so fast
-// that they delay a renewal by a small fraction of sessionTimeout.
+// Pace turns on flow control, so that large messages cannot hold up lease
+// renewals for long. From then on, messages sent with SendAhead overtake all
+// queued messages. The Conn also limits how much data is in the network at a
+// time, so that this data delays a renewal by only a small fraction of
+// sessionTimeout.
 //
 // Only the goroutine that reads from c may call Pace. It must keep reading
 // afterwards, because sending depends on the peer's acknowledgements.

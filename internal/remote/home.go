@@ -83,9 +83,9 @@ func (h *Home) learn(e Ensemble) {
 	}
 }
 
-// move makes the client belong to the ensemble to, because its addresses now
-// lead there instead of to the ensemble from. It does nothing if another Link
-// has already moved the client.
+// move switches the client from its old ensemble to a new one, because the
+// configured addresses now lead to the new ensemble. It does nothing if another
+// Link has already moved the client.
 func (h *Home) move(from, to Ensemble) {
 	h.mu.Lock()
 	first := h.ensemble.ID == from.ID
@@ -126,9 +126,9 @@ const (
 	strayAnswers = 8
 
 	// strayPatience applies when most addresses lead to the same other
-	// ensemble, and the rest do not respond. The client waits this long before
-	// it concludes that its own ensemble was replaced, because the silent
-	// members may only be restarting.
+	// ensemble, and the rest do not respond. The silent members may be gone
+	// permanently, or may only be restarting, so the client waits this long
+	// before it concludes that its own ensemble was replaced.
 	strayPatience = time.Minute
 )
 

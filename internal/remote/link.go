@@ -272,7 +272,8 @@ func (l *Link) renew(cn *connection, interval time.Duration) {
 	cn.SendAhead(&Request{Kind: KindRenew, ID: id})
 }
 
-// Stale reports whether the member that last renewed the lease was stale.
+// Stale reports whether the member that last renewed the lease was stale,
+// meaning that it was not known to be up to date with the leader.
 func (l *Link) Stale() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -385,8 +386,9 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 		l.timeouts = 0
 	}
 	l.home.learnMembers(l.ensemble, p.Names)
-	// The member measured the remaining lease, p.N, later than sent. Counting
-	// from sent therefore makes the client's lease end before the member's.
+	// p.N is the time that was left on the member's lease, which the member
+	// measured after the client had sent the renewal. Adding p.N to the time of
+	// sending therefore makes the client's lease end before the member's.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -232,7 +232,7 @@ const (
 	WatchNode         WatchKind = 1
 	WatchSubtree      WatchKind = 2
 	WatchChildSet     WatchKind = 3
-	WatchCreated      WatchKind = 4 // the deletion of the znode with a certain token
+	WatchCreated      WatchKind = 4 // fires on the deletion of the znode whose creation has the token in N
 	WatchOnceData     WatchKind = 5 // one-shot watch on a znode that exists
 	WatchOnceAbsent   WatchKind = 6 // one-shot watch on a znode that does not exist
 	WatchOnceChildren WatchKind = 7 // one-shot watch on the children of a znode that exists

@@ -118,9 +118,9 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 	return 0
 }
 
-// walkBelow adds to the page each child of dir whose name sorts behind after,
-// together with its descendants. It reports whether the page had room for all
-// of them.
+// walkBelow adds children of dir to the page, each together with its
+// descendants. It skips the children whose names are less than or equal to
+// after. It reports whether the page had room for all the others.
 func (g *Pager) walkBelow(v *state.View, dir string, c *state.Content, after string) bool {
 	if g.readable(c) {
 		state.ChildrenAfter(c, dir, after, func(child *state.Znode) bool {

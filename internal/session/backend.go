@@ -41,10 +41,11 @@ type Backend interface {
 
 	GetACL(ctx context.Context, at Target) ([]state.ACL, state.Stat, state.Zxid, error)
 
-	// ScanNames and ScanNumbered read one page of a znode's children, starting
-	// behind the child named after. ScanNames orders the children by name, and
-	// ScanNumbered by sequence number. The items are stored in buf or, if buf
-	// is nil, in the Page itself.
+	// ScanNames and ScanNumbered read one page of a znode's children. The after
+	// parameter is a child's name, and the page has the children that follow
+	// it. An empty name selects the first page. ScanNames orders the children
+	// by name, and ScanNumbered by sequence number. The items are stored in buf
+	// or, if buf is nil, in the Page itself.
 	ScanNames(ctx context.Context, at Target, after string, buf []string) (Page[string], error)
 	ScanNumbered(ctx context.Context, at Target, after string, buf []Node) (Page[Node], error)
 

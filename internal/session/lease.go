@@ -265,7 +265,8 @@ func (l *Lease) setLocked(st State) {
 	l.changed = make(chan struct{})
 }
 
-// Suspend ends the current lease immediately, which suspends the session.
+// Suspend ends the current lease immediately, which suspends the session. A
+// read-only session is never suspended.
 func (l *Lease) Suspend() {
 	l.mu.Lock()
 	if now := time.Now(); l.deadline.After(now) && !l.ReadOnly {

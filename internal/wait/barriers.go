@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// passTime is how long a member that shuts down waits after a barrier has
-// opened, so that the other participants can pass the barrier too. They need a
-// few round trips for that.
+// passTime is the longest time after the opening of a barrier for which a
+// member delays its shutdown, so that the other participants can pass the
+// barrier too. They need a few round trips for that.
 const passTime = time.Second
 
 // Barriers records when a barrier or a latch recipe last opened for a session

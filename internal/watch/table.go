@@ -190,7 +190,7 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 //
 // The caller may hold the state's lock. To avoid holding that lock for long,
 // EndSession removes the watches on another goroutine if the session has many
-// of them. They get no further changes in the meantime.
+// of them. Changes to the tree no longer fire those watches in the meantime.
 func (t *Table) EndSession(w *Watcher, why state.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -49,8 +49,10 @@ import (
 //     cannot start a new ensemble.
 //
 // With Peers or Join, you retire and replace voters yourself, unless you also
-// set Voters. To run a program alone without changing these fields, for example
-// on a laptop, set Standalone.
+// set Voters. With Peers, FollowPeers lets you do that by editing the list.
+//
+// To run a program alone without changing these fields, for example on a
+// laptop, set Standalone.
 //
 // # Voters and observers
 //

@@ -114,9 +114,9 @@ type RemoteConfig struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// GetAuth optionally supplies digest credentials that can change over time.
-	// They are used in addition to the fixed credentials in Session.Auth. Each
-	// session calls GetAuth before each call to Dial, so GetAuth must be safe
-	// for concurrent use. It must return when ctx is canceled.
+	// They are used in addition to the fixed credentials in the Session field
+	// below. Each session calls GetAuth before each call to Dial, so GetAuth
+	// must be safe for concurrent use. It must return when ctx is canceled.
 	//
 	// If GetAuth fails, a session that is already open uses the credentials
 	// from its last successful call. For a session that is still being opened,

@@ -65,10 +65,12 @@ type Transport interface {
 	// ctx is canceled.
 	//
 	// If it is certain that no process is listening at addr, Dial should return
-	// an error that matches syscall.ECONNREFUSED with errors.Is. Wrap
-	// ECONNREFUSED into errors such as a missing Unix socket, but never into a
-	// timeout. This error speeds up failover: if the leader's connections break
-	// and dialing it returns ECONNREFUSED, the members replace the leader
+	// an error that matches syscall.ECONNREFUSED with errors.Is. For example,
+	// the error for a missing Unix socket should match it, but the error for a
+	// timeout never should.
+	//
+	// Reporting ECONNREFUSED speeds up failover: if the leader's connections
+	// break and dialing it returns ECONNREFUSED, the members replace the leader
 	// within milliseconds. After any other error, they first wait for
 	// Config.Heartbeat, which is a second by default.
 	Dial(ctx context.Context, addr string) (net.Conn, error)

@@ -193,7 +193,11 @@ type pendingCall struct {
 // Transactions are applied in the order in which Go was called, and each Call
 // is sent to done in that order when it completes. The channel done must have
 // enough buffer space, because the notification is dropped if the channel is
-// full. The caller may reuse the request's buffers once Go has returned.
+// full.
+//
+// Once Go has returned, the caller may reuse the bytes from which it built the
+// operations. The slice ops itself is kept in the Call, and must not be
+// modified until the Call is complete.
 //
 // If a transaction is rejected immediately, for example with [ErrThrottled]
 // because a queue is full, its Call is already complete when Go returns. It
@@ -696,9 +700,10 @@ func (m *Member) awaitHangUps(ctx context.Context) {
 // does not know whether clients can reach it there.
 //
 // An address that the program has set with SetClientAddr, in this run or in an
-// earlier one, takes precedence. If the member already has a client address,
-// OfferClientAddr replaces it only if the new address has the same host and a
-// different port. If the address does not change, the call writes no log entry.
+// earlier one, takes precedence. OfferClientAddr replaces an existing address
+// in only one case: addr has the same host and a different port, and
+// SetClientAddr has not been called in this run. If the address does not
+// change, the call writes no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	const op = "offer client address"
 	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))

@@ -99,8 +99,9 @@ type SessionConfig struct {
 	MaxEphemerals int
 
 	// MaxWatches limits how many watches the session may have. Zero means
-	// 1,000,000. A watch counts as one more for every 512 bytes of its path,
-	// and a persistent watch of the kind WatchNode counts double.
+	// 1,000,000. For this limit, every 512 bytes of a watch's path count as an
+	// additional watch, and a persistent watch of the kind WatchNode counts
+	// double.
 	MaxWatches int
 }
 
@@ -350,7 +351,7 @@ func (s *Session) ContextWhile(
 // whileContext is the context that ContextWhile returns. It takes its
 // cancellation from the embedded context, which is derived from the session's
 // lease. It takes its deadline and values from the caller's context, which is
-// in the field of.
+// stored in whileContext.of.
 type whileContext struct {
 	context.Context
 	of context.Context

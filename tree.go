@@ -96,8 +96,8 @@ const (
 	Parents                                 // missing parents are created in the same transaction
 )
 
-// AnyVersion can be passed in place of an expected version, to make a call
-// apply whatever the znode's current version is.
+// AnyVersion matches every version of a znode. Pass it in place of an expected
+// version to skip a call's version check.
 const AnyVersion int32 = -1
 
 // ValidPath returns nil if path is a valid znode path, and an error that
@@ -401,10 +401,10 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 }
 
 // Preceding finds the predecessor of a sequential znode, as a lock's waiter
-// does to find the znode that it should watch. Among the siblings of path that
-// come before it in the order of sequence numbers, it returns the nearest one
-// for whose name match returns true. The boolean result is false if there is no
-// such sibling.
+// does to find the znode that it should watch. It searches the siblings of path
+// backwards from path, in the order of their sequence numbers, and returns the
+// first sibling whose name the function match accepts. The boolean result is
+// false if there is no such sibling.
 //
 // On a member, match runs while the lock on the tree is held, so it must do
 // nothing but examine the name. If match accepts the nearest sibling, Preceding

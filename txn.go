@@ -251,8 +251,8 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 //
 // A transaction may be empty, and can have at most [Config.MaxTxnOps]
 // operations. Together, its operations can create at most 20,000 missing
-// parents. For this limit, a parent counts as one more for every 512 bytes of
-// its path.
+// parents. For this limit, every 512 bytes of a parent's path count as an
+// additional parent.
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }

@@ -68,9 +68,9 @@ import (
 //
 // # Znodes
 //
-// Atomically works on any znodes. It keeps one wait queue for each contended
-// znode under /atomically-lock, which is deleted automatically when it is
-// empty.
+// Atomically works on any znodes. Its wait queues, one for each contended
+// znode, are children of /atomically-lock. That znode is deleted automatically
+// when it is empty.
 func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error, opt ...zk.ReadOption) error {
 	if fn == nil {
 		return badArgument("atomically", "", "nil function")

@@ -71,8 +71,11 @@ type DoubleBarrier struct {
 
 	Session zk.SessionSource
 	Path    string
-	Size    int    // number of participants in a round, at least 1
-	Data    []byte // stored in the participant's znode; defaults to the member's ID and the session's ID
+	Size    int // number of participants in a round, at least 1
+
+	// Data is stored in the participant's znode. The default is the member's ID
+	// (on a client, the machine's host name) followed by the session's ID.
+	Data []byte
 
 	// AllowLate admits participants that arrive while a round is in progress,
 	// as Curator does. The round then ends only when they have left too. All
@@ -236,10 +239,10 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	if err != nil {
 		return nil, c.waitError(ctx, err)
 	}
-	// An event that reports the creation of ready normally admits this
-	// participant, even if ready has been deleted again since. With more than
-	// Size participants the event is not enough, because a round may have begun
-	// and ended without this one.
+	// An event that reports the creation of the ready znode normally admits
+	// this participant, even if that znode has been deleted again since. With
+	// more than Size participants the event is not enough, because a round may
+	// have begun and ended without this one.
 	crowded := !b.AllowLate && dir.NumChildren > b.Size
 	for {
 		if own == nil {

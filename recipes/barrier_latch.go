@@ -134,7 +134,10 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if counted { // even if the latch is still closed, because it may open before this process calls Wait
+	// Tell the member's graceful shutdown that waiters may be about to pass. Do
+	// so even if the latch is still closed, because it may open before this
+	// process calls Wait.
+	if counted {
 		wait.BarrierOpened(s.Context())
 	}
 	return remaining, nil

@@ -120,9 +120,9 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 		if f.p.Retry == nil {
 			return err
 		}
-		// Write directly to the log, because all shards may fail at the same
-		// time. This shard's lock has already been released, so a slow log
-		// handler delays only this shard's retry.
+		// Bypass the logger's queue, because all shards may fail at the same
+		// time and fill it. This shard's lock has already been released, so a
+		// slow log handler delays only this shard's retry.
 		logging.Direct(f.log).Error("shard failed", "shard", item, "attempt", failures+1, "err", err)
 		f.p.Retry.Wait(ctx, failures) // the error is ignored, because the next acquire reports a canceled ctx
 		failures++

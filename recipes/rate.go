@@ -154,8 +154,9 @@ func (r *Rate) Allow(ctx context.Context, n int) (RateResult, error) {
 	if err != nil {
 		return RateResult{}, err
 	}
-	// Search with due instead of dividing, because a division could round
-	// differently from the check that the next call makes.
+	// Find the number of remaining events by a binary search with r.due instead
+	// of by dividing, because a division could round differently from the check
+	// that the next call makes.
 	remaining := sort.Search(r.burst(), func(i int) bool { return r.due(got.until, i+1).After(got.now) })
 	return RateResult{OK: got.granted, Remaining: remaining, RetryAfter: got.at.Sub(got.now)}, nil
 }

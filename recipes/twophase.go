@@ -21,8 +21,9 @@ import (
 
 // TwoPhase implements two-phase commit, in which several participants, called
 // sites, agree to carry out a request either all together or not at all. A
-// proposal is committed if every site votes for it in time, and aborted
-// otherwise.
+// proposal is committed if every site votes for it in time. It is aborted if a
+// site votes against it, or if a caller of [Proposal.Decision] finds that a
+// vote is still missing after the Timeout.
 //
 // A coordinator makes a proposal and waits for the decision:
 //
@@ -91,6 +92,9 @@ type TwoPhase struct {
 	// ensemble's time. Zero means one minute. Each caller applies its own
 	// Timeout, so the shortest one among the callers that wait for the decision
 	// takes effect.
+	//
+	// Only [Proposal.Decision] enforces the Timeout, so a late vote still
+	// counts if the proposal has not been decided yet.
 	Timeout time.Duration
 }
 

@@ -205,10 +205,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 	return onSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
-// ensurePath creates a znode if it does not exist, and makes sure that an
-// existing znode will not be deleted automatically.
+// ensurePath creates a znode if it does not exist. If the znode exists,
+// ensurePath keeps it from being deleted together with its last child.
 //
-// An existing znode may have been created implicitly by zk.Parents. Such a
+// That could happen if the znode was created implicitly by zk.Parents. Such a
 // znode is a container, which is deleted after its last child unless it has
 // been written to. A Stat does not show whether a znode is a container, so
 // ensurePath writes to any znode that looks like one.

@@ -29,7 +29,8 @@ var (
 
 	// ErrNotAcquired means that a lock or lease was not acquired because
 	// another contender holds it or is waiting for it. The failed attempt
-	// leaves no znode behind.
+	// leaves no znode behind. Queue methods such as Delete also return it if a
+	// consumer has claimed the job.
 	ErrNotAcquired = errors.New("recipes: held by another client")
 
 	// ErrBroken means that another client, such as an operator's tool, has
@@ -37,7 +38,7 @@ var (
 	ErrBroken = errors.New("recipes: znode removed by another client")
 
 	// ErrMismatch means that the znodes at the recipe's path are not what the
-	// recipe expects. There are two causes:
+	// recipe expects. The usual causes are:
 	//
 	//   - Another client uses the znodes differently, for example with a
 	//     different layout, count or step.

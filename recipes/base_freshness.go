@@ -22,7 +22,7 @@ type freshness struct {
 	behind time.Time   // when the oldest unapplied change was announced; zero if there is none
 }
 
-// lacks records that the copy was notified of a change at the time since, and
+// lacks records that the copy was notified of a change at the given time, and
 // has not applied that change yet.
 func (f *freshness) lacks(since time.Time) {
 	f.mu.Lock()

@@ -9,8 +9,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// relativePath returns the path of the znode to, relative to the znode from.
-// The result may contain ".." elements.
+// relativePath returns the relative path that leads from the first znode to the
+// second. The result may contain ".." elements.
 func relativePath(from, to string) string {
 	up := ""
 	for ; !zkpath.Within(to, from); from = zkpath.Parent(from) {

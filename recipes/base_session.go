@@ -95,7 +95,7 @@ type repeatableError struct{ error }
 func (e repeatableError) Unwrap() error { return e.error }
 
 // session validates ctx, src and path, and returns the current session of src.
-// Every method of a recipe begins by calling it.
+// A recipe's methods call it before they read or write the tree.
 func session(ctx context.Context, src zk.SessionSource, op, path string) (*zk.Session, error) {
 	if err := checkContext(ctx, op, path); err != nil {
 		return nil, err

@@ -24,10 +24,11 @@ func inView(ctx context.Context, s *zk.Session, fn func(*zk.View) error, opt ...
 	}
 }
 
-// awaitNextView backs off before retrying a View that failed with the error
-// expired, to give a member that is short of memory time to recover. It returns
-// immediately if the View expired because the client is moving to another
-// member, since the next View waits for the connection anyway.
+// awaitNextView backs off before the caller retries a View that has expired
+// with the given error. The delay gives a member that is short of memory time
+// to recover. There is no delay if the View expired because the client is
+// moving to another member, since the next View waits for the connection
+// anyway.
 func awaitNextView(ctx context.Context, expired error, attempt int) error {
 	if errors.Is(expired, zk.ErrUnavailable) {
 		return nil

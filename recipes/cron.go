@@ -95,7 +95,7 @@ type Cron struct {
 	// in that hour runs an hour later, so 02:30 becomes 03:30. If the clocks
 	// repeat an hour, a tick in that hour runs only once. However, a schedule
 	// that also ticks in the hours before and after, such as an hourly
-	// schedule, keeps ticking at its usual interval through the repeated hour.
+	// schedule, keeps ticking at its usual interval when the clocks change.
 	//
 	// These adjustments are not made for a time zone that is set inside the
 	// Schedule, such as with robfig/cron's CRON_TZ.

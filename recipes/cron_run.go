@@ -372,8 +372,9 @@ func (r *cronRunner) finish(rec *cronRecord, overlap Overlap, now time.Time, err
 	}
 }
 
-// awaitTick sleeps until the time next, or until changed delivers an event, but
-// never for longer than cronRecheck. next is zero if no tick is scheduled.
+// awaitTick sleeps until the next tick is due, or until the changed channel
+// delivers an event, but never for longer than cronRecheck. next is the time of
+// that tick, or zero if no tick is scheduled.
 func awaitTick(ctx context.Context, s *zk.Session, next time.Time, changed <-chan zk.Event) {
 	wait := cronRecheck
 	if !next.IsZero() {

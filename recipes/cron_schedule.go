@@ -136,7 +136,7 @@ func (c *calendar) firstSince(start, t time.Time) time.Time {
 	return tick
 }
 
-// shiftAt returns how far the clocks go forward at the instant change. The
+// shiftAt returns how far the clocks go forward at the given instant. The
 // result is negative if they go back.
 func shiftAt(change time.Time) time.Duration {
 	_, before := change.Add(-1).Zone()
@@ -144,9 +144,10 @@ func shiftAt(change time.Time) time.Duration {
 	return time.Duration(after-before) * time.Second
 }
 
-// repeats reports whether tick should be dropped as a duplicate. That is the
-// case if the clocks went back at the instant change, and the schedule has
-// already ticked at the same time of day before the change.
+// repeats reports whether tick should be dropped as a duplicate. change is the
+// instant at which the zone's UTC offset last changed. A tick is a duplicate if
+// the clocks went back at that instant, and the schedule had already ticked at
+// the same time of day before they did.
 //
 // repeats returns false for a schedule that also ticks in the hours before and
 // after the repeated period. Such a schedule describes an interval rather than

@@ -70,8 +70,9 @@ func newCronChallenger(c *Cron, log *slog.Logger) *cronChallenger {
 }
 
 // noteEnd is called when this instance's leadership h ends. If the leadership
-// was lost for any reason other than the deletion of its znode, as in a
-// takeover, noteEnd starts the cronProbation period.
+// was lost, noteEnd starts the cronProbation period, during which this instance
+// does not take the job back. It does not do so if the leader's znode was
+// merely deleted, because that is how a normal takeover works.
 func (c *cronChallenger) noteEnd(h *Held) {
 	if err := h.Err(); errors.Is(err, ErrLost) && !noNode(err) {
 		c.lostAt.Store(new(time.Now()))

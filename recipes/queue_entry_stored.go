@@ -57,9 +57,9 @@ func (e storedEntry) removal(version int32) []zk.Op {
 	return append(steps, e.history.deleteOps()...)
 }
 
-// endOps returns the operations that remove a job permanently. In addition to
-// what removal does, they delete the job's jobRecord, and store the outcome end
-// if the job asked for it to be kept.
+// endOps returns the operations that remove a job permanently. They include the
+// operations from the removal method. They also delete the job's jobRecord, and
+// store the given outcome if the job was enqueued with the option to keep it.
 func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 	if e.record == nil {
 		return e.removal(version)

@@ -65,8 +65,8 @@ type Job[T any] struct {
 	// queue.
 	//
 	// In the Kazoo layout, Enqueued does not change when the job is retried or
-	// snoozed. RunNow resets it only for a job that has never been delivered to
-	// a worker.
+	// snoozed. RunNow resets it for a job that has never been delivered to a
+	// worker.
 	Enqueued time.Time
 }
 

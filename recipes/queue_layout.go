@@ -69,7 +69,8 @@ type queueLayout interface {
 
 	// placeDeadLetter returns the placement for a new dead letter. A dead
 	// letter's name contains a mark that links it to the znode with its error.
-	// The mark is id, or due in a layout that does not support IDs.
+	// The mark is the given ID or, in a layout that does not support IDs, the
+	// given due time.
 	placeDeadLetter(id string, due time.Time) placement
 
 	// deadLetterMark returns the mark that placeDeadLetter put in e's name, or

@@ -76,7 +76,7 @@ func (r *jobRecord) deleteOps() []zk.Op {
 	return deleteOps(r.path, zk.Token(r.stat.Czxid), r.stat.Version)
 }
 
-// keeps reports whether the outcome end should be stored when the job ends. r
+// keeps reports whether the given outcome should be stored when the job ends. r
 // may be nil, as it is for a job without an ID.
 func (r *jobRecord) keeps(end outcome) bool { return r != nil && r.Keep != 0 && end.Status != "" }
 

@@ -145,8 +145,9 @@ type idleConsumers struct {
 }
 
 // awaitEntry blocks until find reports that it has found an entry. It calls
-// find immediately, again after each change in dirs, and also at the time next
-// that find last returned.
+// find immediately, and again after each change in dirs. If find returns a
+// time, such as the due time of a delayed job, awaitEntry also calls it again
+// at that time.
 //
 // Only the consumer that holds watchMu sets watches, while the others wait for
 // the mutex. Once that consumer has found an entry, the next one takes over.

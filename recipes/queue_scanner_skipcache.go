@@ -82,8 +82,8 @@ func newSkipCache(ctx context.Context, s *zk.Session, entries, claims string) *s
 }
 
 // recordChange records that an entry or its claim has changed, so that the next
-// scan checks the entry again. If there is false, the entry has been deleted,
-// and the cache forgets it.
+// scan checks the entry again. If the entry has been deleted, the caller passes
+// false as the second argument, and the cache forgets the entry instead.
 func (p *skipCache) recordChange(name string, there bool) {
 	p.mu.Lock()
 	if !there {

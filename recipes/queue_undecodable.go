@@ -19,8 +19,10 @@ import (
 // decode it.
 //
 // If Work has a dead-letter queue, the job becomes a dead letter once it has
-// been undecodable for an hour. A job whose data is corrupt, such as invalid
-// JSON, becomes a dead letter without that wait.
+// been undecodable for an hour. It becomes a dead letter without that wait if
+// its data is known to be corrupt, because the codec reports a JSON syntax
+// error or because the entry is not in Curator's item format although it should
+// be.
 func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	m := a.m
 	_, damaged := errors.AsType[*json.SyntaxError](cause)

@@ -408,6 +408,10 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 // called with a lock held, and needs to keep the lock after its caller has
 // released it.
 //
+// Releasing a handle makes its [Held.Err] return [ErrReleased]. Until the last
+// handle is released, however, that release does not close [Held.Lost], cancel
+// existing contexts from [Held.Context], or stop writes through [Held.Fenced].
+//
 // If h has already been lost or released, the new handle is not valid either.
 func (h *Held) Retain() *Held {
 	again := &Held{grant: h.grant}

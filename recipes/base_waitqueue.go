@@ -299,8 +299,8 @@ func contenders(ctx context.Context, s *zk.Session, dir string, contends func(na
 }
 
 // contenderData returns the data for a contender's znode. That is the user's
-// data if it is not nil, and otherwise a label with the IDs of the member and
-// the session.
+// data if it is not nil, and otherwise the default from labelOf, which
+// identifies the session.
 func contenderData(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data

@@ -185,9 +185,10 @@
 //   - A [Cache], a [Presence] and a [Registration], once they have started. A
 //     Presence and a Registration warn only about the first rejection.
 //
-// All other calls, including [Again], return an error when the tree is full or
-// such a limit is reached. [Election.Run] and [Partitioner.Run] also return
-// that error if it comes from the function that you passed to them.
+// All other calls, including [Again], return the error if a full tree, a quota
+// or a session's limit rejects one of their operations. [Election.Run] and
+// [Partitioner.Run] also return such an error if it comes from the function
+// that you passed to them.
 //
 // # Holding and losing
 //

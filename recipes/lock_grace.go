@@ -37,9 +37,9 @@ type grace struct {
 const (
 	graceSuffix = "-grace"
 
-	// graceMargin is how long the grace record's TTL exceeds the grace period.
-	// A TTL counts from the znode's last write, so a live holder rewrites the
-	// record three times per graceMargin to keep it from expiring.
+	// graceMargin is extra time that the grace record's TTL includes beyond the
+	// grace period. A TTL counts from the znode's last write, so a live holder
+	// rewrites the record three times per graceMargin to keep it from expiring.
 	graceMargin = time.Hour
 )
 

@@ -36,9 +36,9 @@ import (
 //
 // Do not use a Lock and an RWLock on the same path, because they do not exclude
 // each other. If either finds that it has overtaken a contender of the other
-// kind, it logs a warning, once per path. The only exception is when both have
-// Layout set to [Kazoo]: the Lock then counts as a writer, but it still does
-// not wait for readers.
+// kind, it logs a warning, once per path. A Lock counts as a writer only if
+// both the Lock and the RWLock have Layout set to [Kazoo], and even then the
+// Lock does not wait for readers.
 //
 // # Cost
 //
@@ -172,22 +172,22 @@ func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, erro
 	return c.held(r, err)
 }
 
-// Downgrade atomically turns the write lock write into a read lock, so that no
-// waiting writer can acquire the lock in between. Readers that are ahead of the
-// next writer in the wait queue then acquire the lock too.
+// Downgrade atomically turns a write lock that you hold into a read lock, so
+// that no waiting writer can acquire the lock in between. Readers that are
+// ahead of the next writer in the wait queue then acquire the lock too.
 //
-// The Held write ends as if you had released it, and it ends in this process
-// before any other contender acquires the lock. Use the returned Held from then
-// on. It has its own [Held.Guard], but keeps the fencing token of the write
-// lock, because a new token would be higher than the tokens of the writers that
-// are already waiting.
+// The Held that you pass to Downgrade ends as if you had released it, and it
+// ends in this process before any other contender acquires the lock. Use the
+// returned Held from then on. That Held has its own [Held.Guard], but keeps the
+// fencing token of the write lock, because a new token would be higher than the
+// tokens of the writers that are already waiting.
 //
-// Downgrade returns [zk.ErrBadArguments] if write is not a write lock on this
-// path, or if [Held.Retain] has created other handles on it. In that case
-// nothing has changed. After any other error, you hold neither the write lock
-// nor a read lock. These errors are:
+// Downgrade returns [zk.ErrBadArguments] if the Held that you pass is not a
+// write lock on this path, or if [Held.Retain] has created other handles on it.
+// In that case nothing has changed. After any other error, you hold neither the
+// write lock nor a read lock. These errors are:
 //
-//   - [ErrLost] or [ErrReleased] if write had already ended.
+//   - [ErrLost] or [ErrReleased] if the write lock had already ended.
 //   - [ErrBroken] if another client has deleted the znode.
 //   - The context's error, and the usual write errors.
 func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {

@@ -167,9 +167,9 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
-	// These cases get no free retry from the throttle, because the load may
-	// have come from the rest of the program, and repeating the job may be
-	// unsafe.
+	// A job that has given up or has no attempts left gets no free retry from
+	// the throttle, because the load may have come from the rest of the
+	// program, and repeating the job may be unsafe.
 	case errors.Is(failure, ErrGiveUp), left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	case forgiven:
@@ -293,8 +293,8 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 }
 
 // acknowledge removes a job that has succeeded from the queue. To save a write,
-// the same transaction normally asks for the next job. Among the cases in which
-// it does not ask are these two:
+// the same transaction normally asks for the next job. There are exceptions, in
+// particular:
 //
 //   - The finished job has an order key. A claim in the same transaction could
 //     not choose the next job with that key, and would take a less urgent job.

@@ -151,8 +151,8 @@ func (r *failureRecord) sourcePath(deadLetters string) string {
 	return source
 }
 
-// recode converts an encoded job from the codec of the queue from to the codec
-// of the queue to.
+// recode converts an encoded job from the source queue's codec to the
+// destination queue's codec.
 //
 // If both queues have the same codec, or the job cannot be decoded, recode
 // returns the job unchanged, and recoded is false. This preserves any fields of

@@ -61,7 +61,8 @@ type EnqueueOptions struct {
 	// Consumers that use kazoo or an earlier release of zk ignore order keys.
 	OrderKey string
 	// Priority ranges from -100 to 899, and jobs with lower values run first.
-	// The queue stores it added to the default priority of 100.
+	// It is relative to the default priority of 100, so the job's znode name
+	// contains 100 + Priority.
 	Priority int
 }
 

@@ -74,8 +74,8 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 //
 // # Cost
 //
-// PrepareEnqueue takes one read for a Key, two or more for an ID, and one in
-// Curator's layouts. It writes only to create the queue's znode in Curator's
+// PrepareEnqueue takes one read for a Key, and two or more for an ID. Curator's
+// layouts add one read. It writes only to create the queue's znode in Curator's
 // layouts, and occasionally to delete the IDs of jobs that a kazoo consumer has
 // finished.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {

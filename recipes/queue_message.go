@@ -181,7 +181,7 @@ func (m *Message[T]) Deliveries() int { return m.deliveries }
 //     unknown, and you can call Ack again to find out.
 func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 
-// AckWith is like [Message.Ack], but also commits the operations steps in the
+// AckWith is like [Message.Ack], but also commits the given operations in the
 // same transaction. The job is removed from the queue if and only if those
 // operations are applied.
 //

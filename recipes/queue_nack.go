@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Nack requeues the job, so that it can be received again once the duration
-// after has passed on the ensemble's clock. If after is zero, the job is
+// Nack requeues the job, so that it can be received again once the given delay
+// has passed on the ensemble's clock. With a delay of zero, the job is
 // available immediately. The job keeps its sequence number, priority and ID.
 // When a handler of [Queue.Work] calls Nack, the delivery does not use up an
 // attempt.

@@ -17,8 +17,8 @@ type JobStatus string
 
 // These are the statuses of a job. JobDone, JobFailed and JobCanceled are
 // final, and can be seen only for a job that was enqueued with
-// EnqueueOptions.Keep. The exception is a dead letter, which shows as
-// JobFailed.
+// EnqueueOptions.Keep. The exception is a dead letter, which has the status
+// JobFailed in its dead-letter queue even without Keep.
 const (
 	JobWaiting  JobStatus = "waiting" // waits for a worker, an earlier job with its order key, or a pause to end
 	JobDelayed  JobStatus = "delayed" // cannot run until Job.Due

@@ -49,8 +49,8 @@ func jobOf[T any](m *message) *Job[T] {
 	}
 }
 
-// Nack snoozes the job: the job runs again once the duration after has passed,
-// without using up an attempt. See recipes.Message.Nack.
+// Nack snoozes the job: the job runs again after the given delay, without using
+// up an attempt. See recipes.Message.Nack.
 func (j *Job[T]) Nack(ctx context.Context, after time.Duration) error {
 	if j.message == nil {
 		return nil
@@ -58,7 +58,7 @@ func (j *Job[T]) Nack(ctx context.Context, after time.Duration) error {
 	return j.message.Nack(ctx, after)
 }
 
-// AckWith acknowledges the job and commits the operations steps in the same
+// AckWith acknowledges the job and commits the given operations in the same
 // transaction, for example to enqueue a follow-up job. See
 // recipes.Message.AckWith.
 func (j *Job[T]) AckWith(ctx context.Context, steps ...zk.Op) error {

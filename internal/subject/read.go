@@ -9,7 +9,9 @@ import (
 	"strings"
 )
 
-// read is parseSubject for the text of RFC 2253, whichever spelling that has.
+// read parses a subject from its RFC 2253 text, in any of the supported
+// spellings. Like parseSubject, it returns the relative distinguished names, or
+// nil if the input is malformed.
 func read(id string) (rdns [][]attribute) {
 	for _, rdn := range slices.Backward(split(id, ',')) {
 		var list []attribute
@@ -28,7 +30,8 @@ func read(id string) (rdns [][]attribute) {
 	return rdns
 }
 
-// split cuts s at each sep that is not escaped. An empty s has no parts.
+// split splits s at each sep that is not escaped by a backslash. It returns nil
+// if s is empty.
 func split(s string, sep byte) (parts []string) {
 	if s == "" {
 		return nil
@@ -52,7 +55,7 @@ func readValue(text string) (v asn1.RawValue, ok bool) {
 		return v, notHex == nil && err == nil && len(rest) == 0
 	}
 	v.Tag = asn1.TagUTF8String
-	if strings.HasPrefix(text, `\00`) { // see java17
+	if strings.HasPrefix(text, `\00`) { // java17 prints a BMPString with a NUL before each character
 		v.Tag = asn1.TagBMPString
 	}
 	for i := 0; i < len(text); i++ {

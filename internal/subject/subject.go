@@ -15,14 +15,21 @@ import (
 	"unicode/utf8"
 )
 
-// spellings are the ways in which a stored ACL may name a certificate's subject
-// (DM-109). ZooKeeper uses Java's X500Principal.getName. Releases up to 171ec3c4
-// used pkix.RDNSequence.String of the Go that they were built with. ACLs keep that
-// text for ever, so none of these functions may change. The first is this Go's.
+// spellings has one function for each text form in which a stored ACL may name
+// a certificate's subject (DM-109). Each function formats one attribute of the
+// subject. The first function is the form of the Go version that this program
+// was built with.
 //
-// Invariant: read gets the subject back from every spelling, so
-// two subjects never share an identity. Where Java or Go would print the text of
-// another value, these functions print the value's encoding or its true text.
+// ZooKeeper prints subjects with Java's X500Principal.getName. Releases of zk
+// up to 171ec3c4 used pkix.RDNSequence.String of the Go version that they were
+// built with. Stored ACLs keep that text forever, so the output of these
+// functions must never change.
+//
+// Invariant: the function read can recover the subject from each of its
+// spellings, so two different subjects never share an identity. In the cases
+// where Java or Go would print one value with the text of a different value,
+// these functions deviate from them, and print the value's encoding or its
+// correct text.
 var spellings = func() []func(attribute) string {
 	list := []func(attribute) string{attribute.go126, attribute.go127, attribute.java17, attribute.java25}
 	if unnamed := (pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{1, 2}, Value: "a"}}}); unnamed.String() == "1.2=a" {
@@ -31,8 +38,9 @@ var spellings = func() []func(attribute) string {
 	return list
 }()
 
-// IDs returns the distinct spellings of a subject in DER, that of [Usual] first. It
-// returns none if the subject is empty or malformed.
+// IDs returns the x509 identities of a DER-encoded subject, one for each
+// distinct spelling. The spelling that [Usual] returns comes first. IDs returns
+// nil if the subject is empty or malformed.
 func IDs(der []byte) (ids []string) {
 	rdns := parseSubject(der)
 	for _, spell := range spellings {
@@ -43,19 +51,25 @@ func IDs(der []byte) (ids []string) {
 	return ids
 }
 
-// Usual returns an identity in the spelling of this Go. Earlier releases that it builds know
-// only that one, and so do their users' scripts. The result is "" if id names no subject.
+// Usual converts an x509 identity to the spelling of the Go version that this
+// program was built with. Earlier releases of zk that were built with the same
+// Go version know only that spelling, and so do their users' scripts. Usual
+// returns "" if id is not a valid subject.
 func Usual(id string) string { return format(read(id), spellings[0]) }
 
-// IsGo reports whether id is a subject as some version of Go spells it. Only such
-// an entry of an ACL makes a member hide the other spellings.
+// IsGo reports whether id is a certificate subject in the spelling of one of
+// the Go versions that this package knows. When a member returns an ACL, it
+// hides the other spellings of a subject only if the ACL also has an entry in
+// Go's spelling.
 func IsGo(id string) bool {
 	rdns := read(id)
 	return id != "" && (id == format(rdns, attribute.go126) || id == format(rdns, attribute.go127))
 }
 
-// Java returns an identity as ZooKeeper spells it, or "" if id names no subject. Java's
-// spelling may hold the type of a string, which Go's has lost, so this assumes OpenSSL's.
+// Java converts an x509 identity to the spelling that ZooKeeper uses, or
+// returns "" if id is not a valid subject. Java's spelling can include the
+// ASN.1 string type of a value, which Go's spelling does not preserve, so the
+// conversion assumes the string types that OpenSSL uses.
 func Java(id string) string {
 	return format(read(id), func(a attribute) string {
 		if a.isText {
@@ -69,7 +83,9 @@ func Java(id string) string {
 	})
 }
 
-// stringTypes has the attributes that Java prints in hex, and that are no UTF8String.
+// stringTypes maps the OID of an attribute to the ASN.1 string type that
+// OpenSSL uses for it. It lists only the attributes that Java prints in hex and
+// whose type is not UTF8String.
 var stringTypes = map[string]int{
 	"1.2.840.113549.1.9.1":     asn1.TagIA5String,       // emailAddress
 	"2.5.4.5":                  asn1.TagPrintableString, // serialNumber
@@ -89,7 +105,7 @@ func format(rdns [][]attribute, spell func(attribute) string) string {
 	return strings.Join(parts, ",")
 }
 
-// attribute is one type and value of a subject.
+// attribute is one pair of type and value in a subject, such as CN=alice.
 type attribute struct {
 	oid    string
 	value  asn1.RawValue
@@ -97,9 +113,11 @@ type attribute struct {
 	isText bool
 }
 
-// parseSubject returns the relative distinguished names, or nil if der is malformed.
+// parseSubject parses a DER-encoded subject into its relative distinguished
+// names, each of which is a list of attributes. It returns nil if der is
+// malformed.
 func parseSubject(der []byte) [][]attribute {
-	type rdnSET [][]asn1.RawValue // the suffix tells package asn1 that it is a SET
+	type rdnSET [][]asn1.RawValue // package asn1 decodes a type whose name ends in SET as an ASN.1 SET
 	var sets []rdnSET
 	if rest, err := asn1.Unmarshal(der, &sets); err != nil || len(rest) > 0 {
 		return nil
@@ -122,7 +140,8 @@ func parseSubject(der []byte) [][]attribute {
 	return rdns
 }
 
-// decodeText reports false unless v is a valid string of a type that Java or Go prints.
+// decodeText returns the text of v. It reports false unless v is a valid string
+// of one of the ASN.1 types that Java or Go prints as text.
 func decodeText(v asn1.RawValue) (string, bool) {
 	if v.Class != asn1.ClassUniversal || v.IsCompound {
 		return "", false
@@ -133,7 +152,7 @@ func decodeText(v asn1.RawValue) (string, bool) {
 	case asn1.TagPrintableString, asn1.TagIA5String, asn1.TagNumericString, asn1.TagGeneralString:
 		return s, isASCII(s)
 	case asn1.TagT61String:
-		runes := make([]rune, len(s)) // Latin-1
+		runes := make([]rune, len(s)) // the bytes are read as Latin-1
 		for i, b := range v.Bytes {
 			runes[i] = rune(b)
 		}
@@ -155,7 +174,8 @@ func isASCII(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r >= utf8.RuneSelf })
 }
 
-// The attribute types that have a name. The others appear as their OID.
+// These maps give the keywords that Java and Go print for attribute types, by
+// OID. A type without a keyword is printed as its OID.
 var (
 	javaKeywords = map[string]string{
 		"2.5.4.3": "CN", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST", "2.5.4.9": "STREET", "2.5.4.10": "O",
@@ -167,9 +187,14 @@ var (
 	}
 )
 
-// java17 differs from java25 because it takes the bytes of every string for UTF-8.
-// So a BMPString of ASCII has a NUL before each character. Other text in a BMPString
-// or a T61String would come out as that of another value.
+// java17 formats the attribute as Java 17 does. Unlike Java 25, Java 17
+// interprets the bytes of every string type as UTF-8. A BMPString has two bytes
+// per character, so ASCII text in a BMPString is printed with a NUL before each
+// character.
+//
+// Java 17 would print non-ASCII text in a BMPString or a T61String as the text
+// of a different value. Two subjects must not share an identity, so this method
+// uses Java 25's spelling for such text.
 func (a attribute) java17() string {
 	keyword := javaKeywords[a.oid]
 	if keyword != "" && a.isText && a.value.Tag == asn1.TagBMPString && isASCII(a.text) {
@@ -184,13 +209,15 @@ func (a attribute) java25() string {
 	case keyword == "":
 		return inHex(a.oid, a.value.FullBytes)
 	case !a.isText, a.value.Tag == asn1.TagNumericString,
-		strings.HasPrefix(a.text, "\x00"): // it would pass for a BMPString in java17
+		strings.HasPrefix(a.text, "\x00"): // as text, it would look like java17's spelling of a BMPString
 		return inHex(keyword, a.value.FullBytes)
 	}
 	return keyword + "=" + escapeJava(a.text)
 }
 
-// go126 encodes the text of a type without a name again, whatever string it was in.
+// go126 formats the attribute as Go 1.26 does. If the attribute's type has no
+// keyword, Go 1.26 prints its text in hex, after re-encoding the text as a
+// PrintableString or a UTF8String regardless of the original string type.
 func (a attribute) go126() string {
 	if goKeywords[a.oid] != "" || !a.isText {
 		return a.go127()
@@ -208,17 +235,18 @@ func (a attribute) go127() string {
 	if a.isText {
 		return name + "=" + escapeGo(a.text)
 	}
-	if timeOfUTCRange.Match(a.value.FullBytes) { // Go encodes it again, without the century
+	if timeOfUTCRange.Match(a.value.FullBytes) { // Go re-encodes such a time as a UTCTime, without the century
 		return inHex(name, encodeValue(asn1.TagUTCTime, string(a.value.Bytes[2:])))
 	}
 	return inHex(name, a.value.FullBytes)
 }
 
-// timeOfUTCRange matches a GeneralizedTime from 1950 to 2049 in DER, such as a date of birth.
+// timeOfUTCRange matches a DER-encoded GeneralizedTime, such as a date of
+// birth, that lies in the years 1950 to 2049, which a UTCTime can represent.
 var timeOfUTCRange = regexp.MustCompile(`^\x18\x0f(19[5-9]|20[0-4])\d{11}Z$`)
 
 func encodeValue(tag int, content string) []byte {
-	der, _ := asn1.Marshal(asn1.RawValue{Tag: tag, Bytes: []byte(content)}) // a RawValue cannot fail
+	der, _ := asn1.Marshal(asn1.RawValue{Tag: tag, Bytes: []byte(content)}) // marshaling a RawValue cannot fail
 	return der
 }
 
@@ -235,8 +263,8 @@ func escapeGo(s string) string {
 	return escape(s, func(i int) bool { return s[i] == ' ' && (i == 0 || i == len(s)-1) || s[i] == '#' && i == 0 })
 }
 
-// escape puts a backslash before the special characters of RFC 2253, and before
-// the bytes at whose index also is true.
+// escape puts a backslash before each special character of RFC 2253 in s. It
+// also escapes the byte at each index i for which also(i) returns true.
 func escape(s string, also func(i int) bool) string {
 	var b strings.Builder
 	for i := range len(s) {

@@ -9,22 +9,27 @@ import (
 	"github.com/zk/zk"
 )
 
-// Decoder reads the fields of a record in order. After the first failure it
-// reads nothing more, so the caller checks Err once, at the end. Only Take,
-// Buffer and Rest return parts of the input; everything else is a copy.
+// Decoder reads the fields of a jute record in order. Once a field cannot be
+// read, the Decoder reads nothing more, so the caller only needs to check Err
+// once, after the last field.
+//
+// The slices that Take, Buffer and Rest return share memory with the input. All
+// other methods return copies.
 type Decoder struct {
 	rest      []byte
 	failed    bool
 	malformed error
 }
 
-// NewDecoder reads b. Err returns malformed after a failure: the caller knows
-// whether that is a bad request or a damaged file.
+// NewDecoder returns a Decoder that reads from b. If decoding fails, Err
+// returns the error malformed. The caller supplies that error because only the
+// caller knows whether b is a bad request or part of a damaged file.
 func NewDecoder(b []byte, malformed error) *Decoder {
 	return &Decoder{rest: b, malformed: malformed}
 }
 
-// Err returns nil if all fields so far could be read.
+// Err returns nil if all fields so far could be read, and otherwise the error
+// that was passed to NewDecoder.
 func (d *Decoder) Err() error {
 	if d.failed {
 		return d.malformed
@@ -32,13 +37,15 @@ func (d *Decoder) Err() error {
 	return nil
 }
 
-// Fail marks the record as malformed, for a value that the caller rejects.
+// Fail marks the record as malformed. Call it when a field could be read, but
+// its value is invalid.
 func (d *Decoder) Fail() { d.failed, d.rest = true, nil }
 
-// Rest returns what has not been read, and nothing after a failure.
+// Rest returns the bytes that have not been read yet, or nil after a failure.
 func (d *Decoder) Rest() []byte { return d.rest }
 
-// Take reads n bytes. It returns nil if there are fewer.
+// Take reads the next n bytes. If fewer are left, it marks the record as
+// malformed and returns nil.
 func (d *Decoder) Take(n int) []byte {
 	if n < 0 || n > len(d.rest) {
 		d.Fail()
@@ -57,10 +64,10 @@ func (d *Decoder) Byte() byte {
 	return 0
 }
 
-// Bool reads one byte, of which every value but 0 is true.
+// Bool reads one byte, and reports whether it is nonzero.
 func (d *Decoder) Bool() bool { return d.Byte() != 0 }
 
-// Int reads four bytes.
+// Int reads a four-byte integer.
 func (d *Decoder) Int() int32 {
 	if p := d.Take(4); p != nil {
 		return int32(binary.BigEndian.Uint32(p))
@@ -68,7 +75,7 @@ func (d *Decoder) Int() int32 {
 	return 0
 }
 
-// Long reads eight bytes.
+// Long reads an eight-byte integer.
 func (d *Decoder) Long() int64 {
 	if p := d.Take(8); p != nil {
 		return int64(binary.BigEndian.Uint64(p))
@@ -76,13 +83,14 @@ func (d *Decoder) Long() int64 {
 	return 0
 }
 
-// Text reads a string that must be there: null is malformed.
+// Text reads a required string. A null string makes the record malformed.
 func (d *Decoder) Text() string { return string(d.Take(int(d.Int()))) }
 
-// NullableText reads a string that may be null, and is then empty.
+// NullableText reads a string that may be null. It returns "" for null.
 func (d *Decoder) NullableText() string { return string(d.Buffer()) }
 
-// Buffer returns nil for null, which is not the same as empty.
+// Buffer reads a byte buffer. It returns nil for a null buffer, which the
+// protocol distinguishes from an empty buffer.
 func (d *Decoder) Buffer() []byte {
 	n := d.Int()
 	if n == -1 {
@@ -91,8 +99,10 @@ func (d *Decoder) Buffer() []byte {
 	return d.Take(int(n))
 }
 
-// Count reads a vector's length, which is -1 for null. Each item takes at least
-// size bytes, so a false length fails before the caller allocates for it.
+// Count reads the number of items in a vector, which is -1 for a null vector.
+// size is the minimum encoded size of one item, in bytes. Count fails if the
+// remaining input is too short for that many items, so that a forged length is
+// rejected before the caller allocates memory for it.
 func (d *Decoder) Count(size int) int {
 	n := int(d.Int())
 	if n < -1 || n > len(d.rest)/size {
@@ -102,7 +112,7 @@ func (d *Decoder) Count(size int) int {
 	return n
 }
 
-// Texts reads a vector of strings. Null is an empty one.
+// Texts reads a vector of strings. It returns nil for a null or empty vector.
 func (d *Decoder) Texts() []string {
 	n := d.Count(4)
 	if n <= 0 {
@@ -115,7 +125,7 @@ func (d *Decoder) Texts() []string {
 	return list
 }
 
-// ACL reads a vector of ACL entries. Null is an empty one.
+// ACL reads a vector of ACL entries. It returns nil for a null or empty vector.
 func (d *Decoder) ACL() []zk.ACL {
 	n := d.Count(12)
 	if n <= 0 {
@@ -128,7 +138,8 @@ func (d *Decoder) ACL() []zk.ACL {
 	return acl
 }
 
-// Stat reads a Stat as the protocol has it. Snapshots store another record.
+// Stat reads a Stat in the format of the client protocol. It cannot be used for
+// ZooKeeper's snapshot files, which store a different record.
 func (d *Decoder) Stat() (st zk.Stat) {
 	st.Czxid, st.Mzxid = zk.Zxid(d.Long()), zk.Zxid(d.Long())
 	st.Ctime, st.Mtime = time.UnixMilli(d.Long()), time.UnixMilli(d.Long())

@@ -9,13 +9,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// AppendInt writes four bytes.
+// AppendInt appends v to b as a four-byte integer.
 func AppendInt(b []byte, v int32) []byte { return binary.BigEndian.AppendUint32(b, uint32(v)) }
 
-// AppendLong writes eight bytes.
+// AppendLong appends v to b as an eight-byte integer.
 func AppendLong(b []byte, v int64) []byte { return binary.BigEndian.AppendUint64(b, uint64(v)) }
 
-// AppendBool writes one byte.
+// AppendBool appends v to b as one byte.
 func AppendBool(b []byte, v bool) []byte {
 	if v {
 		return append(b, 1)
@@ -23,12 +23,13 @@ func AppendBool(b []byte, v bool) []byte {
 	return append(b, 0)
 }
 
-// AppendString writes a string that is not null.
+// AppendString appends s to b. It never encodes s as null, even if s is empty.
 func AppendString(b []byte, s string) []byte {
 	return append(AppendInt(b, int32(len(s))), s...)
 }
 
-// AppendBuffer writes nil as null, which is not the same as empty (DM-24).
+// AppendBuffer appends the byte buffer p to b. It encodes a nil p as null,
+// which the protocol distinguishes from an empty buffer (DM-24).
 func AppendBuffer(b, p []byte) []byte {
 	if p == nil {
 		return AppendInt(b, -1)
@@ -36,9 +37,9 @@ func AppendBuffer(b, p []byte) []byte {
 	return append(AppendInt(b, int32(len(p))), p...)
 }
 
-// AppendStrings writes a vector of strings.
+// AppendStrings appends a vector of strings to b.
 func AppendStrings(b []byte, ss []string) []byte {
-	size := 4 + StatSize // which often follows
+	size := 4 + StatSize // also reserve space for a Stat, which often follows the vector
 	for _, s := range ss {
 		size += 4 + len(s)
 	}
@@ -49,7 +50,7 @@ func AppendStrings(b []byte, ss []string) []byte {
 	return b
 }
 
-// AppendACL writes a vector of ACL entries.
+// AppendACL appends a vector of ACL entries to b.
 func AppendACL(b []byte, acl []zk.ACL) []byte {
 	b = AppendInt(b, int32(len(acl)))
 	for _, a := range acl {
@@ -58,10 +59,10 @@ func AppendACL(b []byte, acl []zk.ACL) []byte {
 	return b
 }
 
-// StatSize is how many bytes AppendStat writes.
+// StatSize is the number of bytes that AppendStat appends.
 const StatSize = 68
 
-// AppendStat writes a Stat as the protocol has it.
+// AppendStat appends st to b in the format of the client protocol.
 func AppendStat(b []byte, st zk.Stat) []byte {
 	b = AppendLong(b, int64(st.Czxid))
 	b = AppendLong(b, int64(st.Mzxid))

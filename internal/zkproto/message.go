@@ -8,10 +8,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// Opcode says what a request asks for (section 4 of docs/internals/spec/wire-protocol.md).
+// Opcode identifies the operation that a request asks for. Section 4 of
+// docs/internals/spec/wire-protocol.md lists the operations.
 type Opcode int32
 
-// The opcodes.
+// These are the opcodes of the client protocol.
 const (
 	OpError           Opcode = -1
 	OpCreate          Opcode = 1
@@ -42,15 +43,18 @@ const (
 	OpSetWatches2     Opcode = 105
 	OpAddWatch        Opcode = 106
 	OpWhoAmI          Opcode = 107
-	OpCreateSession   Opcode = -10 // only for the cons command: clients connect without a header
+	OpCreateSession   Opcode = -10 // only shown by the cons command; a connect request has no opcode
 	OpCloseSession    Opcode = -11
 
-	// OpAdvanceSequence is zk's own, and only a step of a multi. Other servers
-	// refuse an unknown step without closing the connection (WP-35).
+	// OpAdvanceSequence advances a znode's sequence counter. It is an extension
+	// of zk, and is valid only as a step of a multi. A server that does not
+	// support it rejects the unknown step without closing the connection
+	// (WP-35).
 	OpAdvanceSequence Opcode = 1000
 )
 
-// The reserved xids (WP-22).
+// An xid is the number that matches a reply to its request. These xids are
+// reserved for watch events and for special requests (WP-22).
 const (
 	XidEvent      int32 = -1
 	XidPing       int32 = -2
@@ -58,7 +62,8 @@ const (
 	XidSetWatches int32 = -8
 )
 
-// Flags of CreateRequest (section 2 of docs/internals/spec/data-model.md).
+// These values of CreateRequest.Flags select the kind of znode to create. See
+// section 2 of docs/internals/spec/data-model.md.
 const (
 	FlagPersistent              int32 = 0
 	FlagEphemeral               int32 = 1
@@ -72,7 +77,8 @@ const (
 // PasswordSize is the length of a session's password.
 const PasswordSize = 16
 
-// ConnectRequest is the first frame of a client (WP-10).
+// ConnectRequest is the first frame that a client sends on a connection. It
+// opens a new session or attaches to an existing one (WP-10).
 type ConnectRequest struct {
 	Version     int32
 	LastZxid    int64
@@ -80,7 +86,7 @@ type ConnectRequest struct {
 	Session     int64
 	Password    []byte
 	ReadOnly    bool
-	HasReadOnly bool // the readOnly byte is there: clients up to 3.3 do not send it (WP-11)
+	HasReadOnly bool // whether the frame has the ReadOnly byte, which clients up to 3.3 omit (WP-11)
 }
 
 // Append appends the encoded message to b.
@@ -96,7 +102,7 @@ func (r *ConnectRequest) Append(b []byte) []byte {
 	return b
 }
 
-// Decode reads the message, and returns d.Err.
+// Decode reads the message from d, and returns d.Err().
 func (r *ConnectRequest) Decode(d *Decoder) error {
 	r.Version, r.LastZxid, r.Timeout, r.Session = d.Int(), d.Long(), d.Int(), d.Long()
 	r.Password = d.Buffer()
@@ -107,8 +113,9 @@ func (r *ConnectRequest) Decode(d *Decoder) error {
 	return d.Err()
 }
 
-// ConnectResponse is the first frame of a server. The zero value, with a zero
-// password, refuses a session (WP-14).
+// ConnectResponse is the first frame that a server sends, in reply to a
+// ConnectRequest. To reject the session, the server sends the zero value with a
+// password that consists of 16 zero bytes (WP-14).
 type ConnectResponse struct {
 	Timeout     int32 // milliseconds
 	Session     int64
@@ -129,7 +136,7 @@ func (r *ConnectResponse) Append(b []byte) []byte {
 	return b
 }
 
-// Decode reads the message, and returns d.Err.
+// Decode reads the message from d, and returns d.Err().
 func (r *ConnectResponse) Decode(d *Decoder) error {
 	d.Int()
 	r.Timeout, r.Session, r.Password = d.Int(), d.Long(), d.Buffer()
@@ -140,7 +147,8 @@ func (r *ConnectResponse) Decode(d *Decoder) error {
 	return d.Err()
 }
 
-// RequestHeader begins every frame of a client but the first.
+// RequestHeader begins every frame that a client sends after its
+// ConnectRequest.
 type RequestHeader struct {
 	Xid int32
 	Op  Opcode
@@ -149,10 +157,10 @@ type RequestHeader struct {
 // Append appends the encoded message to b.
 func (h RequestHeader) Append(b []byte) []byte { return AppendInt(AppendInt(b, h.Xid), int32(h.Op)) }
 
-// Decode reads the message. The caller checks d.Err.
+// Decode reads the message from d. The caller must check d.Err.
 func (h *RequestHeader) Decode(d *Decoder) { h.Xid, h.Op = d.Int(), Opcode(d.Int()) }
 
-// ReplyHeader begins every frame of a server but the first.
+// ReplyHeader begins every frame that a server sends after its ConnectResponse.
 type ReplyHeader struct {
 	Xid  int32
 	Zxid int64
@@ -167,15 +175,16 @@ func (h ReplyHeader) Append(b []byte) []byte {
 	return AppendInt(AppendLong(AppendInt(b, h.Xid), h.Zxid), int32(h.Code))
 }
 
-// Decode reads the message. The caller checks d.Err.
+// Decode reads the message from d. The caller must check d.Err.
 func (h *ReplyHeader) Decode(d *Decoder) {
 	h.Xid, h.Zxid, h.Code = d.Int(), d.Long(), zk.Code(d.Int())
 }
 
-// CreateRequest is the body of create, create2, createContainer and, with a ttl, of createTTL.
+// CreateRequest is the body of the requests create, create2, createContainer
+// and createTTL. The TTL field is encoded only for createTTL.
 type CreateRequest struct {
 	Path  string
-	Data  []byte // nil is null
+	Data  []byte // nil is encoded as null
 	ACL   []zk.ACL
 	Flags int32
 	TTL   int64 // milliseconds
@@ -191,7 +200,7 @@ func (r *CreateRequest) Append(b []byte, op Opcode) []byte {
 	return b
 }
 
-// Decode reads the message. The caller checks d.Err.
+// Decode reads the message from d. The caller must check d.Err.
 func (r *CreateRequest) Decode(d *Decoder, op Opcode) {
 	r.Path, r.Data, r.ACL, r.Flags = d.Text(), d.Buffer(), d.ACL(), d.Int()
 	if op == OpCreateTTL {
@@ -199,14 +208,16 @@ func (r *CreateRequest) Decode(d *Decoder, op Opcode) {
 	}
 }
 
-// MultiHeader goes before each step of a multi and ends it (section 5).
+// MultiHeader precedes each step of a multi, which is ZooKeeper's transaction.
+// One more MultiHeader marks the end of the multi. See section 5 of
+// docs/internals/spec/wire-protocol.md.
 type MultiHeader struct {
 	Op   Opcode
 	Done bool
 	Code zk.Code
 }
 
-// MultiEnd follows the last operation of a multi.
+// MultiEnd is the header that follows the last step of a multi.
 var MultiEnd = MultiHeader{Op: OpError, Done: true, Code: -1}
 
 // Append appends the encoded message to b.
@@ -214,19 +225,21 @@ func (h MultiHeader) Append(b []byte) []byte {
 	return AppendInt(AppendBool(AppendInt(b, int32(h.Op)), h.Done), int32(h.Code))
 }
 
-// Decode reads the message. The caller checks d.Err.
+// Decode reads the message from d. The caller must check d.Err.
 func (h *MultiHeader) Decode(d *Decoder) {
 	h.Op, h.Done, h.Code = Opcode(d.Int()), d.Bool(), zk.Code(d.Int())
 }
 
-// WatcherEvent is the body of a frame with xid -1.
+// WatcherEvent notifies a client that a watch has fired. It is the body of a
+// frame whose xid is XidEvent (-1).
 type WatcherEvent struct {
 	Kind  int32
 	State int32
 	Path  string
 }
 
-// StateConnected is the only state a server puts into an event of a znode (WP-22).
+// StateConnected is the value of WatcherEvent.State in every event that a
+// server sends about a znode (WP-22).
 const StateConnected int32 = 3
 
 // Append appends the encoded message to b.
@@ -234,12 +247,13 @@ func (e *WatcherEvent) Append(b []byte) []byte {
 	return AppendString(AppendInt(AppendInt(b, e.Kind), e.State), e.Path)
 }
 
-// Decode reads the message. The caller checks d.Err.
+// Decode reads the message from d. The caller must check d.Err.
 func (e *WatcherEvent) Decode(d *Decoder) {
 	e.Kind, e.State, e.Path = d.Int(), d.Int(), d.Text()
 }
 
-// Event converts e. It reports false for a type that concerns the session.
+// Event converts e to a zk.Event with the given zxid. It reports false if e
+// does not describe a change to a znode, as with an event about the session.
 func (e *WatcherEvent) Event(zxid int64) (zk.Event, bool) {
 	t, ok := map[int32]zk.EventType{
 		1: zk.EventCreated, 2: zk.EventDeleted, 3: zk.EventChanged, 4: zk.EventChildren,
@@ -247,7 +261,8 @@ func (e *WatcherEvent) Event(zxid int64) (zk.Event, bool) {
 	return zk.Event{Type: t, Path: e.Path, Zxid: zk.Zxid(zxid)}, ok
 }
 
-// EventKind is the number of an event's type in the protocol.
+// EventKind returns the number that stands for t in WatcherEvent.Kind, or -1 if
+// the protocol has no such event.
 func EventKind(t zk.EventType) int32 {
 	switch t {
 	case zk.EventCreated:
@@ -262,18 +277,22 @@ func EventKind(t zk.EventType) int32 {
 	return -1
 }
 
-// ErrFrameTooLarge ends a connection: the stream cannot be followed any more (WP-2).
+// ErrFrameTooLarge reports a frame whose length exceeds the limit. The
+// connection must then be closed, because the reader can no longer tell where
+// the next frame begins (WP-2).
 var ErrFrameTooLarge = errors.New("wire: frame exceeds the limit")
 
-// MaxFrame is ZooKeeper's jute.maxbuffer.
+// MaxFrame is the default limit on the length of a request, in bytes. It equals
+// the default of ZooKeeper's jute.maxbuffer setting.
 const MaxFrame = 1<<20 - 1
 
-// ConfigPath is the znode that lists the members.
-// ConfigPath is where an ensemble publishes who its members are (OP-40). No chroot applies to it.
+// ConfigPath is the znode in which an ensemble publishes the list of its
+// members (OP-40). A client's chroot does not apply to this path.
 const ConfigPath = "/zookeeper/config"
 
-// ErrMalformed is the error of a frame that cannot be decoded.
+// ErrMalformed reports a frame that cannot be decoded.
 var ErrMalformed = errors.New("wire: malformed record")
 
-// NewFrameDecoder reads a frame of the protocol.
+// NewFrameDecoder returns a Decoder for one frame of the client protocol. If
+// decoding fails, the Decoder's Err method returns ErrMalformed.
 func NewFrameDecoder(frame []byte) *Decoder { return NewDecoder(frame, ErrMalformed) }

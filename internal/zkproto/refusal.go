@@ -8,9 +8,13 @@ import (
 	"github.com/zk/zk"
 )
 
-// Refusal is zk's addition to an answer whose code does not say exactly why the
-// request has failed (WP-29). It ends the frame, where ZooKeeper's clients do
-// not look. It is read from the end, so that what precedes it does not matter.
+// Refusal carries the exact reason why a request failed. It is an extension of
+// zk, which a server adds to a reply if the reply's error code does not say
+// exactly what went wrong (WP-29).
+//
+// A Refusal is placed at the end of the frame, where ZooKeeper's clients ignore
+// it. It is decoded backwards from the end, so that it can be found without
+// parsing the rest of the reply.
 type Refusal struct {
 	Code   zk.Code
 	Reason string // may be empty
@@ -24,7 +28,8 @@ func (r *Refusal) Append(b []byte) []byte {
 	return append(AppendInt(b, int32(r.Code)), refusalMark...)
 }
 
-// FindRefusal returns the Refusal at the end of an answer, or nil.
+// FindRefusal returns the Refusal at the end of a reply, or nil if there is
+// none.
 func FindRefusal(answer []byte) *Refusal {
 	b, ok := bytes.CutSuffix(answer, []byte(refusalMark))
 	end := len(b) - 8

@@ -8,11 +8,14 @@ import (
 	"github.com/zk/zk"
 )
 
-// uncountedMark begins zk's addition to the answer of a multiRead (DM-30). It
-// follows the last result, where ZooKeeper's clients do not look.
+// uncountedMark begins an extension of zk that a server may add to the reply to
+// a multiRead. The extension carries zk.ReadResult.Uncounted, the number of
+// child creations that the 32-bit Stat.Cversion has lost by overflowing
+// (DM-30). It follows the last result, where ZooKeeper's clients ignore it.
 const uncountedMark = 0x7a6b20636f756e74 // "zk count"
 
-// AppendUncounted appends the Uncounted of each result, unless all are 0.
+// AppendUncounted appends uncountedMark to b, followed by the Uncounted field
+// of each result. It appends nothing if all of these fields are 0.
 func AppendUncounted(b []byte, results []zk.ReadResult) []byte {
 	if !slices.ContainsFunc(results, func(r zk.ReadResult) bool { return r.Uncounted != 0 }) {
 		return b
@@ -24,7 +27,9 @@ func AppendUncounted(b []byte, results []zk.ReadResult) []byte {
 	return b
 }
 
-// Uncounted reads into results what AppendUncounted has appended, if anything.
+// Uncounted decodes the values that AppendUncounted has appended to a reply,
+// and stores them in the Uncounted fields of results. If the reply has no such
+// values, it leaves results unchanged.
 func (d *Decoder) Uncounted(results []zk.ReadResult) {
 	if len(d.rest) < 8 || d.Long() != uncountedMark {
 		return

@@ -22,12 +22,14 @@ import (
 	"github.com/zk/zk/internal/testsize"
 )
 
-// jars are the class path of Debian's package; the last one only decides where log lines go.
+// jars lists the files in jarDir that form ZooKeeper's class path in Debian's
+// package. The last jar only determines where log output is written.
 var jars = []string{"zookeeper.jar", "zookeeper-jute.jar", "slf4j-simple.jar"}
 
 const jarDir = "/usr/share/java"
 
-// Installed says what is missing, nil if a ZooKeeper can be started.
+// Installed returns nil if Java and ZooKeeper are installed, and otherwise an
+// error that says which of them is missing.
 func Installed() error {
 	if _, err := exec.LookPath("java"); err != nil {
 		return fmt.Errorf("zookeeper: %w", err)
@@ -38,8 +40,9 @@ func Installed() error {
 	return nil
 }
 
-// Require skips a test that starts ZooKeeper, unless this run has the long form
-// and ZooKeeper is installed. In CI it must be.
+// Require skips a test that starts ZooKeeper, unless the long tests are enabled
+// and ZooKeeper is installed. If the long tests run in CI, a missing ZooKeeper
+// fails the test instead of skipping it.
 func Require(t testing.TB) {
 	t.Helper()
 	testsize.LongOnly(t, "it starts Apache ZooKeeper")
@@ -50,37 +53,43 @@ func Require(t testing.TB) {
 	}
 }
 
-// Options of Start; the zero value works.
+// Options configures the server that Start runs. The zero value is valid.
 type Options struct {
-	// Dir keeps the server's data; "" means a temporary directory that Stop removes.
+	// Dir is the directory for the server's data. If it is empty, Start creates
+	// a temporary directory, which Stop removes.
 	Dir string
-	// Addr is the client port's, "127.0.0.1:port"; "" means any free port.
+	// Addr is the address of the client port, in the form "127.0.0.1:port". If
+	// it is empty, Start picks a free port.
 	Addr string
-	// ID makes the server a member of the ensemble that the server.N lines of
-	// Config describe; Start waits until the ensemble serves. 0 means a
-	// stand-alone server.
+	// ID is the server's number in the ensemble that the server.N lines in
+	// Config describe. Start then waits until that ensemble serves clients.
+	// Zero means a standalone server.
 	ID int
-	// Config adds lines to zoo.cfg, each "key=value".
+	// Config holds additional lines for zoo.cfg, each in the form "key=value".
 	Config []string
-	// Properties adds system properties, each "name=value".
+	// Properties holds additional Java system properties, each in the form
+	// "name=value".
 	Properties []string
-	// Sync makes every transaction reach the disk before it is answered. Without
-	// it tests are quicker.
+	// Sync makes the server flush every transaction to disk before it replies.
+	// Tests run faster without it.
 	Sync bool
 }
 
 // Server is a running ZooKeeper.
 type Server struct {
-	Addr string // of the client port
+	Addr string // address of the client port
 
 	proc *testproc.Process
 	log  *os.File
 	temp string
 }
 
-// Start starts a ZooKeeper on loopback and waits until it answers or ctx ends.
-// On Linux it ends with this process at the latest. Its tick is 500 ms, so that
-// sessions last from 1 s to 30 s, and every four-letter word is allowed.
+// Start starts a ZooKeeper server on the loopback interface, and waits until
+// the server responds or ctx is done. On Linux, the server is killed when the
+// calling process exits, even if Stop was not called.
+//
+// The server's tick is 500 ms, and it allows session timeouts from 1 s to 30 s.
+// All four-letter words, such as mntr, are enabled.
 func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	if err := Installed(); err != nil {
 		return nil, err
@@ -142,10 +151,10 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 		"-Dzookeeper.jmx.log4j.disable=true",
 		"-Dzookeeper.forceSync=" + map[bool]string{true: "yes", false: "no"}[o.Sync],
 	}
-	if !o.Sync { // this is no benchmark, and a test is too short for Java's optimizing compiler to pay off
+	if !o.Sync { // this is a test, not a benchmark, and is too short for Java's optimizing compiler to pay off
 		args = append([]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m"}, args...)
 	} else {
-		args = append([]string{"-Xmx3g"}, args...) // as ZooKeeper's guide advises for a machine of 4 GB
+		args = append([]string{"-Xmx3g"}, args...) // the heap that ZooKeeper's guide advises for a 4 GB machine
 	}
 	for _, p := range o.Properties {
 		args = append(args, "-D"+p)
@@ -164,7 +173,8 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 }
 
 // StartEnsemble starts n servers that form an ensemble, and waits until all of
-// them serve. With n = 1 it is Start. o.Dir, o.Addr and o.ID are its own.
+// them serve clients. If n is 1, it starts a standalone server. It ignores
+// o.Dir, o.Addr and o.ID, and chooses these values itself for each server.
 func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, err error) {
 	if n > 1 {
 		o.Config = append(slices.Clone(o.Config), "initLimit=20", "syncLimit=10")
@@ -201,7 +211,7 @@ func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, er
 	return servers, nil
 }
 
-// Pid is the server's process.
+// Pid returns the ID of the server's process.
 func (s *Server) Pid() int { return s.proc.Pid() }
 
 func (s *Server) serves() bool {
@@ -209,7 +219,8 @@ func (s *Server) serves() bool {
 	return err == nil && strings.Contains(answer, "Mode: ")
 }
 
-// Word sends a four-letter word and returns the answer.
+// Word sends one of ZooKeeper's four-letter commands, such as srvr, to the
+// server, and returns the response.
 func (s *Server) Word(word string) (string, error) {
 	c, err := net.DialTimeout("tcp", s.Addr, time.Second)
 	if err != nil {
@@ -224,7 +235,8 @@ func (s *Server) Word(word string) (string, error) {
 	return string(b), err
 }
 
-// Stop kills the server, waits for its end and removes a temporary directory.
+// Stop kills the server and waits for it to exit. If Start created a temporary
+// directory, Stop removes it.
 func (s *Server) Stop() {
 	if s.proc != nil {
 		s.proc.Kill()

@@ -35,10 +35,10 @@ import (
 //
 // # Cost
 //
-// On a member, a Cache sends no messages and makes no writes. It sets one local
-// watch, which [zk.Stats] counts as two if Depth is 1, and takes one local read
-// for each change. On a client, it reads up to 256 changed znodes in one round
-// trip.
+// A Cache makes no writes, and on a member it sends no messages. It sets one
+// local watch, which [zk.Stats] counts as two if Depth is 1, and takes one
+// local read for each change. On a client, it reads up to 256 changed znodes in
+// one round trip.
 //
 // The copy shares the znodes' data with this member's tree, and takes about 250
 // more bytes for each znode. A consumer of Changes that falls behind keeps one

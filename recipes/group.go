@@ -33,8 +33,9 @@ const Shallow Layout = 65
 //	members, err := group.Members(ctx)
 //
 // A group member that has crashed stays listed until its session times out. If
-// it comes back, others may see it leave and join again. Lists of members are
-// read from the local copy of the tree, which may be stale.
+// it comes back, others may see it leave and join again. A list of the group's
+// members may be stale, because the ensemble member that serves the read may be
+// behind the others.
 //
 // # Cost
 //
@@ -182,10 +183,10 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 	return p, nil
 }
 
-// Members returns the group's members, sorted by ID and as of one zxid. It
-// reads the local copy of the tree, which may be stale, and leaves out members
-// whose znode the session may not read. If the group's znode does not exist,
-// the group is empty.
+// Members returns the group's members, sorted by ID and as of one zxid. The
+// list may be stale, because the ensemble member that serves the read may be
+// behind the others. It leaves out group members whose znode the session may
+// not read. If the group's znode does not exist, the group is empty.
 //
 // On a member of the ensemble, Members sends no message, but its time and
 // memory grow with the size of the group. To keep track of a large group, use

@@ -87,10 +87,11 @@ func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 // started, Start only waits for the znode. You can call Start again after Stop,
 // in which case the znode begins with the Data field again.
 //
-// Start fails with [zk.ErrNodeExists] if the path is taken by a znode that no
-// session owns, because waiting for that znode would never end. It can also
-// return the context's error and the errors of [zk.Session.Create]. After an
-// error, either no znode is left, or it is being deleted in the background.
+// If the path is taken by a znode that no session owns, waiting for that znode
+// would never end. Start then fails with [zk.ErrNodeExists], unless Replace is
+// set or the Presence takes the znode over (see Mode). Start can also return
+// the context's error and the errors of [zk.Session.Create]. After an error,
+// either no znode is left, or it is being deleted in the background.
 func (p *Presence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -110,8 +111,8 @@ func (p *Presence) Start(ctx context.Context) error {
 // Set can return these errors:
 //
 //   - The usual write errors, after which the data is unchanged.
-//   - The context's error, for which [zk.MaybeApplied] is true. The Presence
-//     will still write the data.
+//   - The context's error. If [zk.MaybeApplied] is true for that error, the
+//     Presence will still write the data.
 //   - The session's error, if the Presence was created with a [*zk.Session]
 //     that has ended.
 //   - [zk.ErrClosed] after Stop.

@@ -187,10 +187,10 @@ type Registration[T any] struct {
 // [Registry.Register] with an enabled, [Dynamic] instance that has a generated
 // ID.
 //
-// If addr has a wildcard host, Offer replaces the wildcard with this machine's
-// address on its default route. For example, a listener on ":8080" reports its
-// address as "[::]:8080", and callers that dialed that address would each reach
-// their own machine.
+// A listener on ":8080" reports its address as "[::]:8080", and callers that
+// dialed such a wildcard address would each reach their own machine. Offer
+// therefore replaces a wildcard host in addr with this machine's address on its
+// default route.
 func (r *Registry[T]) Offer(ctx context.Context, service, addr string, payload T) (*Registration[T], error) {
 	host, port, ok := dialable(addr, hostaddr.Find)
 	if !ok {

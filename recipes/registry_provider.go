@@ -455,7 +455,7 @@ func Random[T any]() Strategy[T] {
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
 	var mu sync.Mutex // guards last and at
 	var last string
-	at := -1 // the index at which the ID last was found; negative before the first pick
+	at := -1 // the index of the instance picked last; negative before the first pick
 	return func(instances []Instance[T]) int {
 		mu.Lock()
 		defer mu.Unlock()

@@ -89,7 +89,7 @@ func (r *Registry[T]) Changes(ctx context.Context, service string) iter.Seq2[Ins
 }
 
 // decodeChange converts a change to a znode into a change to an instance. The
-// result's Kind is zero if the znode was not a valid instance either before or
+// result's Kind is zero if the znode held a valid instance neither before nor
 // after the change. The error is set if the znode's new data cannot be decoded.
 func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err error) {
 	change.Path = c.Path

@@ -239,11 +239,11 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	})
 }
 
-// SetIf is a compare-and-set. Pass the Stat that [Value.Get] returned as at,
-// and SetIf stores x only if the znode has been neither written nor recreated
-// since. If at is zero, SetIf stores x only if the znode still does not exist.
-// When the condition does not hold, SetIf fails with [zk.ErrBadVersion]. In all
-// other respects it is like [Value.Set].
+// SetIf is a compare-and-set. It stores x only if the znode has been neither
+// written nor recreated since [Value.Get] returned the Stat at. If at is zero,
+// SetIf stores x only if the znode still does not exist. When the condition
+// does not hold, SetIf fails with [zk.ErrBadVersion]. In all other respects it
+// is like [Value.Set].
 //
 // A Stat that was read before a backup was restored is no longer valid, so call
 // Get again after a restore.

@@ -400,9 +400,9 @@ func (m *Member) WriteTimes() Summary[time.Duration] {
 }
 
 // Summary summarizes the measurements of one quantity, such as a latency or a
-// size. The quantiles P50 to P999 are estimates, and may be up to 25% too low.
-// If there are no measurements, all fields are 0. If Sum would overflow, Sum,
-// Count and the quantiles are all reset.
+// size. The quantiles are estimates, and may be up to 25% too low. If there are
+// no measurements, all fields are 0. If Sum would overflow, Sum, Count and the
+// quantiles are all reset.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T

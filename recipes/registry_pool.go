@@ -26,7 +26,7 @@ type instancePool[T any] struct {
 	results map[incarnation]results // only for incarnations in byIncarnation
 
 	errors  list.List                       // all recent errors as instanceError, oldest first
-	recent  map[incarnation][]*list.Element // each incarnation's elements of errors; at most the threshold
+	recent  map[incarnation][]*list.Element // each incarnation's entries in the errors list, up to the threshold
 	skipped map[incarnation]bool            // the failing incarnations that have reached the threshold
 }
 

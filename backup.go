@@ -128,7 +128,8 @@ func streamError(ctx context.Context, op string, err error) error {
 //     because the rest would be lost.
 //   - [ErrDataInconsistency] if the backup is damaged, or the input is not a
 //     backup.
-//   - [ErrUnimplemented] if the backup's format is too new.
+//   - [ErrUnimplemented] if the backup's format is too new, or if the backup
+//     has a path that is too long for the ensemble's current data format.
 //   - [ErrStream], which wraps the error of r.
 //   - [ErrTooLarge] if the backup is larger than 8 GiB.
 //   - [ErrNoSpace] if the backup is larger than the current tree, and also

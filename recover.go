@@ -298,9 +298,9 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	parts, err := st.IntoParts()
 	if err == nil {
 		// Like a restart, a recovery accepts a tree that is above its size
-		// limit, hence the open gate. The limit may be low because the old
-		// directory still takes up much of the disk. Reading through
-		// net.Buffers frees each part once it has been read.
+		// limit, so OpenGate turns off the limit checks. The limit may be low
+		// because the old directory still takes up much of the disk. Reading
+		// through net.Buffers frees each part once it has been read.
 		parts, err = m.readBackup(ctx, (*net.Buffers)(&parts), m.ensemble.Space.OpenGate())
 	}
 	if err == nil {

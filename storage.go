@@ -26,10 +26,10 @@ import (
 // checksum to every entry, vote and value. The stores must be used by only one
 // member at a time. Close them after you have closed the member.
 //
-// A nil field defaults to files in Dir. Without a Dir it defaults to memory,
-// and Open logs a warning if that limits your other stores: the member can
-// restart from its Storage only if both Log and Stable are set, and it never
-// compacts Log unless Snapshots is set.
+// A nil field defaults to files in Dir, or to memory if there is no Dir.
+// Without a Dir, the member can restart from its Storage only if both Log and
+// Stable are set, and it never compacts Log unless Snapshots is set. Open
+// therefore logs a warning if there is no Dir and only some fields are set.
 //
 // A member that has a Dir must keep the stores with which it first started. If
 // you later set or clear a field, or if Log has lost its entries, Open fails

@@ -298,7 +298,7 @@ type subject uint8
 
 const (
 	subjectData  subject = iota // the data or the whole znode; the write checks the version
-	subjectACL                  // the write checks the aversion
+	subjectACL                  // the ACL; the write checks the ACL's version (aversion)
 	subjectOther                // the write checks no version
 )
 

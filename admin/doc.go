@@ -68,8 +68,7 @@
 //   - Both headers accept a list of ETags, or *.
 //   - A weak ETag is treated as a strong one, because compressing proxies mark
 //     ETags as weak.
-//   - A conditional write does not fail just because the znode has gained
-//     children.
+//   - For a write, an ETag still matches after the znode has gained children.
 //   - A PUT with ?create normally updates or creates the znode. With "If-Match:
 //     *" it only updates, and with "If-None-Match: *" it only creates.
 //   - "If-Match: ETAG" on a resource that has no ETag fails with status 412.
@@ -82,10 +81,13 @@
 //
 // To retry a write safely, send the same Idempotency-Key header with each try.
 // The member remembers the key for 10 minutes, or until it stops, and replays
-// the first response instead of repeating the write. Repeating a request that
-// acquired a lock or opened a session also renews the lock or session, or fails
-// with status 410 if it has been lost. The header is ignored by the routes of
-// ZooKeeper's REST gateway, and by the routes that require [Operate].
+// the first response instead of repeating the write. The header is ignored by
+// the routes of ZooKeeper's REST gateway, and by the routes that require
+// [Operate].
+//
+// If the first request created or renewed a lock or a session, each repetition
+// with the same Idempotency-Key renews that lock or session again, or fails
+// with status 410 if it has been lost.
 //
 // # Timeouts
 //
@@ -93,9 +95,9 @@
 // leader. However, if a write has an Idempotency-Key and a leader was known
 // when it began, it waits up to a minute to learn its outcome.
 //
-// A request that cannot acquire a lock returns within about 2 s after the time
-// in its wait parameter has passed. Its status is 409 if someone else holds the
-// lock, and 503 or 504 if there is no leader.
+// A request to acquire a lock returns at most about 2 s after the time in its
+// wait parameter has passed. It fails with status 409 if someone else still
+// holds the lock, and with 503 or 504 if there is no leader.
 //
 // When the HTTP server shuts down, waiting requests fail with status 503 and
 // the code ShuttingDown.

@@ -13,9 +13,9 @@ import (
 )
 
 // sumJSON summarizes the durations that were measured since the member was
-// opened. Sum and P99 are in seconds. To get the mean over an interval, a
-// client fetches two samples and divides the difference in Sum by the
-// difference in Count.
+// opened. The sum and the 99th percentile are in seconds. To get the mean over
+// an interval, a client fetches two samples and divides the difference in Sum
+// by the difference in Count.
 type sumJSON struct {
 	Count int64   `json:"count"`
 	Sum   float64 `json:"sum"`

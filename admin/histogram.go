@@ -25,8 +25,9 @@ type bucket struct {
 	count   int64
 }
 
-// histogram returns a copy of the metric to, filled in as a histogram of h with
-// the given bucket bounds.
+// histogram returns a histogram metric for the measurements in h, with the
+// given bucket bounds. The name, help text and labels come from the first
+// argument.
 func histogram(to metric, h zk.Histogram[time.Duration], bounds []int) metric {
 	to.kind, to.value = bucketed, h.Sum.Seconds()
 	for i, n := range h.Counts {

@@ -202,7 +202,7 @@ func serveFirst(c *call, a *response, data []byte) error {
 	inner.r.Body = io.NopCloser(bytes.NewReader(data))
 	timeout := leaderTimeout
 	if _, ok := c.h.Member.Leader(); ok {
-		timeout = outcomeTimeout // the write will reach the leader, so wait longer to learn its outcome
+		timeout = outcomeTimeout // the write will be sent, so wait longer to learn its outcome
 	}
 	if err := inner.runRoute(timeout); err != nil {
 		p := problemOf(err)

@@ -158,8 +158,8 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	return list
 }
 
-// summarize returns a copy of the metric to, filled in as a summary of s. It
-// divides the measurements by unit.
+// summarize returns a summary metric for the measurements in s, which it
+// divides by unit. The name, help text and labels come from the first argument.
 func summarize[T ~int64](to metric, s zk.Summary[T], unit float64) metric {
 	to.kind, to.count, to.value = summed, s.Count, float64(s.Sum)/unit
 	for i, q := range [...]T{s.P50, s.P95, s.P99, s.P999} {
@@ -229,7 +229,8 @@ func version() string {
 	return info.Main.Version
 }
 
-// oneIf returns 1 if is is true, and 0 otherwise.
+// oneIf converts a boolean to the value of a gauge: 1 for true, and 0 for
+// false.
 func oneIf(is bool) float64 {
 	if is {
 		return 1

@@ -89,7 +89,7 @@ func readCursor(c *call) (after zk.Zxid, err error) {
 	}
 	if text := c.r.Header.Get("Last-Event-ID"); text != "" {
 		if after, ok = parse(text); !ok {
-			return lostCursor, nil // not an error, after which a browser's EventSource would give up
+			return lostCursor, nil // no error, because a browser's EventSource would stop reconnecting
 		}
 	}
 	return after, nil

@@ -18,7 +18,7 @@ import { tree } from "./tree.js";
  * @property {string} rest the part of the URL fragment that follows the page's name
  * @property {() => Status | null} status returns the member's latest known status
  * @property {(access: "write" | "operate") => boolean} may reports whether the user has at least this access level
- * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn now and then periodically while the page is visible, and returns a function that triggers an immediate run
+ * @property {(ms: number, fn: () => Promise<void> | void) => () => void} every runs fn immediately, repeats it periodically while the page is visible, and returns a function that triggers an immediate run
  * @property {{[name: string]: Series}} series
  */
 

@@ -1,65 +1,95 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command zkctl works with ensembles of package zk, and of Apache ZooKeeper,
-// through ZooKeeper's client protocol: as commands for scripts, and as a shell.
-// zkctl serve runs a member with that protocol on a port. The manual has a page on
-// [the commands], and one on [zkctl serve].
+// Command zkctl is the command-line tool for zk ensembles and for Apache
+// ZooKeeper. It connects with ZooKeeper's client protocol, and runs single
+// commands, scripts or an interactive shell. zkctl serve runs a member that
+// serves this protocol.
+//
+// The manual has a page on [the commands], and one on [zkctl serve]. The
+// sections below add details and rare cases.
 //
 // # Commands under a lock
 //
-// A command whose lease is about to end gets SIGKILL a twelfth of --timeout
-// after SIGTERM. If it exits and leaves background processes, zkctl keeps the
-// lock until they exit. A daemon that has left the session, as with setsid,
-// does not count.
+// zkctl lock runs a command while it holds a lock. If the session's lease is
+// about to run out, the command gets SIGTERM, and a twelfth of --timeout later
+// it gets SIGKILL.
 //
-// zkctl forwards SIGTERM to the command, and then to the processes that it
-// leaves. If zkctl is killed or hangs, a second zkctl process stops them all.
-// If the holder's znode is deleted, they are stopped at once, but the next
-// holder may already have started. To avoid that, end the holder's session
-// instead.
+// If the command exits but leaves background processes, zkctl keeps the lock
+// until those exit too. It does not wait for a daemon that has left the Unix
+// session, for example with setsid.
 //
-// On Linux zkctl needs /proc. On macOS it can miss a process whose parent exits
-// right after starting it. On Windows it kills without a graceful stop.
+// If zkctl receives SIGTERM, it forwards the signal to the command, and after
+// the command has exited, to the processes that the command has left behind. If
+// zkctl is killed or hangs, a second zkctl process stops the command and all
+// its processes.
+//
+// If someone deletes the holder's znode, the command's processes are stopped
+// immediately, but the next holder may already have started by then. To avoid
+// that overlap, end the holder's session instead of deleting its znode.
+//
+// On Linux, zkctl lock needs /proc. On macOS, it can miss a process whose
+// parent exits right after starting it. On Windows, it kills the processes
+// without giving them a chance to stop gracefully.
 //
 // # Restore and import
 //
-// Nothing changes if the file is corrupt, or has a rejected ACL or a znode that
-// is too large. /zookeeper is never written. Ephemeral znodes and their
-// ancestors are kept. If one is in the way, the rest is restored, and the exit
-// code is 5. New sequential znodes get higher numbers than the restored ones,
-// and after a restore also than those that were deleted before the backup.
+// zkctl restore and zkctl import check the file first. They change nothing if
+// the file is corrupt, has an ACL that the server rejects, or has a znode that
+// is too large.
 //
-// If an ACL forbids its own restore, zkctl temporarily adds its own identities,
-// or world:anyone if it has none. On an existing znode this needs the admin
-// permission. If zkctl is killed meanwhile, run it again.
+// Both commands never write to /zookeeper, and keep ephemeral znodes and their
+// ancestors. If an ephemeral znode exists at a path that the file contains,
+// they restore all other znodes, and exit with code 5.
 //
-// import takes UTF-8, or UTF-16 with a byte order mark, and only these fields:
+// Sequential znodes that are created afterwards get higher numbers than the
+// restored ones. After zkctl restore, their numbers are also higher than those
+// of znodes that were deleted before the backup. zkctl prints a warning if it
+// cannot advance a counter that far.
 //
-//   - path is required.
-//   - data is a string or null. Without it, existing data is kept.
-//   - acl is a list such as ["world:anyone:r"]. Without it, an existing ACL is
-//     kept, and a new znode is open to everyone.
-//   - encoding and aclEncoding are "base64" if the data or the ACL is not
-//     UTF-8.
-//   - container is true, or ttl a duration such as "90s", for a new znode.
-//   - creates is a number above that of every sequential child. Without it, a
-//     child counts as sequential if its last ten digits are below a million.
+// A znode's ACL may forbid the writes that are needed to restore the znode or
+// its children. zkctl then temporarily adds its own identities to that ACL, or
+// world:anyone if it has none. On an existing znode, this needs the admin
+// permission. If zkctl is killed in the meantime, run it again to set the
+// correct ACLs.
+//
+// The file for zkctl import must be in UTF-8, or in UTF-16 with a byte order
+// mark. It has one JSON object for each znode, with only these fields:
+//
+//   - path is the znode's path, and is required.
+//   - data is a string or null. If it is missing, an existing znode keeps its
+//     data.
+//   - acl is a list such as ["world:anyone:r"]. If it is missing, an existing
+//     znode keeps its ACL, and a new znode is open to everyone.
+//   - encoding and aclEncoding are "base64" if the data or the ACL,
+//     respectively, is written in base64 because it is not UTF-8.
+//   - container is true if a new znode should be a container. Alternatively,
+//     ttl gives a new znode a time to live, such as "90s".
+//   - creates is the znode's sequence counter, which must be higher than the
+//     number of every sequential child. If it is missing, a child counts as
+//     sequential if the last ten digits of its name form a number below a
+//     million.
 //
 // # Queues and schedules
 //
-// The output calls running jobs claimed, and dead letters dead. A schedule is
-// new, running, interrupted, failed or succeeded, and may also be paused or
-// requested.
+// The output of zkctl queue calls running jobs "claimed", and dead letters
+// "dead". zkctl schedule list shows a job's state as new, running, interrupted,
+// failed or succeeded. It adds "paused" if the job is paused, and "requested"
+// if an extra run has been requested.
 //
-// enqueue needs the permissions read and create, and with an id or a key it may
-// need write and delete. If the parent's ACL lets nobody delete, zkctl adds
-// that permission for those who may create. Otherwise no job could finish.
+// zkctl queue enqueue needs the permissions read and create. For a job with an
+// ID or a key, it may need write and delete too.
+//
+// A queue's new znodes inherit their parent's ACL. If that ACL lets nobody
+// delete, zkctl adds the delete permission for everyone who may create, because
+// otherwise no job could finish.
 //
 // # Input
 //
-// Unused flags and empty values other than DATA are rejected, because they
-// usually are mistakes. In the file of --auth, lines that start with # are
-// skipped, and a space at the end is a part of the password.
+// zkctl rejects flags that a command does not use, and empty values other than
+// DATA, because they are usually mistakes.
+//
+// In a file that is passed with --auth @FILE, lines that start with # are
+// skipped, and a space at the end of a line is part of the password.
 //
 // [the commands]: https://github.com/zk/zk/blob/main/docs/zkctl.md
 // [zkctl serve]: https://github.com/zk/zk/blob/main/docs/zookeeper/serve.md

@@ -10,19 +10,22 @@ import (
 	"strings"
 )
 
-// Size is a number of bytes. It is a pflag.Value.
+// Size is a number of bytes. It implements pflag.Value, so it can be used as a
+// command-line flag.
 type Size int64
 
-// units has the suffixes in lower case. Bare letters such as G are missing,
-// because tools disagree on whether that is GB or GiB.
+// units maps each unit suffix, in lower case, to its number of bytes. Bare
+// letters such as G are not accepted, because tools disagree on whether G means
+// GB or GiB.
 var units = map[string]int64{
 	"b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
 }
 
 var withUnit = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([a-z]+)$`)
 
-// Set reads an integer as Go and Java write it, or a decimal number with a unit.
-// It drops a fraction of a byte.
+// Set parses a size. The text is either an integer as Go and Java write it,
+// such as 4096 or 0xfffff, or a decimal number with a unit, such as 1.5GiB. The
+// result is rounded down to whole bytes.
 func (s *Size) Set(text string) error {
 	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
 		*s = Size(n)
@@ -38,7 +41,7 @@ func (s *Size) Set(text string) error {
 	switch {
 	case !n.IsInt64():
 		return errors.New("it is too large")
-	case n.Sign() == 0 && exact.Sign() != 0: // 0 often means no limit
+	case n.Sign() == 0 && exact.Sign() != 0: // rounding down to 0 would often mean "no limit"
 		return errors.New("it is less than a byte")
 	}
 	*s = Size(n.Int64())
@@ -48,5 +51,5 @@ func (s *Size) Set(text string) error {
 // String returns the number of bytes.
 func (s Size) String() string { return strconv.FormatInt(int64(s), 10) }
 
-// Type names the value in the help of a flag.
+// Type returns the name that a flag's help shows for the value.
 func (Size) Type() string { return "size" }

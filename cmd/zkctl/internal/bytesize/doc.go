@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bytesize reads the sizes that users write, such as 2GiB.
+// Package bytesize parses human-readable sizes, such as 2GiB, in flags and
+// configuration files.
 package bytesize

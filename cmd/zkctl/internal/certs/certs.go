@@ -18,36 +18,38 @@ import (
 )
 
 const (
-	checkInterval     = time.Second    // the least time between two reads of the files
-	IdleCheckInterval = time.Hour      // so that an idle server also notices an expiry
-	warnInterval      = 24 * time.Hour // between two warnings of one certificate
+	checkInterval     = time.Second    // the minimum time between two reads of the files
+	IdleCheckInterval = time.Hour      // how often an idle server checks, so that it notices an expiry
+	warnInterval      = 24 * time.Hour // the time before a warning about a certificate is repeated
 )
 
 // certFiles are the files with which one end of a connection authenticates
-// itself and its peers. A file without a name is not used.
+// itself and its peers. A file whose Name is empty is not configured.
 type certFiles struct{ cert, key, clientCA, peerCA, secret textfile.File }
 
 // Reloader holds the TLS configurations of a server, and reloads them when
-// their files change. So certificates can be renewed without a restart.
+// their files change, so that certificates can be renewed without a restart.
+// Call Open and then Start before using it.
 type Reloader struct {
-	id     string // this member's
+	id     string // the ID of this member
 	log    *slog.Logger
 	active atomic.Pointer[configs]
 
-	mu      sync.Mutex // held while the files are read; guards what is below
+	mu      sync.Mutex // held while the files are read; guards the fields below
 	checked time.Time
-	files   certFiles            // the source of active
-	failure string               // logged last; "" if all is well
+	files   certFiles            // the file contents from which active was built
+	failure string               // the reload error that was logged last, or "" if the files are valid
 	warned  map[string]time.Time // when each warning was last logged
 }
 
-// configs are the TLS configurations from one version of the files.
+// configs are the TLS configurations that were built from one version of the
+// files.
 type configs struct {
-	clients  *tls.Config // nil without TLS
-	ensemble *tls.Config // between members; nil on plain TCP
-	expiring []certFrom  // the certificates to warn of
+	clients  *tls.Config // for the client port; nil without TLS
+	ensemble *tls.Config // for connections between members; nil if they use plain TCP
+	expiring []certFrom  // the certificates to check for expiry
 
-	hashSecret bool // a secret begins with #, and so looks like a comment
+	hashSecret bool // a valid secret begins with #, so the user may mistake it for a comment
 }
 
 type certFrom struct {
@@ -55,8 +57,10 @@ type certFrom struct {
 	file string
 }
 
-// Open reads the files of the member id. The CA in files is that of the
-// clients. An empty name means that there is no such file.
+// Open reads the TLS files of the member with the given ID. files.CA names the
+// file with the CAs that sign client certificates, peerCA the file with the CAs
+// for members, and secret the file with the members' shared secret. An empty
+// name means that the file is not configured.
 func (c *Reloader) Open(id string, files Files, peerCA, secret string) error {
 	c.id = id
 	return c.load(certFiles{
@@ -66,15 +70,16 @@ func (c *Reloader) Open(id string, files Files, peerCA, secret string) error {
 	})
 }
 
-// Start sets the logger and warns of certificates that expire. The caller calls
-// it before the first connection.
+// Start sets the logger, and logs a warning for each certificate that has
+// expired or soon will. It must be called before the first connection.
 func (c *Reloader) Start(log *slog.Logger) {
 	c.log = log
 	c.warnOfComments()
 	c.Refresh()
 }
 
-// Refresh checks the files without waiting for a connection.
+// Refresh reloads the files if they have changed, and checks the certificates
+// for expiry. Without Refresh, these checks run only for a new connection.
 func (c *Reloader) Refresh() { c.current() }
 
 // load reads the files for the first time.
@@ -87,7 +92,7 @@ func (c *Reloader) load(files certFiles) (err error) {
 	return err
 }
 
-// read returns the files as they are now.
+// read returns a copy of f with the current contents of the files.
 func (f certFiles) read() (certFiles, error) {
 	for _, file := range [...]*textfile.File{&f.cert, &f.key, &f.clientCA, &f.peerCA, &f.secret} {
 		if file.Name == "" {
@@ -124,8 +129,9 @@ var (
 	hashFirst    = regexp.MustCompile(`(^|\s)#`)
 )
 
-// withoutComments returns the secrets of a file. A secret may begin with # too, so a
-// file that has nothing else is taken whole.
+// withoutComments removes the lines that begin with # from the text of a secret
+// file. If nothing else would remain, it returns the text unchanged, because a
+// secret may itself begin with #.
 func withoutComments(text string) string {
 	if rest := commentLines.ReplaceAllString(text, ""); strings.TrimSpace(rest) != "" {
 		return rest
@@ -133,8 +139,9 @@ func withoutComments(text string) string {
 	return text
 }
 
-// warnOfComments says so if what looks like a comment admits members. The caller holds
-// c.mu, or is Start.
+// warnOfComments logs a warning if the secret file has text that looks like a
+// comment but is accepted as a secret, because a peer that knows this text can
+// connect as a member. The caller must hold c.mu, unless the caller is Start.
 func (c *Reloader) warnOfComments() {
 	if c.active.Load().hashSecret {
 		c.log.Warn("--secret-file has a valid secret that begins with #: a comment is a line that begins with #, "+
@@ -163,17 +170,18 @@ func (l *configs) addCertificates(f certFiles) error {
 		l.ensemble = &tls.Config{Certificates: l.clients.Certificates, RootCAs: NewPool(list)}
 		if ca == f.clientCA {
 			l.clients.ClientCAs, l.clients.ClientAuth = l.ensemble.RootCAs, tls.RequireAndVerifyClientCert
-			// A client with a session ticket could still connect after its CA was
-			// removed.
+			// Disable session resumption. Otherwise, a client with a TLS
+			// session ticket could still connect after its CA was removed.
 			l.clients.SessionTicketsDisabled = true
 		}
 	}
 	return nil
 }
 
-// current returns the configurations for a new connection. While one caller
-// checks the files, the others use the previous ones, so that a slow disk does
-// not block them.
+// current returns the TLS configurations for a new connection. It first checks
+// the files for changes, at most once per checkInterval. While one caller reads
+// the files, other callers get the previous configurations, so that a slow disk
+// does not block them.
 func (c *Reloader) current() *configs {
 	if c.mu.TryLock() {
 		defer c.mu.Unlock()
@@ -186,8 +194,9 @@ func (c *Reloader) current() *configs {
 	return c.active.Load()
 }
 
-// reload switches to changed files if they are valid. It logs each failure
-// once. The caller holds c.mu.
+// reload reads the files, and activates them if they have changed and are
+// valid. Otherwise the previous configurations remain in use. An error is
+// logged only once while it persists. The caller must hold c.mu.
 func (c *Reloader) reload() {
 	files, err := c.files.read()
 	changed := err == nil && files != c.files
@@ -215,8 +224,8 @@ func (c *Reloader) reload() {
 	}
 }
 
-// warnExpiry logs certificates that have expired or soon will, each once a day.
-// The caller holds c.mu.
+// warnExpiry logs a warning, once a day, for each certificate that has expired
+// or soon will. The caller must hold c.mu.
 func (c *Reloader) warnExpiry(now time.Time) {
 	for _, cert := range c.active.Load().expiring {
 		life, left := cert.NotAfter.Sub(cert.NotBefore), cert.NotAfter.Sub(now)
@@ -224,8 +233,9 @@ func (c *Reloader) warnExpiry(now time.Time) {
 		if left <= 0 {
 			text = "a certificate has expired, and connections that need it fail: renew its file"
 		} else if left > min(life/5, 30*24*time.Hour) {
-			// Tools that renew certificates do so earlier, so only a failed renewal
-			// causes a warning.
+			// The certificate has plenty of time left. Renewal tools replace a
+			// certificate before it reaches this threshold, so the warning
+			// appears only if a renewal has failed.
 			continue
 		}
 		date := cert.NotAfter.UTC().Format(time.RFC3339)
@@ -241,8 +251,8 @@ func (c *Reloader) warnExpiry(now time.Time) {
 	}
 }
 
-// ClientPortConfig returns the TLS configuration of the client port, or nil
-// without TLS.
+// ClientPortConfig returns the TLS configuration of the client port, or nil if
+// the port does not use TLS.
 func (c *Reloader) ClientPortConfig() *tls.Config {
 	if c.active.Load().clients == nil {
 		return nil
@@ -252,8 +262,8 @@ func (c *Reloader) ClientPortConfig() *tls.Config {
 	}}
 }
 
-// Listen opens the transport between members, with TLS if the files call for
-// it.
+// Listen opens the transport over which members talk to each other. It uses TLS
+// if a CA or a shared secret is configured, and plain TCP otherwise.
 func (c *Reloader) Listen(addr string) (*transport.Transport, error) {
 	if c.active.Load().ensemble == nil {
 		return transport.TCP(addr)

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package certs turns PEM files and shared secrets into TLS configurations.
+// Package certs builds TLS configurations from PEM files and shared secrets.
+// [Files.ClientConfig] does that for a client, and [Reloader] for a server.
 //
-// A file is used whole or not at all. A running server picks up renewed files,
-// and keeps its last good configuration while they are broken.
+// If any part of a file is damaged, the whole file is rejected. A running
+// server picks up renewed files, and keeps its last valid configuration for as
+// long as the files are invalid.
 package certs

@@ -14,23 +14,26 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// pemBlock is a block with the line that it begins in.
+// pemBlock is a PEM block together with the number of its first line, for error
+// messages.
 type pemBlock struct {
 	*pem.Block
 	line int
 }
 
-// marker matches the first or last line of a block, even a damaged one. Word
-// processors make long dashes, and a copy may lack some.
+// marker matches the BEGIN or END line of a PEM block, even if that line is
+// damaged. For example, a word processor may have replaced the hyphens with
+// long dashes, or some hyphens may have been lost in copying.
 var marker = regexp.MustCompile(`^[-–—]+(BEGIN|END) [A-Z0-9 ]+[-–—]`)
 
-// parseBlocks returns all PEM blocks. It rejects a damaged one, which package
-// pem would silently skip.
+// parseBlocks returns all PEM blocks of a file. It fails if a block is damaged,
+// whereas encoding/pem would silently skip that block.
 func parseBlocks(f textfile.File) (list []pemBlock, err error) {
-	begin := 0 // the line of the block that has not ended
+	begin := 0 // the first line of the current block, or 0 outside a block
 	var open strings.Builder
 	for i, line := range strings.Split(f.Text, "\n") {
-		// Concatenated files may lack a newline between them.
+		// If two files were concatenated without a newline, an END and a BEGIN
+		// marker share a line, so split them.
 		for part := range strings.SplitSeq(strings.Replace(line, "----------BEGIN ", "-----\n-----BEGIN ", 1), "\n") {
 			part = strings.TrimSpace(part)
 			found := marker.FindStringSubmatch(part)
@@ -63,8 +66,8 @@ func parseBlocks(f textfile.File) (list []pemBlock, err error) {
 	return list, nil
 }
 
-// parseCertificates returns all certificates of a file, of which there is at
-// least one. Keys and the like may stand beside them.
+// parseCertificates returns all certificates in a PEM file, and fails if there
+// is none. It skips keys, parameters and revocation lists in the same file.
 func parseCertificates(f textfile.File) (list []*x509.Certificate, err error) {
 	blocks, err := parseBlocks(f)
 	if err != nil {
@@ -107,7 +110,8 @@ func parseKey(f textfile.File) (*pem.Block, error) {
 	return nil, exit.Usagef("%s has no PEM private key", f.Name)
 }
 
-// parseKeyPair returns a certificate with its intermediates and its key.
+// parseKeyPair combines the certificate chain in the file cert with the private
+// key in the file key.
 func parseKeyPair(cert, key textfile.File) (tls.Certificate, error) {
 	list, err := parseCertificates(cert)
 	if err != nil {

@@ -8,11 +8,12 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// Files name PEM files.
+// Files holds the paths of the PEM files with the trusted CAs, a certificate
+// and that certificate's private key.
 type Files struct{ CA, Cert, Key string }
 
-// ClientConfig returns a client's TLS configuration, or nil if no file is
-// named.
+// ClientConfig reads the files and returns a TLS configuration for a client. It
+// returns nil if all paths are empty.
 func (f Files) ClientConfig() (*tls.Config, error) {
 	if f == (Files{}) {
 		return nil, nil

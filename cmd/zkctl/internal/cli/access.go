@@ -69,7 +69,8 @@ func (g *znodeCommands) setACLCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				// Children go first, because a parent's new ACL may hide them.
+				// Change children before their parents, because a parent's new
+				// ACL may hide its children.
 				for i := len(paths) - 1; i > 0; i-- {
 					if _, err := c.SetACL(ctx, paths[i], acl, version); err != nil && zk.CodeOf(err) != zk.ErrNoNode {
 						return err

@@ -20,7 +20,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// app is one run of the program. It builds the parts and the tree of commands.
+// app holds the state of one run of zkctl. It creates the components that the
+// commands share, and builds the tree of cobra commands.
 type app struct {
 	conn   *connector
 	out    *printer
@@ -28,11 +29,12 @@ type app struct {
 	events *eventPrinter
 	shell  *shell
 
-	releaseInterrupts func() // lets the next interrupt kill the program
+	releaseInterrupts func() // lets the next SIGINT kill the process
 }
 
-// newApp builds the parts. life ends with the program, and not with an
-// interrupt.
+// newApp returns an app that uses the given standard streams. life is a context
+// that lasts as long as the program. Unlike the context of a command, it is not
+// canceled by Ctrl-C.
 func newApp(life context.Context, releaseInterrupts func(), in io.Reader, out, errOut io.Writer) *app {
 	p := &printer{out: interrupt.Writer(out), err: interrupt.MessageWriter(errOut), stdout: out, stderr: errOut}
 	a := &app{
@@ -53,16 +55,21 @@ func Main(args []string) int {
 	}
 	a := newApp(interrupt.Catch(), interrupt.Release, os.Stdin, os.Stdout, os.Stderr)
 	code := report(a.out.err, untilSignal(a.execute, args))
-	interrupt.Release() // the close may wait for a stalled server
+	interrupt.Release() // let Ctrl-C kill zkctl, because closing the session may hang on a stalled server
 	a.conn.close()
-	if a.shell.reading { // even after a success: the interrupt may have ended the script's pipe
+	// If Ctrl-C arrived between two commands of a script, terminate by that
+	// signal. This applies even if the script seems to have succeeded, because
+	// the interrupt may have closed the script's pipe early.
+	if a.shell.reading {
 		interrupt.Raise()
 	}
 	return code
 }
 
-// untilSignal runs a command. If a signal comes that the command does not
-// accept, it has failed, whatever it returns: its work may be incomplete.
+// untilSignal runs a command with a context that SIGINT and SIGTERM cancel. If
+// a signal arrives and the command does not accept it (see interrupt.Accept),
+// untilSignal returns context.Canceled whatever the command has returned,
+// because the command's work may be incomplete.
 func untilSignal(execute func(context.Context, []string) error, args []string) error {
 	err := execute(interrupt.Context(), args)
 	return cmp.Or(interrupt.Err(), err)
@@ -84,8 +91,9 @@ func (a *app) execute(ctx context.Context, args []string) error {
 	return a.dispatch(ctx, a.commands(), args, a.out.out)
 }
 
-// check returns the error that execute would return for the command's name, its
-// flags and the number of its arguments. It runs nothing.
+// check validates a command line without running the command. It returns the
+// error that execute would return for a wrong command name, wrong flags or a
+// wrong number of arguments.
 func (a *app) check(ctx context.Context, args []string) error {
 	root := a.commands()
 	if cmd, _, err := root.Find(args); err == nil {
@@ -94,9 +102,11 @@ func (a *app) check(ctx context.Context, args []string) error {
 	return a.dispatch(ctx, root, args, io.Discard)
 }
 
-// dispatch runs the command of root that args name. Help goes to out.
+// dispatch runs the subcommand of root that args select. Help text is written
+// to out.
 func (a *app) dispatch(ctx context.Context, root *cobra.Command, args []string, out io.Writer) error {
-	// ZooKeeper's own command line tool writes long flags with one dash.
+	// ZooKeeper's zkCli writes the long flags of reconfig with a single dash,
+	// so accept that form too.
 	if cmd, _, err := root.Find(args); err == nil && cmd.Name() == "reconfig" {
 		args = slices.Clone(args)
 		for j := range args {
@@ -113,10 +123,10 @@ func (a *app) dispatch(ctx context.Context, root *cobra.Command, args []string, 
 	return root.ExecuteContext(ctx)
 }
 
-// commands builds the tree of commands. The command line, scripts and the shell
-// all use it.
+// commands builds the tree of cobra commands. It is used for the command line,
+// for scripts and for the interactive shell.
 func (a *app) commands() *cobra.Command {
-	var showVersion bool // cobra's own flag would hide an unknown command
+	var showVersion bool // not cobra's built-in flag, which would hide the error for an unknown command
 	root := &cobra.Command{
 		Use:   "zkctl",
 		Short: "Work with a ZooKeeper ensemble, or run one",
@@ -252,8 +262,8 @@ func envOr(name, def string) string {
 	return def
 }
 
-// arguments returns a check that a command has at least from and at most to
-// arguments.
+// arguments returns a validator that accepts a number of positional arguments
+// in the range [from, to].
 func arguments(from, to int) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < from || len(args) > to {

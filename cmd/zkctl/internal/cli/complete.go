@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// contextOf returns a context for a command that is being completed. cobra may
-// have given it none.
+// contextOf returns the context of cmd, or context.Background if it has none.
+// During shell completion, cobra may not have set a context.
 func contextOf(cmd *cobra.Command) context.Context {
 	if ctx := cmd.Context(); ctx != nil {
 		return ctx
@@ -20,7 +20,9 @@ func contextOf(cmd *cobra.Command) context.Context {
 	return context.Background()
 }
 
-// complete offers the children of the directory that is being typed.
+// complete is the shell completion function for a command whose first argument
+// is a znode path. It suggests the existing paths that match what has been
+// typed.
 func (cn *connector) complete(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
@@ -34,7 +36,8 @@ func (cn *connector) complete(cmd *cobra.Command, args []string, typed string) (
 	return cn.pathsLike(ctx, typed), cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeAfterFile offers files first, and then paths.
+// completeAfterFile is the shell completion function for a command whose first
+// argument is a local file, and whose second argument is a znode path.
 func (cn *connector) completeAfterFile(
 	cmd *cobra.Command, args []string, typed string,
 ) ([]string, cobra.ShellCompDirective) {
@@ -44,8 +47,8 @@ func (cn *connector) completeAfterFile(
 	return cn.complete(cmd, args[1:], typed)
 }
 
-// pathsLike lists the paths that begin as typed does, as far as the next
-// segment.
+// pathsLike returns the znode paths that complete the last segment of typed.
+// For example, "/app/co" may yield "/app/config".
 func (cn *connector) pathsLike(ctx context.Context, typed string) []string {
 	if !strings.HasPrefix(typed, "/") {
 		return []string{"/"}

@@ -26,8 +26,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// connector owns the flags that say how to connect, and the session that they
-// lead to. The commands of a shell share that session.
+// connector holds the global flags that say how to connect, such as --server
+// and --auth, and opens sessions with them on demand. In a script or the
+// interactive shell, the commands share these sessions.
 type connector struct {
 	out *printer // for warnings
 
@@ -39,18 +40,21 @@ type connector struct {
 	legacy      bool
 	maxRequest  bytesize.Size // 0 for the default
 	tls         certs.Files
-	watchBuffer int // of the next session; 0 for the default
+	watchBuffer int // the size of the next session's event buffer; 0 for the default
 
 	client        *tree.Client // opened by the first command that needs it
 	source        *zk.Remote   // opened by the first command that needs a zk.Session
-	sourceAuth    int          // how many identities of auth source was opened with
+	sourceAuth    int          // the length of auth when source was opened
 	shared        bool         // the session outlives the command, as in a shell
-	warnedTimeout bool         // the user knows that the session's timeout is not --timeout
+	warnedTimeout bool         // the user was told that the session's timeout differs from --timeout
 }
 
-// dial returns the client, connected, and a context for one command.
+// dial returns a connected client, and a context that limits one command to
+// --timeout. It reuses the existing session if that is still alive.
 func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelFunc, *tree.Client, error) {
-	if err := ctx.Err(); err != nil { // an open session could still send a write, whose input the signal has cut off
+	// Fail if a signal has already arrived. The signal may have truncated the
+	// command's input, and an open session could still write that partial data.
+	if err := ctx.Err(); err != nil {
 		return nil, nil, nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
@@ -72,7 +76,8 @@ func (cn *connector) dial(ctx context.Context) (context.Context, context.CancelF
 // sessionFunc is the body of a command that needs a session.
 type sessionFunc func(ctx context.Context, c *tree.Client, args []string) error
 
-// connected wraps a command that needs a session, and bounds it by --timeout.
+// connected turns fn into the RunE function of a cobra command. That function
+// connects, and then calls fn with a context that is limited to --timeout.
 func (cn *connector) connected(fn sessionFunc) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		ctx, cancel, c, err := cn.dial(cmd.Context())
@@ -84,7 +89,9 @@ func (cn *connector) connected(fn sessionFunc) func(*cobra.Command, []string) er
 	}
 }
 
-// Session is dial for a long command, which bounds each request by itself.
+// Session returns a connected client, like dial, but no context with a
+// deadline. It is for long-running commands, which apply --timeout to each
+// request instead of to the whole command.
 func (cn *connector) Session(ctx context.Context) (*tree.Client, error) {
 	_, cancel, c, err := cn.dial(ctx)
 	if err == nil {
@@ -93,13 +100,15 @@ func (cn *connector) Session(ctx context.Context) (*tree.Client, error) {
 	return c, err
 }
 
-// recipeSession returns a session that recipes and feeds work with. The
-// connector closes it. The error matches zk.ErrUnimplemented if the servers or
-// the flags allow only a tree.Client.
+// recipeSession returns a zk.Session, which recipes and change feeds need. The
+// caller must not close the session, because the connector does that.
+//
+// If the servers or the flags do not support such a session, the error matches
+// zk.ErrUnimplemented, and the caller can only use a tree.Client.
 func (cn *connector) recipeSession(ctx context.Context) (*zk.Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	defer cancel()
-	if cn.source == nil || cn.sourceAuth != len(cn.auth) { // a shell may have added an identity
+	if cn.source == nil || cn.sourceAuth != len(cn.auth) { // addauth in the shell may have added an identity
 		cn.closeSource()
 		cfg, err := cn.clientConfig()
 		if err != nil {
@@ -119,7 +128,9 @@ func (cn *connector) recipeSession(ctx context.Context) (*zk.Session, error) {
 	return cn.source.Session(ctx)
 }
 
-// DialOther opens a session with other servers than those of --server.
+// DialOther opens a new session with the given servers instead of those in
+// --server. If auth is nil, it uses the identities of --auth. The caller must
+// close the client.
 func (cn *connector) DialOther(ctx context.Context, servers string, auth []string) (*tree.Client, error) {
 	ctx, cancel := context.WithTimeout(ctx, cn.timeout)
 	defer cancel()
@@ -135,8 +146,8 @@ func (cn *connector) DialOther(ctx context.Context, servers string, auth []strin
 	return cn.connect(ctx, cfg)
 }
 
-// monitor returns a client for the four-letter words of the servers in
-// --server.
+// monitor returns a client that sends ZooKeeper's four-letter words, such as
+// srvr, to the servers in --server.
 func (cn *connector) monitor() (*monitor.Client, error) {
 	cfg, err := cn.clientConfig()
 	if err != nil {
@@ -158,7 +169,8 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	}, nil
 }
 
-// failFast calls open. Unless wait is set, it gives up once no server is there.
+// failFast connects by calling open. Unless wait is set, it stops trying as
+// soon as it finds that none of the servers is listening.
 func failFast[T any](
 	ctx context.Context, wait bool, cfg wire.ClientConfig, open func(context.Context, wire.ClientConfig) (T, error),
 ) (T, error) {
@@ -174,8 +186,9 @@ func failFast[T any](
 	return c, err
 }
 
-// failFastDialer returns a dialer that gives up once every server has refused or
-// has an unknown name. Retrying would only keep the user waiting.
+// failFastDialer returns a dial function that calls giveUp once every server
+// has either refused the connection or has a host name that does not exist.
+// Retrying in that situation would only keep the user waiting.
 func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Context, string) (net.Conn, error) {
 	var mu sync.Mutex
 	dead := map[string]error{}
@@ -200,7 +213,8 @@ func failFastDialer(servers int, giveUp context.CancelCauseFunc) func(context.Co
 	}
 }
 
-// chroot returns the path in --server, or "".
+// chroot returns the chroot path at the end of --server, or "" if there is
+// none.
 func (cn *connector) chroot() string {
 	if _, chroot, _ := strings.Cut(cn.servers, "/"); chroot != "" {
 		return "/" + chroot
@@ -239,8 +253,9 @@ func (cn *connector) close() {
 	cn.closeSource()
 }
 
-// closeTimeout is how long the user waits for servers that may be gone. After
-// that the session expires by itself.
+// closeTimeout limits how long zkctl waits for its zk.Remote to close, since
+// the servers may be unreachable. If the limit is reached, the session is left
+// to expire.
 const closeTimeout = time.Second
 
 func (cn *connector) closeSource() {

@@ -1,9 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package cli is zkctl's command line. A command parses its flags, calls one of
-// the packages next to this one, and prints the result.
+// Package cli implements the command line of zkctl. Each command parses its
+// flags, calls one of the sibling packages to do the work, and prints the
+// result. No other package depends on cobra or interacts with the terminal.
 //
-// Only this package knows cobra and the terminal. The connector owns the
-// session, the printer the output, and the input the standard input. Each group
-// of commands holds the parts that it needs, and app puts them together.
+// The commands share three components:
+//
+//   - connector opens and closes the session.
+//   - printer writes the output.
+//   - input reads the standard input.
+//
+// Related commands are methods of one struct, such as znodeCommands, which
+// holds the components that those commands need. The type app creates the
+// components and the commands, and [Main] is the entry point.
 package cli

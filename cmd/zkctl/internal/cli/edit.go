@@ -39,7 +39,7 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			}); err != nil {
 				return err
 			}
-			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors go by the extension
+			f, err := os.CreateTemp("", "zkctl-*"+path.Ext(args[0])) // editors choose a mode by the extension
 			if err != nil {
 				return err
 			}
@@ -51,7 +51,8 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 			if err == nil {
 				saved, err = g.edit(f.Name())
 			}
-			// Many editors add a final newline that the data did not have.
+			// Many editors add a final newline. Remove it unless the original
+			// data had one.
 			if !bytes.HasSuffix(old, []byte("\n")) {
 				saved = bytes.TrimSuffix(saved, []byte("\n"))
 			}
@@ -74,7 +75,8 @@ func (g *znodeCommands) editCommand() *cobra.Command {
 	}
 }
 
-// edit opens a file in the user's editor, and returns what it has afterwards.
+// edit opens a file in the user's editor, and returns the file's contents after
+// the editor has exited.
 func (g *znodeCommands) edit(file string) ([]byte, error) {
 	words, err := splitWords(envOr("VISUAL", envOr("EDITOR", "vi")))
 	if err != nil || len(words) == 0 {

@@ -11,12 +11,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// eventPrinter prints the events of watches. A single command waits for its
-// event; a shell prints it in the background.
+// eventPrinter prints watch events, for example for get -w. When zkctl runs a
+// single command, that command blocks until its event arrives. In the shell,
+// the command returns, and the event is printed in the background.
 type eventPrinter struct {
 	out        *printer
-	background context.Context // bounds the watches of a shell; nil outside one
-	quiet      atomic.Bool     // see printwatches
+	background context.Context // the lifetime of the shell's watches; nil outside the shell
+	quiet      atomic.Bool     // set by the command "printwatches off"
 }
 
 const watchHelp = "then wait for the next change, and print it; in the shell, wait in the background"
@@ -30,8 +31,9 @@ func (e *eventPrinter) watchContext(cmd *cobra.Command) context.Context {
 	return cmd.Context()
 }
 
-// awaitEvent prints the event of a one-shot watch. In a shell it returns at
-// once and prints in the background.
+// awaitEvent waits for the event of a one-shot watch, and prints it. In the
+// shell, it returns immediately, and a goroutine prints the event later. err is
+// the error from setting the watch, and is returned if it is not nil.
 func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err error) error {
 	if err != nil {
 		return err
@@ -54,10 +56,11 @@ func (e *eventPrinter) awaitEvent(cmd *cobra.Command, event <-chan zk.Event, err
 	return e.out.printEvent(ev)
 }
 
-// notify prints an event in a shell. It uses the standard error, to stay out of
-// the running command's data.
+// notify prints a watch event that arrives in the background of the shell. It
+// writes to the standard error, so that the event is not mixed into the output
+// of the running command.
 func (e *eventPrinter) notify(ev zk.Event) {
-	if !e.quiet.Load() && ev.State != zk.StateClosed { // the shell's exit closes the session
+	if !e.quiet.Load() && ev.State != zk.StateClosed { // skip the event that exiting the shell causes
 		fmt.Fprintln(e.out.err, "\nwatch:", ev.Type, ev.Path, zxidText(ev.Zxid))
 	}
 }

@@ -12,38 +12,45 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// The global flags, grouped by what reads them.
+// These are the names of the global connection flags. Commands that send
+// four-letter words use monitorFlags, and commands that open a session use
+// sessionFlags.
 var (
 	monitorFlags = []string{"server", "timeout", "ca", "cert", "key"}
 	sessionFlags = append([]string{"auth", "wait-for-server", "read-only", "legacy", "max-request-bytes"},
 		monitorFlags...)
 )
 
-// inputRule says which input a command understands. The zero value understands
-// no global flag, so a command cannot ignore one silently by being forgotten.
+// inputRule describes the flags and arguments that a command supports, so that
+// checkInput can reject anything that the command would ignore. The zero value
+// supports no global flag. A command that is accidentally missing from
+// inputRules therefore rejects those flags instead of silently ignoring them.
 type inputRule struct {
-	globals []string // the connection flags that it reads
-	json    bool     // it prints JSON with --output json, or no data at all
+	globals []string // the global connection flags that the command uses
+	json    bool     // the command supports --output json, or prints no data at all
 
-	// harmless is set if the command changes nothing. It then only warns of a
-	// connection flag that it does not read, because a wrapper passes the same
-	// flags to every command.
+	// harmless is set if the command changes nothing. If such a command is
+	// given a connection flag that it does not use, it warns instead of
+	// failing, because a wrapper script may pass the same flags to every
+	// command.
 	harmless bool
 
-	// exclusive has pairs of flags of which the command would ignore one.
-	// "output" stands for --output json.
+	// exclusive lists pairs of flags that cannot be combined, because the
+	// command would ignore one of the two. In a pair, "output" stands for
+	// --output json.
 	exclusive [][2]string
 
-	emptyFlags []string // flags for which "" safely means none
-	emptyFrom  int      // if not 0, the first argument that may be empty, from 1
+	emptyFlags []string // the flags that may be empty, because "" safely means "none"
+	emptyFrom  int      // the 1-based position from which arguments may be empty; 0 if none may
 }
 
 func sessionRule(exclusive ...[2]string) inputRule {
 	return inputRule{globals: sessionFlags, json: true, exclusive: exclusive}
 }
 
-// inputRules has the rule of each command, by its path without "zkctl". The
-// shell has the path "".
+// inputRules holds the inputRule of each command. The key is the command's name
+// without the leading "zkctl", such as "queue list". The key "" is for zkctl
+// without a command, which starts the shell.
 var inputRules = map[string]inputRule{
 	"":                     sessionRule(),
 	"addauth":              sessionRule(),
@@ -128,8 +135,9 @@ var inputRules = map[string]inputRule{
 	"version":    {harmless: true},
 }
 
-// serveFlagFor has the flag of serve that a user of a global flag probably
-// wants.
+// serveFlagFor maps a global client flag to the similar flag of zkctl serve. If
+// a user passes the client flag to serve, the error message suggests the other
+// one.
 var serveFlagFor = map[string]string{
 	"ca": "tls-ca", "cert": "tls-cert", "key": "tls-key", "server": "client-addr", "auth": "super-digest",
 	"read-only": "read-only-mode", "timeout": "max-session-timeout",
@@ -138,27 +146,28 @@ var serveFlagFor = map[string]string{
 // commandPath returns the key of cmd in inputRules.
 func commandPath(cmd *cobra.Command) string {
 	path := strings.TrimSpace(strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()))
-	if strings.HasPrefix(path, "completion ") { // cobra has one for each shell
+	if strings.HasPrefix(path, "completion ") { // cobra adds a subcommand for each shell
 		return "completion"
 	}
 	return path
 }
 
-// reads reports whether the command reads a global flag.
+// reads reports whether the command uses the given global flag.
 func (r inputRule) reads(flag string) bool {
 	return slices.Contains(r.globals, flag) || flag == "output" && r.json
 }
 
-// checkInput runs before every command. It rejects what the command would
-// ignore, and empty values, which usually come from an unset variable.
+// checkInput validates the flags and arguments before every command. It rejects
+// flags that the command would ignore. It also rejects empty values, because
+// they usually come from an unset shell variable.
 func (a *app) checkInput(cmd *cobra.Command, args []string) error {
-	if cmd.DisableFlagParsing { // a shell asks how to complete a partial line
+	if cmd.DisableFlagParsing { // this is a completion request, so the line is incomplete
 		return nil
 	}
 	rule := inputRules[commandPath(cmd)]
 	var given []*pflag.Flag
 	cmd.Flags().Visit(func(f *pflag.Flag) { given = append(given, f) })
-	active := map[string]string{} // the flags that are in effect, and how an error names each
+	active := map[string]string{} // for each flag that is in effect, its name in error messages
 	for _, f := range given {
 		switch value := f.Value.String(); {
 		case isEmpty(f):
@@ -198,7 +207,8 @@ func (a *app) checkInput(cmd *cobra.Command, args []string) error {
 	return a.checkGlobalFlags()
 }
 
-// isEmpty reports whether a flag was given an empty value, at least once.
+// isEmpty reports whether a flag was given an empty value. For a repeatable
+// flag, it reports whether any of the values is empty.
 func isEmpty(f *pflag.Flag) bool {
 	if list, ok := f.Value.(pflag.SliceValue); ok {
 		return len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")

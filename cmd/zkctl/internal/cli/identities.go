@@ -11,9 +11,12 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// readIdentities replaces each @FILE among a flag's values by the lines of that
-// file, which keeps passwords out of the process list. A second call reads
-// nothing, so the file may be a pipe. Errors never show a password.
+// readIdentities expands the values of a flag such as --auth in place. It
+// replaces each @FILE with the identities in that file, one per line. Users
+// pass a file to keep their passwords out of the process list.
+//
+// No @FILE remains afterwards, so a second call does not read the file again,
+// and the file may be a pipe. Errors never include a password.
 func readIdentities(out *printer, flag string, values *[]string) error {
 	var list []string
 	for _, value := range *values {
@@ -37,7 +40,7 @@ func readIdentities(out *printer, flag string, values *[]string) error {
 				return exit.Usagef("%s: %s, line %d: expected scheme:credential, such as sasl:user:password",
 					flag, name, i+1)
 			default:
-				if strings.TrimRight(line, " \t") != line { // a password may end so, but rarely does
+				if strings.TrimRight(line, " \t") != line { // allowed in a password, but rarely intended
 					out.Notef("%s: %s, line %d: the white space at its end is a part of the password", flag, name, i+1)
 				}
 				list = append(list, line)
@@ -56,7 +59,8 @@ func isIdentity(text string) bool {
 	return ok && scheme != "" && !strings.ContainsAny(scheme, "@ \t")
 }
 
-// loginAdvice says what to do about a server that requires SASL, or is "".
+// loginAdvice returns a hint to append to err if the server requires SASL
+// authentication. For any other error, it returns "".
 func loginAdvice(err error) string {
 	if !errors.Is(err, zk.ErrAuthRequired) {
 		return ""

@@ -16,17 +16,18 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 )
 
-// input owns the standard input, from which data, answers and the commands of a
-// shell may come.
+// input manages the standard input, which can carry a znode's data, answers to
+// confirmation prompts, or the commands of the shell.
 type input struct {
 	in          io.Reader
 	prompts     io.Writer
-	hasCommands bool                                // a shell reads its commands here
-	literal     bool                                // DATA is always text, as in zkCli
-	ask         func(prompt string) (string, error) // the line editor of a shell, if there is one
+	hasCommands bool                                // the shell reads its commands from in
+	literal     bool                                // DATA arguments are plain text, as in zkCli
+	ask         func(prompt string) (string, error) // the interactive shell's line editor, or nil
 }
 
-// confirm asks on a terminal.
+// confirm asks the user a yes-or-no question, and returns nil only if the
+// answer is yes. It fails if the standard input is not a terminal.
 func (i *input) confirm(question string) error {
 	question += " [y/N] "
 	var line string
@@ -87,7 +88,7 @@ func decodeBase64(text string) ([]byte, error) {
 	return b, nil
 }
 
-// isTerminal reports whether in is the standard input and that is a terminal.
+// isTerminal reports whether in is os.Stdin and is connected to a terminal.
 func isTerminal(in io.Reader) bool {
 	if in != os.Stdin {
 		return false
@@ -96,7 +97,9 @@ func isTerminal(in io.Reader) bool {
 	return err == nil
 }
 
-// confirmUnless returns confirm, or a function that agrees if --yes was given.
+// confirmUnless returns the function with which a command asks for
+// confirmation. If the user has passed --yes, that function succeeds without
+// asking.
 func (i *input) confirmUnless(yes bool) func(question string) error {
 	if yes {
 		return func(string) error { return nil }

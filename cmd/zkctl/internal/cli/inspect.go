@@ -17,7 +17,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// inspectCommand looks into what is stored, without a server.
+// inspectCommand returns the command zkctl inspect, which reads a member's
+// files or a backup without contacting a server.
 func (g *localCommands) inspectCommand() *cobra.Command {
 	var log bool
 	var from, to, below string
@@ -70,8 +71,10 @@ func (g *localCommands) inspectCommand() *cobra.Command {
 	return cmd
 }
 
-// placeInLog parses a position in the log. It returns a function that is
-// negative for a request before that position, and positive for one after it.
+// placeInLog parses the value of --from or --to, which is an entry's index, a
+// zxid or a time. It returns a function that compares a logged request with
+// that position. The function's result is negative if the request is earlier,
+// and positive if it is later. If text is empty, the result is always zero.
 func placeInLog(flag, text string) (func(zk.LoggedRequest) int, error) {
 	if text == "" {
 		return func(zk.LoggedRequest) int { return 0 }, nil
@@ -99,7 +102,7 @@ func touches(r zk.LoggedRequest, below string) bool {
 	return false
 }
 
-// stored is an Inspection as --output json prints it.
+// stored is the form in which --output json prints a zk.Inspection.
 type stored struct {
 	Kind       string           `json:"kind"`
 	Running    bool             `json:"running"`
@@ -120,7 +123,7 @@ type stored struct {
 	Bytes      int64            `json:"bytes"`
 	Sessions   []storedSession  `json:"sessions,omitempty"`
 	Snapshots  []storedSnapshot `json:"snapshots,omitempty"`
-	Error      string           `json:"error,omitempty"` // what is damaged
+	Error      string           `json:"error,omitempty"` // describes any damage that was found
 }
 
 type storedSession struct {
@@ -173,7 +176,8 @@ func (p *printer) printInspection(in zk.Inspection, damage error) error {
 	return p.print(s.text())
 }
 
-// text formats the known fields, one a line.
+// text formats the inspection for people, with one field per line. Fields that
+// are not known are left out.
 func (s *stored) text() string {
 	var b strings.Builder
 	line := func(name, format string, args ...any) {
@@ -227,7 +231,8 @@ func (s *stored) text() string {
 	return b.String()
 }
 
-// loggedRequest is a request in a log as --output json prints it.
+// loggedRequest is the form in which --output json prints a request from a
+// member's log.
 type loggedRequest struct {
 	Index   uint64    `json:"index"`
 	Term    uint64    `json:"term"`
@@ -274,10 +279,12 @@ func (p *printer) printRequest(r zk.LoggedRequest) error {
 	return err
 }
 
-// shownData bounds how much of a znode's data a line shows.
+// shownData is the maximum number of bytes of a znode's data that inspect --log
+// prints for one operation.
 const shownData = 60
 
-// stepText says in readable words what a step does.
+// stepText describes one operation of a logged request for people. It shortens
+// long data, and leaves out options that have their usual values.
 func stepText(o zk.Op, path string) string {
 	all, _ := o.AppendText(nil)
 	rest := strings.TrimPrefix(string(all), o.Name()+" "+strconv.QuoteToASCII(o.Path()))
@@ -299,7 +306,8 @@ func stepText(o zk.Op, path string) string {
 	return text + rest
 }
 
-// plainPath quotes a path that would not be read as one word.
+// plainPath returns path for display. It adds quotes if the path contains a
+// space, a semicolon or a character that needs escaping.
 func plainPath(path string) string {
 	if q := strconv.Quote(path); len(q) > len(path)+2 || strings.ContainsAny(path, " ;") {
 		return q

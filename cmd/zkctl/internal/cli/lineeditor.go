@@ -10,11 +10,12 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 )
 
-// lineEditor reads the commands and answers of an interactive shell.
+// lineEditor reads lines from the terminal for the interactive shell, both
+// commands and answers to confirmation prompts.
 type lineEditor struct {
 	*liner.State
 	prompts io.Writer
-	pending chan typedLine // of the running Prompt, if there is one
+	pending chan typedLine // receives the result of the Prompt call in progress; nil if there is none
 }
 
 type typedLine struct {
@@ -22,8 +23,12 @@ type typedLine struct {
 	err  error
 }
 
-// readLine is Prompt, but returns at a signal. Nothing can cancel a Prompt, so
-// the next call takes it over. Otherwise it would swallow a line.
+// readLine shows a prompt and reads one line. Unlike liner's Prompt, it returns
+// early if a signal arrives.
+//
+// A call to Prompt cannot be canceled, so it keeps running in its goroutine
+// after the signal. The next readLine waits for that call instead of starting
+// another, because the abandoned call would otherwise swallow a line.
 func (e *lineEditor) readLine(prompt string) (string, error) {
 	ctx := interrupt.Context()
 	switch {

@@ -73,17 +73,19 @@ func (g *jobCommands) lockCommand() *cobra.Command {
 		},
 		ValidArgsFunction: g.conn.complete,
 	}
-	cmd.Flags().SetInterspersed(false) // what follows belongs to COMMAND
+	cmd.Flags().SetInterspersed(false) // flags after PATH belong to COMMAND
 	cmd.Flags().BoolVar(&try, "try", false, "do not wait: exit with code 5 if another client holds the lock")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the lock; 0 means forever")
 	return cmd
 }
 
-// runLocked runs a job with the lock of package recipes, if the servers allow.
+// runLocked runs the job's command under its lock. It uses recipes.Lock if the
+// servers and flags support a zk.Session, and otherwise falls back to an
+// implementation that needs only ZooKeeper's protocol.
 func (g *jobCommands) runLocked(ctx context.Context, job lock.Job) error {
 	var started bool
 	job.OnStart = func() { started = true }
-	defer func() { // after the release, which must not wait
+	defer func() { // deferred, because AcceptForChild may wait and must not delay the release
 		if started {
 			interrupt.AcceptForChild(!g.conn.shared)
 		}
@@ -119,7 +121,7 @@ func (g *jobCommands) printContenders(ctx context.Context, c *tree.Client, args 
 		for _, one := range list {
 			state := map[bool]string{true: "holds", false: "waits"}[one.Holds]
 			if one.Session == zk.SessionID(0).String() {
-				state = "stray" // everybody behind it waits until somebody deletes it
+				state = "stray" // not ephemeral, so it blocks later contenders until it is deleted
 			}
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", state, one.Since.Format(time.RFC3339), one.Session,
 				cmp.Or(strings.Trim(strconv.Quote(one.Data), `"`), one.Name))

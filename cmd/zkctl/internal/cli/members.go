@@ -19,26 +19,29 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// configMember is a line of the ensemble's configuration.
+// configMember describes one member, as parsed from its line in the ensemble's
+// configuration.
 type configMember struct {
 	ID      string `json:"id"`
-	Number  string `json:"number"`            // what ZooKeeper's clients call it
-	Addr    string `json:"addr"`              // for other members
+	Number  string `json:"number"`            // the N of server.N, which ZooKeeper clients use as the ID
+	Addr    string `json:"addr"`              // the address at which other members reach it
 	Role    string `json:"role"`              // participant or observer
-	Clients string `json:"clients,omitempty"` // host:port
+	Clients string `json:"clients,omitempty"` // the host:port at which it serves clients
 
 	line string
 }
 
-// ensembleCommands show the servers and change the members.
+// ensembleCommands implements the commands that show the status of the servers
+// and change the ensemble's membership.
 type ensembleCommands struct {
 	conn   *connector
 	out    *printer
 	events *eventPrinter
 }
 
-// parseConfig reads a configuration: "server.N=HOST:PORT:PORT:ROLE;CLIENT" a
-// line, and "#name.N=ID" for members whose id is no number.
+// parseConfig parses the ensemble's configuration in ZooKeeper's format. Each
+// member has a line "server.N=HOST:PORT:PORT:ROLE;CLIENT". If a member's ID is
+// not a number, an additional line "#name.N=ID" gives that ID.
 func parseConfig(config string) (list []configMember, version string) {
 	names := map[string]string{}
 	for line := range strings.Lines(config) {
@@ -61,7 +64,7 @@ func parseConfig(config string) (list []configMember, version string) {
 		}
 		value = strings.TrimSuffix(value, ":participant")
 		if i := strings.LastIndexByte(value, ':'); i > 0 {
-			value = value[:i] // the port for elections
+			value = value[:i] // drop the second port, which ZooKeeper uses for elections
 		}
 		s.Addr = value
 		list = append(list, s)
@@ -172,12 +175,16 @@ func (g *ensembleCommands) reconfigCommand() *cobra.Command {
 	return cmd
 }
 
-// serverLike matches the value of a server's line.
+// serverLike matches the two ports in a server's address, HOST:PORT:PORT. It is
+// used to recognize a server line whose key is misspelled.
 var serverLike = regexp.MustCompile(`:\d+:\d+`)
 
-// readMembers returns the servers of a file in the form of --members. The file
-// may be a whole zoo.cfg. A server under a misspelled key is an error, because
-// the change would remove that server.
+// readMembers reads the server lines from the file of reconfig --file, and
+// returns them as the comma-separated list that --members takes. The file may
+// be a complete zoo.cfg.
+//
+// If a line looks like a server but its key is misspelled, readMembers fails.
+// Skipping that line would remove the server from the ensemble.
 func readMembers(file string) (string, error) {
 	settings, err := zoocfg.ReadSettings(file)
 	if err != nil {
@@ -200,8 +207,9 @@ func readMembers(file string) (string, error) {
 	return strings.Join(servers, ","), nil
 }
 
-// reconfigAdvice says what to do about a refused change, by its code. Servers
-// send no reason.
+// reconfigAdvice maps the error code of a rejected membership change to advice
+// for the user. The advice is kept here because servers send only the code, and
+// no reason.
 var reconfigAdvice = map[zk.Code]string{
 	zk.ErrReconfigDisabled: "edit server.N or --member and restart the servers in turn, " +
 		"or start them with reconfigEnabled=true or zkctl serve --reconfig",
@@ -214,8 +222,10 @@ var reconfigAdvice = map[zk.Code]string{
 		"must already run at its new address; zkctl status shows which servers do",
 }
 
-// noteKeptAddrs tells the user which servers have kept another client address
-// than their line asks for. An existing member announces its own address.
+// noteKeptAddrs warns the user if a reconfiguration has not changed a server's
+// client address as requested. That can happen because a running member
+// publishes its own client address. lines are the server lines of the request,
+// and now is the resulting configuration.
 func (g *ensembleCommands) noteKeptAddrs(lines []string, now []configMember) {
 	for _, line := range lines {
 		id, rest, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(line), "server."), "=")
@@ -230,7 +240,9 @@ func (g *ensembleCommands) noteKeptAddrs(lines []string, now []configMember) {
 	}
 }
 
-// mayBeSameAddr compares [HOST:]PORT with HOST:PORT. It resolves no name.
+// mayBeSameAddr reports whether wanted, which has the form [HOST:]PORT, could
+// be the same address as have, which has the form HOST:PORT. It does not
+// resolve host names, so a name matches any host.
 func mayBeSameAddr(wanted, have string) bool {
 	host, port, err := net.SplitHostPort(wanted)
 	if err != nil {
@@ -329,11 +341,13 @@ func (g *ensembleCommands) addMemberCommand() *cobra.Command {
 	return cmd
 }
 
-// serverLine turns the argument of members add into a line of the configuration.
+// serverLine converts the argument of zkctl members add, ID=HOST:PORT, to a
+// server line in ZooKeeper's configuration format.
 func serverLine(arg string, observer bool) (string, error) {
 	id, addr, ok := strings.Cut(arg, "=")
 	addr, client, _ := strings.Cut(addr, ";")
-	// The address may have only one port, because zk's members need no second one.
+	// ZooKeeper's format requires a second port, but zk's members do not use
+	// one. If the user has given only one port, make up the second.
 	if host, port, err := net.SplitHostPort(addr); err == nil && ok && host != "" {
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 {
@@ -355,12 +369,14 @@ func serverLine(arg string, observer bool) (string, error) {
 	return line, nil
 }
 
-// setServer adds the server of a line, or changes the one that has its id.
+// setServer adds the server that a configuration line describes. If a server
+// with that ID exists, setServer updates it instead.
 func (g *ensembleCommands) setServer(ctx context.Context, c *tree.Client, line string) error {
 	return g.reconfigure(ctx, c, []string{line}, nil, nil, -1, false)
 }
 
-// changeMemberCommand makes a command whose argument names a present member.
+// changeMemberCommand returns a subcommand of zkctl members that takes the ID
+// of an existing member, looks that member up, and passes it to change.
 func (g *ensembleCommands) changeMemberCommand(
 	use, short string, change func(context.Context, *tree.Client, configMember) error,
 ) *cobra.Command {

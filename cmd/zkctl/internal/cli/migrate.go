@@ -77,8 +77,9 @@ func (g *jobCommands) migrateCommand() *cobra.Command {
 	return cmd
 }
 
-// explainLogin adds a hint to a permission error: which identities a migration
-// needs, and on which side.
+// explainLogin adds a hint to an authentication or permission error of zkctl
+// migrate. The hint says which identity a migration needs, and which flags set
+// the identities for the source and for the destination.
 func (f *migrateFlags) explainLogin(err error) error {
 	if errors.Is(err, zk.ErrNoAuth) {
 		err = fmt.Errorf("%w; to copy and verify znodes whatever their ACLs, log in as a super user "+
@@ -112,9 +113,13 @@ func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.
 	return m, err
 }
 
-// beginCutover accepts the signal that ends migrate --follow. A second interrupt
-// kills a single command, but not a shell, which has a session and a terminal to
-// clean up.
+// beginCutover is called when the user interrupts migrate --follow. That signal
+// is the normal way to finish the migration, so beginCutover keeps it from
+// counting as a failure.
+//
+// If migrate runs as a single command, a second Ctrl-C then kills zkctl. In the
+// shell it does not, because the shell still has to close its session and
+// restore the terminal.
 func (g *jobCommands) beginCutover() {
 	interrupt.Accept()
 	if !g.conn.shared {
@@ -122,7 +127,8 @@ func (g *jobCommands) beginCutover() {
 	}
 }
 
-// migrate runs m, from ZooKeeper's files if dirs names some.
+// migrate runs the migration m. If dirs is not nil, the source is the files of
+// an Apache ZooKeeper in those directories instead of a running server.
 func (g *jobCommands) migrate(ctx context.Context, m *transfer.Migration, dirs []string) error {
 	g.conn.watchBuffer = transferWatchBuffer
 	if dirs != nil {
@@ -144,8 +150,9 @@ func (g *jobCommands) migrate(ctx context.Context, m *transfer.Migration, dirs [
 	return g.copyAndFinish(ctx, m)
 }
 
-// copyAndFinish runs m. Members that have waited for the migration may then
-// serve.
+// copyAndFinish runs the migration m. If the destination's members are waiting
+// for a migration before they serve clients, and the copy is complete, it then
+// tells them to start serving.
 func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) error {
 	c, err := g.conn.Session(ctx)
 	if err != nil {
@@ -155,7 +162,9 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 	if err != nil {
 		return err
 	}
-	// Files may be older than the ZooKeeper that the members wait for.
+	// Only a copy of the whole tree is complete. If the members are waiting for
+	// a migration from a running ZooKeeper, a copy from files is not enough,
+	// because the files may be older than that ZooKeeper's data.
 	complete := m.Root == "/" && (!awaited || m.Source != "")
 	if awaited && complete {
 		m.Prune = true // an earlier run may have copied what the source has deleted since
@@ -170,7 +179,7 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 		}
 		return nil
 	}
-	ctx = context.WithoutCancel(ctx) // an interrupt is how --follow ends
+	ctx = context.WithoutCancel(ctx) // --follow is ended by an interrupt, which has canceled ctx
 	if c, err = g.conn.Session(ctx); err == nil {
 		err = takeover.Finish(ctx, c)
 	}
@@ -180,8 +189,11 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 	return err
 }
 
-// needsFiles keeps migrate from undoing what clients have written since
-// zkctl serve took over the same ZooKeeper.
+// needsFiles reports whether migrate should go on with ZooKeeper's files. If
+// zkctl serve has already taken over the data of the same ZooKeeper, copying
+// the files again would undo what clients have written since. In that case,
+// needsFiles returns false if the files have nothing newer, and otherwise asks
+// the user to confirm.
 func (g *jobCommands) needsFiles(ctx context.Context, m *transfer.Migration, files *zkdata.Tree) (bool, error) {
 	c, err := g.conn.Session(ctx)
 	if err != nil {

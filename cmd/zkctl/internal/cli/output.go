@@ -17,16 +17,16 @@ import (
 	"github.com/zk/zk"
 )
 
-// printer owns the output. Data goes to out and everything else to err, so that
-// a script can read the former.
+// printer writes all of zkctl's output. Data goes to the standard output, and
+// messages go to the standard error, so that scripts can parse the data.
 type printer struct {
-	out, err       io.Writer // a signal ends their waits
-	stdout, stderr io.Writer // what they write to, which a child inherits
-	format         string    // the format: text, json or raw
+	out, err       io.Writer // wrap stdout and stderr, so that a signal aborts a blocked write
+	stdout, stderr io.Writer // the underlying streams, which child processes inherit
+	format         string    // the value of --output: text, json or raw
 	shown          time.Time // when progress was last shown
 }
 
-// Notef prints a line for the user that is not data.
+// Notef prints a message for the user to the standard error.
 func (p *printer) Notef(format string, args ...any) {
 	fmt.Fprintf(p.err, "zkctl: %s\n", fmt.Sprintf(format, args...))
 }
@@ -52,7 +52,7 @@ func toJSON(st zk.Stat) *jsonStat {
 		st.Version, st.Cversion, st.Aversion, st.EphemeralOwner.String(), st.DataLength, st.NumChildren}
 }
 
-// jsonZnode is one znode, whole or in part.
+// jsonZnode is the form in which --output json prints a znode.
 type jsonZnode struct {
 	Path     string    `json:"path"`
 	Data     *string   `json:"data"`
@@ -66,8 +66,9 @@ func (p *printer) printJSON(v any) error {
 	return e.Encode(v)
 }
 
-// Progress shows the progress of a long command in one line of a terminal. ""
-// clears that line.
+// Progress shows how far a long-running command has got. On a terminal, each
+// call overwrites the same line, and an empty text clears that line. Without a
+// terminal, Progress prints an occasional message instead.
 func (p *printer) Progress(text string) {
 	if !isTerminalFile(p.stderr) {
 		p.logProgress(text)
@@ -82,8 +83,8 @@ func (p *printer) Progress(text string) {
 	p.shown = time.Now()
 }
 
-// during runs a step that reports no progress, and shows the elapsed time
-// meanwhile.
+// during runs step, a function that cannot report its own progress. Until step
+// returns, it shows the text what together with the elapsed time.
 func (p *printer) during(what string, step func()) {
 	done := make(chan struct{})
 	go func() {
@@ -101,10 +102,13 @@ func (p *printer) during(what string, step func()) {
 	}
 }
 
-// progressInterval is the time between lines of progress without a terminal.
+// progressInterval is the time between two progress messages if the standard
+// error is not a terminal.
 const progressInterval = 5 * time.Second
 
-// logProgress prints a line now and then. A step that ends sooner prints none.
+// logProgress implements Progress if the standard error is not a terminal. It
+// prints at most one message per progressInterval, and none for a step that
+// finishes within the first interval.
 func (p *printer) logProgress(text string) {
 	switch {
 	case text == "":
@@ -224,7 +228,8 @@ func (p *printer) printChange(ev zk.Event, z *zk.Znode) error {
 	return err
 }
 
-// jsonData returns data as text, or as base64 if it is not UTF-8.
+// jsonData prepares a znode's data for JSON output. Valid UTF-8 is returned
+// unchanged. Other data is returned in base64, and encoding is then "base64".
 func jsonData(data string) (text *string, encoding string) {
 	if !utf8.ValidString(data) {
 		data, encoding = base64.StdEncoding.EncodeToString([]byte(data)), "base64"
@@ -240,14 +245,15 @@ func zxidText(z zk.Zxid) string {
 	return z.String()
 }
 
-// print writes data, which goes to the standard output alone.
+// print writes text to the standard output, which is reserved for data. Use
+// Notef for messages.
 func (p *printer) print(text string) error {
 	_, err := io.WriteString(p.out, text)
 	return err
 }
 
-// table prints rows in columns. Only a terminal gets the heading, so that
-// scripts need not skip it.
+// table prints rows in aligned columns. It prints the heading only if the
+// standard output is a terminal, so that scripts do not have to skip it.
 func (p *printer) table(heading string, rows func(*tabwriter.Writer)) error {
 	w := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
 	if isTerminalFile(p.stdout) {

@@ -19,14 +19,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// queueCommands operate a recipes.Queue.
+// queueCommands implements zkctl queue, whose subcommands inspect and change a
+// recipes.Queue.
 type queueCommands struct {
 	conn  *connector
 	out   *printer
 	stdin *input
 }
 
-// rawQueue is a queue whose jobs are the stored bytes.
+// rawQueue is a queue that handles each job as raw bytes, without decoding it.
 type rawQueue = recipes.Queue[[]byte]
 
 var queueLayouts = map[string]recipes.Layout{
@@ -58,8 +59,9 @@ func (g *queueCommands) command() *cobra.Command {
 	return cmd
 }
 
-// onQueue completes a command whose first argument is a queue. run gets the
-// other arguments, and is bounded by --timeout.
+// onQueue sets up cmd as a command whose first argument is the path of a queue,
+// and returns cmd. The command opens that queue, and calls run with the
+// remaining arguments and a context that is limited to --timeout.
 func (g *queueCommands) onQueue(
 	cmd *cobra.Command, run func(ctx context.Context, q *rawQueue, args []string) error,
 ) *cobra.Command {
@@ -113,7 +115,9 @@ func (g *queueCommands) listCommand() *cobra.Command {
 			if _, bad := errors.AsType[*recipes.DecodeError](err); err != nil && !bad {
 				return err
 			}
-			if n := len(jobs); n >= *limit && job.Name != jobs[n-1].Name { // Curator's items may share a name
+			// In Curator's layout, several jobs may share a name. Do not stop
+			// between them, because --after would skip the rest.
+			if n := len(jobs); n >= *limit && job.Name != jobs[n-1].Name {
 				g.out.Notef("there are more jobs: continue with --after %s", oneLine(jobs[n-1].Name))
 				break
 			}
@@ -155,8 +159,9 @@ func (g *queueCommands) printJobs(jobs []recipes.Job[[]byte], long bool) error {
 	})
 }
 
-// jobState returns a job's status as queue list prints it. Scripts rely on
-// "claimed" and "dead".
+// jobState returns a job's status as queue list prints it. It prints "claimed"
+// for a running job and "dead" for a dead letter, because scripts rely on those
+// words.
 func jobState(job recipes.Job[[]byte]) string {
 	switch job.Status {
 	case recipes.JobRunning:
@@ -167,7 +172,9 @@ func jobState(job recipes.Job[[]byte]) string {
 	return string(job.Status)
 }
 
-// parseJobState accepts a status, and what jobState prints for it.
+// parseJobState parses the value of --status. Besides the values of
+// recipes.JobStatus, it accepts the words "claimed" and "dead", which jobState
+// prints.
 func parseJobState(state string) recipes.JobStatus {
 	switch state {
 	case "claimed":
@@ -178,7 +185,8 @@ func parseJobState(state string) recipes.JobStatus {
 	return recipes.JobStatus(state)
 }
 
-// abbreviate keeps a large job from widening the whole table.
+// abbreviate shortens long text, so that one large job does not widen the whole
+// table.
 func abbreviate(text string) string {
 	const maxRunes = 80
 	if utf8.RuneCountInString(text) > maxRunes {
@@ -187,7 +195,9 @@ func abbreviate(text string) string {
 	return text
 }
 
-// oneLine quotes text that would break a table or control a terminal.
+// oneLine makes text safe to print in a table cell. It quotes text that has
+// invalid UTF-8 or unprintable characters, which could break the table or
+// control the terminal. It returns "-" for empty text.
 func oneLine(text string) string {
 	if !utf8.ValidString(text) || strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) }) {
 		return strconv.Quote(text)
@@ -291,8 +301,9 @@ func (g *queueCommands) pauseCommand(name, short string, paused bool) *cobra.Com
 	})
 }
 
-// warnIfUnused warns after a change has succeeded if the queue's path may be
-// mistyped. It returns err, the error of that change.
+// warnIfUnused prints a warning if a change has succeeded on a queue that
+// appears to be unused, because the user may have mistyped the path. err is the
+// result of the change, and is returned as it is.
 func (g *queueCommands) warnIfUnused(ctx context.Context, q *rawQueue, err error) error {
 	if err == nil && jobjson.Unused(ctx, q) {
 		g.out.Notef("warning: %s: %s", q.Path, jobjson.UnusedWarning)

@@ -138,8 +138,10 @@ func (g *queueCommands) deadLettersCommand() *cobra.Command {
 	})
 }
 
-// selectsJobs checks that a command selects jobs in one way: by a flag for many,
-// by an id, or by names after the path.
+// selectsJobs checks that the user has selected jobs in exactly one of three
+// ways: with a flag for many jobs, such as --all, with --id, or with job names
+// after the queue's path. flag is the name of the flag for many jobs, and many
+// reports whether it was given.
 func selectsJobs(cmd *cobra.Command, args []string, flag string, many bool, id string) error {
 	if many && id != "" {
 		return exit.Usagef("%s and --id exclude each other", flag)
@@ -150,19 +152,23 @@ func selectsJobs(cmd *cobra.Command, args []string, flag string, many bool, id s
 	return arguments(2, math.MaxInt)(cmd, args)
 }
 
-// jobNames returns the name of the job with an id, or names if id is empty.
+// jobNames returns the names of the jobs that the user has selected. If id is
+// set, it looks up the name of the job with that ID. Otherwise it returns
+// names.
 func jobNames(ctx context.Context, q *rawQueue, names []string, id string) ([]string, error) {
 	if id == "" {
 		return names, nil
 	}
 	job, err := q.Job(ctx, id)
-	if err == nil && job.Name == "" { // only its outcome is kept
+	if err == nil && job.Name == "" { // the job has ended, and only its outcome is still stored
 		err = exit.WithCode(fmt.Errorf("job %q has ended, and is not in %s", id, q.Path), zk.ErrNoNode)
 	}
 	return []string{job.Name}, err
 }
 
-// printCount prints how many jobs a command has changed. key names that in JSON.
+// printCount reports the result of a command that has changed n jobs. On
+// success, it prints n, as the field key if the output is JSON. On failure, it
+// returns err with n added to the message.
 func (g *queueCommands) printCount(key, doing string, n int, err error) error {
 	switch {
 	case err != nil:
@@ -173,7 +179,8 @@ func (g *queueCommands) printCount(key, doing string, n int, err error) error {
 	return g.out.print(fmt.Sprintln(n))
 }
 
-// after adds to an error how many jobs were changed before it.
+// after wraps err to say that n jobs had already been changed when the command
+// failed, as in "after deleting 3: ...". If n is 0, it returns err unchanged.
 func after(doing string, n int, err error) error {
 	if n == 0 {
 		return err

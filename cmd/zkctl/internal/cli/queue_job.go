@@ -17,7 +17,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fact is a line of output that is left out unless it is set.
+// fact is one "name = value" line of output. factsText prints the line only if
+// the field set is true.
 type fact struct {
 	name  string
 	value any
@@ -79,8 +80,9 @@ func (g *queueCommands) cancelCommand() *cobra.Command {
 	})
 }
 
-// brokenJSON returns why a job is not JSON, if it looks as if it were meant to be.
-// Shells on Windows keep single quotes, drop double ones, and write UTF-16.
+// brokenJSON returns an error if a job's data looks like JSON but cannot be
+// decoded. This catches data that a Windows shell has mangled, since those
+// shells keep single quotes, drop double quotes and write UTF-16.
 func brokenJSON(data []byte) error {
 	text, wide := bytes.CutPrefix(data, []byte("\xff\xfe"))
 	text = bytes.TrimLeft(text, "\uFEFF \t\r\n'")

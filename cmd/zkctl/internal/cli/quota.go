@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// checkQuotaPath rejects a path whose quota cannot exist or cannot be reached.
+// checkQuotaPath returns an error if path cannot have a quota. It also fails if
+// --server has a chroot, because the znodes that store quotas are outside the
+// chroot.
 func (g *znodeCommands) checkQuotaPath(path string) error {
 	if strings.Contains(g.conn.servers, "/") {
 		return exit.Usagef("quotas are outside of the chroot: give --server without one")

@@ -12,7 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// znodeCommands read and change znodes, their ACLs and their quotas.
+// znodeCommands implements the commands that read and change znodes, their ACLs
+// and their quotas.
 type znodeCommands struct {
 	conn   *connector
 	out    *printer
@@ -137,7 +138,7 @@ func (g *znodeCommands) statCommand() *cobra.Command {
 			switch {
 			case err != nil:
 				return err
-			case watch: // this also watches for the znode's creation
+			case watch: // if the znode does not exist, this waits for its creation
 				return g.events.awaitEvent(cmd, event, nil)
 			case !ok:
 				return &zk.Error{Op: "stat", Path: args[0], Code: zk.ErrNoNode}

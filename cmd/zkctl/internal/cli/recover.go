@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// recoverCommand makes a new ensemble from the data of an old one's last
-// survivor.
+// recoverCommand returns the command zkctl recover, which creates a new
+// ensemble from a backup or from the data directory of a surviving member.
 func (g *localCommands) recoverCommand() *cobra.Command {
 	var id string
 	cmd := &cobra.Command{

@@ -13,10 +13,12 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// recoverTimeout outlasts Member.RecoverQuorum, also on disks that take seconds for a write.
+// recoverTimeout limits each HTTP request of zkctl recover-quorum. It is longer
+// than Member.RecoverQuorum takes, even on disks that need seconds for a write.
 const recoverTimeout = 5 * time.Minute
 
-// recoveryRequest and recovery are the bodies of the route recover-quorum.
+// recoveryRequest is the request body of the REST route recover-quorum, and
+// recovery is its response body.
 type recoveryRequest struct {
 	Lost         []string `json:"lost,omitempty"`
 	MaxTimeoutMs int64    `json:"maxTimeoutMs,omitempty"`
@@ -42,8 +44,9 @@ func (r *recovery) text() string {
 		r.Zxid, r.Time.Format(time.RFC3339), time.Duration(r.WaitMs)*time.Millisecond)
 }
 
-// recoverQuorumCommand calls a member over HTTP, because without a quorum its
-// ZooKeeper port opens no session.
+// recoverQuorumCommand returns the command zkctl recover-quorum. The command
+// uses a member's REST API instead of the client port, because a member without
+// a quorum cannot open a session.
 func (g *ensembleCommands) recoverQuorumCommand(stdin *input) *cobra.Command {
 	var q recoveryRequest
 	var maxTimeout time.Duration
@@ -101,7 +104,7 @@ func (g *ensembleCommands) recoverQuorum(ctx context.Context, c *rest.Client, q 
 		q.Lost = plan.Lost
 		if isTerminal(stdin.in) {
 			err = stdin.confirm("Have the lost members stopped, and may those writes be lost?")
-		} else if len(q.Lost) > 0 { // after an interrupted recovery there may be none to name
+		} else if len(q.Lost) > 0 { // an interrupted recovery may leave no lost members to confirm
 			err = exit.Usagef("no terminal to confirm on: use --lost %s", strings.Join(q.Lost, ","))
 		}
 		if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// jobCommands are the commands that may run for a long time: locks, backups and
-// migrations.
+// jobCommands implements the commands that may run for a long time: locks,
+// backups and migrations. The commands for job queues are in queueCommands.
 type jobCommands struct {
 	conn              *connector
 	out               *printer
@@ -60,7 +60,9 @@ func (g *jobCommands) backupCommand() *cobra.Command {
 	return cmd
 }
 
-// transferWatchBuffer has room for the events that arrive while a tree is read.
+// transferWatchBuffer is the size of the session's event buffer during a
+// backup, export or migration. It is large so that it can hold the watch events
+// that arrive while the tree is being read.
 const transferWatchBuffer = 1 << 18
 
 const noACLHelp = "leave out access control lists, so that a restore keeps the existing ones"
@@ -187,7 +189,9 @@ func (g *jobCommands) importCommand() *cobra.Command {
 	return cmd
 }
 
-// restore puts the records of a file into the tree.
+// restore writes the znodes that were read from a backup or an export to the
+// ensemble. It plans the changes first, and asks for confirmation if they would
+// overwrite or delete znodes. With --dry-run, it only prints the plan.
 func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *restoreFlags) error {
 	r.To, r.Prune = p.to, p.prune
 	if cmd.Flags().Changed("to") {
@@ -217,8 +221,9 @@ func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *res
 	return todo.Blocked()
 }
 
-// rateFlag adds the flag that limits how fast a command reads. Call the function
-// that it returns after the flags are parsed.
+// rateFlag adds the flag --rate, which limits how fast a command reads znodes.
+// The returned function creates the rate limiter, and must be called after the
+// flags have been parsed. from is inserted into the flag's help text.
 func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
 	rate := cmd.Flags().Int("rate", tree.DefaultRate,
 		"how many `znodes` to read per second"+from+", so that writers hardly notice; 0 for as many as possible")

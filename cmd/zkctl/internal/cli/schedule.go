@@ -19,7 +19,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// scheduleCommands operate a recipes.Cron.
+// scheduleCommands implements zkctl schedule, whose subcommands list and
+// control the jobs of recipes.Cron.
 type scheduleCommands struct {
 	conn *connector
 	out  *printer
@@ -46,8 +47,9 @@ func (g *scheduleCommands) command() *cobra.Command {
 	return cmd
 }
 
-// subcommand returns a command whose only argument is a path, by default the
-// root. run is bounded by --timeout.
+// subcommand returns a subcommand of zkctl schedule whose only argument is a
+// znode path. If minArgs is 0, the path is optional and defaults to "/". The
+// command calls run with a context that is limited to --timeout.
 func (g *scheduleCommands) subcommand(
 	use, short string, minArgs int, run func(ctx context.Context, s *zk.Session, path string) error,
 ) *cobra.Command {
@@ -80,7 +82,8 @@ type jsonSchedule struct {
 	jobjson.Schedule
 }
 
-// list has to read the whole subtree, because schedules do not register anywhere.
+// list prints the scheduled jobs at or below root. It has to walk the whole
+// subtree to find them, because there is no central registry of schedules.
 func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string) error {
 	list := []jsonSchedule{}
 	for z, err := range s.Walk(ctx, root) {
@@ -112,7 +115,9 @@ func (g *scheduleCommands) list(ctx context.Context, s *zk.Session, root string)
 	})
 }
 
-// scheduleState says how the last run has ended, and what operators have asked for.
+// scheduleState returns the STATE column of schedule list. The first word
+// describes the job's latest run. It is followed by "paused" if an operator has
+// paused the job, and by "requested" if an operator has asked for an extra run.
 func scheduleState(st recipes.CronStatus) string {
 	words := []string{"succeeded"}
 	switch {

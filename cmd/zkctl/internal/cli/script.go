@@ -15,12 +15,16 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// maxLine has room for the largest znode in hex.
+// maxLine is the maximum length of a line in a script. It is large enough for
+// the data of the largest znode, written in hex.
 const maxLine = 4 << 20
 
-// runScript runs the commands of --file, or of the standard input, until one
-// fails. It checks all lines of a file before it runs the first. It runs the
-// lines of a pipe as they come, because the writer may wait for each result.
+// runScript runs the commands from --file, or from the standard input, and
+// stops at the first command that fails.
+//
+// If the script is a file, all lines are validated before the first one runs.
+// If it comes from a pipe, each line runs as soon as it arrives, because the
+// program that writes to the pipe may wait for each result.
 func (s *shell) runScript(ctx context.Context) error {
 	s.reading = true
 	resume := interrupt.Pause()
@@ -54,7 +58,9 @@ func (s *shell) runScript(ctx context.Context) error {
 
 const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; choose with --syntax"
 
-// openScript returns the whole script, or a stream if it comes from a pipe.
+// openScript opens the script. If it is piped to the standard input, openScript
+// returns a stream from which to read it line by line, unless the script is in
+// UTF-16. In all other cases, it returns the complete text and a nil stream.
 func (s *shell) openScript() (text string, stream io.Reader, err error) {
 	if s.file != "" {
 		b, err := interrupt.ReadFile(s.file)
@@ -78,8 +84,9 @@ func (s *shell) openScript() (text string, stream io.Reader, err error) {
 	return text, nil, err
 }
 
-// forEachCommand calls fn with what parseLine makes of each line, until the
-// script quits or fn fails. An error names the line.
+// forEachCommand splits each line of the script with parseLine, and calls fn
+// for each line that has a command. It stops at the command quit or exit, or at
+// the first error, to which it adds the line number.
 func (s *shell) forEachCommand(script io.Reader, fn func(line int, words []string, differs bool) error) error {
 	lines := bufio.NewScanner(script)
 	lines.Buffer(nil, maxLine)

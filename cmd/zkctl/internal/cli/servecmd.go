@@ -18,7 +18,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// localCommands run a member or work on its files. They need no session.
+// localCommands implements the commands that need no session, because they run
+// a member or work on local files.
 type localCommands struct {
 	out   *printer
 	stdin *input
@@ -122,7 +123,8 @@ func (g *localCommands) serveCommand() *cobra.Command {
 	return cmd
 }
 
-// limitFlags adds the flags that limit the tree and its clients.
+// limitFlags adds the flags of zkctl serve that limit the size of the tree and
+// the resources that clients may use.
 func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 	l := &f.Limits
 	flags.Var(&l.DataBytes, "max-data-bytes",
@@ -140,7 +142,8 @@ func limitFlags(flags *pflag.FlagSet, f *server.Config) {
 		"old, which kazoo 2.8 survives even at a hard quota; or exact, with newer codes for zk's own limits too")
 }
 
-// secretCommand generates a secret for --secret-file.
+// secretCommand returns the command zkctl secret, which generates a secret for
+// serve --secret-file.
 func (g *localCommands) secretCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "secret",
@@ -157,7 +160,8 @@ func (g *localCommands) secretCommand() *cobra.Command {
 	}
 }
 
-// digestCommand hashes a password, for --super-digest and for ACLs.
+// digestCommand returns the command zkctl digest, which hashes a password for
+// use in ACLs and in serve --super-digest.
 func (g *localCommands) digestCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "digest [USER:PASSWORD]",

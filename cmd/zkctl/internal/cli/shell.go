@@ -20,27 +20,30 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// shell runs many commands, one after the other, in one session.
+// shell runs a sequence of commands in one session. The commands come from a
+// script, or from a user at a terminal.
 type shell struct {
 	conn   *connector
 	out    *printer
 	stdin  *input
 	events *eventPrinter
 
-	life     context.Context // ends with the program, and not with an interrupt
+	life     context.Context // lasts as long as the program; Ctrl-C does not cancel it
 	commands func() *cobra.Command
 	execute  func(ctx context.Context, args []string) error
-	check    func(ctx context.Context, args []string) error // execute without running the command
+	check    func(ctx context.Context, args []string) error // validates a command without running it
 
 	file    string // --file
 	syntax  string // --syntax
 	running bool
-	reading bool // it runs a script, and no command has failed, so a signal has come between two
+	reading bool // a script is being read, and none of its commands has failed; see Main
 	history []string
 }
 
-// run reads commands until the input ends: with a line editor on a terminal,
-// and as a script otherwise, which ends at the first command that fails.
+// run reads and executes commands until the input ends. On a terminal, it
+// starts an interactive shell with a line editor. With --file, or without a
+// terminal, it runs the input as a script, which stops at the first command
+// that fails.
 func (s *shell) run() error {
 	if s.syntax != syntaxAuto && s.syntax != syntaxSh && s.syntax != syntaxZkCli {
 		return exit.Usagef("--syntax %s: expected auto, sh or zkcli", s.syntax)
@@ -72,7 +75,7 @@ func (s *shell) run() error {
 	}()
 	fmt.Fprintf(s.out.err, "zkctl on %s; help shows the commands, quit exits\n", s.conn.servers)
 	for {
-		interrupt.Accept() // an interrupt ends a command, and not the shell
+		interrupt.Accept() // Ctrl-C cancels only the current command, so the shell continues
 		text, err := line.readLine("zk> ")
 		switch {
 		case ctx.Err() != nil:
@@ -190,7 +193,9 @@ func (s *shell) addWatchCommand() *cobra.Command {
 			if !ok {
 				return exit.Usagef("-m %s: expected PERSISTENT or PERSISTENT_RECURSIVE", mode)
 			}
-			// --timeout bounds only this ping. The watch outlives the command.
+			// Ping first, so that the command fails after --timeout if the
+			// server does not respond. The watch cannot use that deadline,
+			// because it outlives the command.
 			if err := c.Ping(ctx); err != nil {
 				return err
 			}
@@ -228,8 +233,8 @@ func (s *shell) addAuthCommand() *cobra.Command {
 	}
 }
 
-// completeWord offers commands for the first word of a line, and paths for the
-// others.
+// completeWord implements Tab completion in the interactive shell. It suggests
+// command names for the first word of a line, and znode paths for later words.
 func (s *shell) completeWord(ctx context.Context, text string, pos int) (head string, list []string, tail string) {
 	start := strings.LastIndexAny(text[:pos], " \t") + 1
 	head, word, tail := text[:start], text[start:pos], text[pos:]

@@ -98,8 +98,9 @@ func (g *ensembleCommands) statusCommand() *cobra.Command {
 	}
 }
 
-// warnOfSpace prints the first warning about space. All servers have the same
-// tree and limit, so one is enough.
+// warnOfSpace prints the first low-space warning that it finds in the servers'
+// statuses. One warning is enough, because all servers have the same tree and
+// the same limit.
 func (p *printer) warnOfSpace(list []monitor.Status) {
 	for _, s := range list {
 		if s.SpaceWarning != "" {
@@ -157,15 +158,17 @@ func (g *ensembleCommands) topCommand() *cobra.Command {
 	return cmd
 }
 
-// printRates prints each server's rates a second, since the previous sample.
+// printRates prints the table of zkctl top. It computes each server's requests
+// and writes per second from the difference between list and the previous
+// sample, before.
 func (p *printer) printRates(list, before []monitor.Status, seconds float64) error {
 	rate := func(now, then string) string {
 		n, err := strconv.ParseInt(now, 0, 64)
 		m, err2 := strconv.ParseInt(then, 0, 64)
-		if err != nil || err2 != nil || n < m { // it was down, or its counters were reset
+		if err != nil || err2 != nil || n < m { // the server was down, or its counters were reset
 			return "-"
 		}
-		if float64(n-m) >= 1e6*seconds { // a new leader's zxids begin at the clock
+		if float64(n-m) >= 1e6*seconds { // not real writes: a new leader's zxids jump ahead to the clock
 			return "-"
 		}
 		return strconv.FormatFloat(float64(n-m)/seconds, 'f', 0, 64)

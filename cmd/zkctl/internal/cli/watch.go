@@ -56,7 +56,7 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 			defer interrupt.Accept()
 			err := w.run(cmd.Context())
 			if cmd.Context().Err() != nil && g.conn.shared && isTerminal(g.stdin.in) {
-				return nil // the operator has seen enough, and the script goes on
+				return nil // Ctrl-C at a terminal ends only the watch, and the script continues
 			}
 			return err
 		},
@@ -70,7 +70,8 @@ func (g *znodeCommands) watchCommand() *cobra.Command {
 	return cmd
 }
 
-// watcher is one run of zkctl watch.
+// watcher holds the state of one run of zkctl watch. It uses a change feed if
+// the servers support one, and a persistent watch otherwise.
 type watcher struct {
 	conn      *connector
 	out       *printer
@@ -78,18 +79,19 @@ type watcher struct {
 	kind      zk.WatchKind
 	count     int
 	withData  bool
-	wholeTxns bool // the user will resume from the last zxid, so count must not split a transaction
+	wholeTxns bool // set with --after: --count must not stop within a transaction, or resuming would miss changes
 
 	cursor         zk.Zxid
 	printed        int
 	started, stale bool
 }
 
-// errEnough ends a watcher that has printed count changes.
+// errEnough stops a watcher once it has printed the number of changes that
+// --count asks for. It is not reported to the user.
 var errEnough = errors.New("enough changes")
 
 func (w *watcher) run(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx) // ends its feeds and watches
+	ctx, cancel := context.WithCancel(ctx) // canceling closes the feeds and watches
 	defer cancel()
 	err := w.followFeed(ctx)
 	for w.started && (errors.Is(err, zk.ErrSessionExpired) || errors.Is(err, zk.ErrCompacted)) {
@@ -107,7 +109,8 @@ func (w *watcher) run(ctx context.Context) error {
 	return err
 }
 
-// followFeed prints what follows the cursor, until the feed ends.
+// followFeed opens a change feed after the zxid w.cursor, and prints its
+// changes until the feed ends.
 func (w *watcher) followFeed(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -119,7 +122,7 @@ func (w *watcher) followFeed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var reserved <-chan zk.Event // the events of /zookeeper, which has no feed
+	var reserved <-chan zk.Event // watch events for /zookeeper, which feeds do not cover
 	if root == "" && w.kind == zk.WatchSubtree {
 		watch, err := s.Watch(ctx, backup.Reserved, w.kind)
 		if err != nil {
@@ -140,7 +143,7 @@ func (w *watcher) followFeed(ctx context.Context) error {
 			}
 			err = w.printUpdate(u)
 		case ev, ok := <-reserved:
-			if !ok || ev.Type == zk.EventSession { // the feed ends too, and says why
+			if !ok || ev.Type == zk.EventSession { // the feed will end too, and report the error
 				reserved = nil
 			} else {
 				err = w.printEvent(ev)
@@ -150,8 +153,9 @@ func (w *watcher) followFeed(ctx context.Context) error {
 	return err
 }
 
-// openFeed opens a feed at the cursor. If a running watcher has fallen too far
-// behind, it says so and goes on from now.
+// openFeed opens a change feed after the zxid w.cursor. When a watcher resumes,
+// the server may no longer have the changes since that zxid. In that case,
+// openFeed prints an overflow event, and continues from the present.
 func (w *watcher) openFeed(ctx context.Context, s *zk.Session) (*zk.Feed, error) {
 	opt := zk.FeedOptions{After: w.cursor, Children: w.kind != zk.WatchSubtree, Progress: true}
 	feed, err := s.Feed(ctx, w.path, opt)
@@ -186,7 +190,9 @@ func (w *watcher) printUpdate(u zk.Update) error {
 		w.out.Notef("in contact with a leader again")
 	}
 	w.cursor, w.stale = u.Zxid, u.Stale
-	// No signal may split a transaction, because the user resumes after its zxid.
+	// Write directly to the standard output, so that a signal cannot abort the
+	// output in the middle of a transaction. A user who resumes after the last
+	// printed zxid would otherwise miss the rest of that transaction.
 	whole := printer{out: w.out.stdout, format: w.out.format}
 	for _, c := range u.Changes {
 		if w.kind != zk.WatchSubtree && c.Path != w.path || w.kind == zk.WatchChildSet && c.Type != zk.EventChildren ||
@@ -223,13 +229,15 @@ func (w *watcher) checkCount() error {
 	return nil
 }
 
-// followWatch prints the events of a persistent watch, where there is no feed.
+// followWatch prints the events of a persistent watch. It is the fallback when
+// no change feed is available, as on Apache ZooKeeper.
 func (w *watcher) followWatch(ctx context.Context) error {
 	c, err := w.conn.Session(ctx)
 	if err != nil {
 		return err
 	}
-	// --timeout bounds the start, and not the watch.
+	// Ping first, so that the command fails after --timeout if the server does
+	// not respond. The watch itself has no time limit.
 	if err := c.WithTimeout(ctx, c.Ping); err != nil {
 		return err
 	}

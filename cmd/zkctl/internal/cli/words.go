@@ -10,8 +10,10 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// The values of --syntax. With syntaxAuto a line is read as for syntaxSh,
-// unless it looks written for zkCli and would lose bytes.
+// These are the values of --syntax, which selects the quoting rules for scripts
+// and the shell: those of a POSIX shell, or those of ZooKeeper's zkCli.
+// syntaxAuto follows the rules of syntaxSh, but rejects a line that seems to be
+// written for zkCli and would lose characters under those rules.
 const (
 	syntaxAuto  = "auto"
 	syntaxSh    = "sh"
@@ -20,14 +22,17 @@ const (
 
 const blanks = " \t\r"
 
-// The errors do not quote the line, which may have a password.
+// errOpenQuote reports an unterminated quote or escape. Like the other syntax
+// errors, it does not include the line, because the line may contain a
+// password.
 var errOpenQuote = errors.New("a quote is not closed, or the line ends in a backslash")
 
 const syntaxAdvice = "put the word in single quotes, or choose with --syntax zkcli or --syntax sh"
 
-// parseLine splits a line of a script or of the shell into words. differs
-// reports that it has used the syntax of sh by default, and that zkCli would
-// read one of the words differently.
+// parseLine splits a line of a script or of the interactive shell into words,
+// with the quoting rules that syntax selects. differs is true if syntax is
+// syntaxAuto and zkCli would read one of the words differently, so that the
+// caller can warn the user.
 func parseLine(line, syntax string) (words []string, differs bool, err error) {
 	if syntax == syntaxZkCli {
 		words, err = splitZkCli(line)
@@ -46,16 +51,20 @@ func parseLine(line, syntax string) (words []string, differs bool, err error) {
 	return words, len(other) == len(words) && !slices.Equal(other, words), nil
 }
 
-// splitWords splits a line as a POSIX shell does, without expansions: quotes of
-// both kinds, backslashes, and comments from a # that begins a word.
+// splitWords splits a line into words as a POSIX shell does, but performs no
+// expansions. It supports single quotes, double quotes and backslash escapes. A
+// # at the start of a word begins a comment.
 func splitWords(line string) ([]string, error) {
 	words, _, err := scanWords(line)
 	return words, err
 }
 
-// scanWords is splitWords. It works on bytes, so that text in any encoding stays
-// as it is. doubt names a character that it has dropped although sh did not need
-// it there. Such a character was probably meant as data.
+// scanWords implements splitWords. It works on bytes instead of runes, so that
+// text in any encoding is preserved.
+//
+// doubt describes something that the rules of sh have removed from the line,
+// but that the user probably meant as data, such as a backslash before an
+// ordinary letter. It is "" if there is nothing of that kind.
 func scanWords(line string) (words []string, doubt string, err error) {
 	for {
 		rest, err := skipBlanks(line)
@@ -79,8 +88,9 @@ func scanWords(line string) (words []string, doubt string, err error) {
 	}
 }
 
-// skipBlanks returns line from its next word on. A carriage return before a
-// word may have been meant to end a command, so it is an error.
+// skipBlanks removes the white space before the next word of line. It fails if
+// that white space contains a carriage return, because the user may have meant
+// the carriage return to end a command.
 func skipBlanks(line string) (string, error) {
 	rest := strings.TrimLeft(line, blanks)
 	if rest != "" && strings.Contains(line[:len(line)-len(rest)], "\r") {
@@ -89,15 +99,17 @@ func skipBlanks(line string) (string, error) {
 	return rest, nil
 }
 
-// awaitsData reports whether the next word would be a znode's data.
+// awaitsData reports whether the word after words would be the DATA argument of
+// a create or set command.
 func awaitsData(words []string) bool {
 	path := slices.IndexFunc(words, func(w string) bool { return strings.HasPrefix(w, "/") })
 	return path > 0 && path == len(words)-1 && (words[0] == "create" || words[0] == "set")
 }
 
-// scanWord reads the word that text begins with.
+// scanWord reads the first word of text with the rules of sh, and returns the
+// word and the remaining text. For doubt, see scanWords.
 func scanWord(text string) (word, rest, doubt string, err error) {
-	const special = blanks + "'\"\\#$`&|;<>()[]{}*?!~" // what people escape for sh
+	const special = blanks + "'\"\\#$`&|;<>()[]{}*?!~" // the characters that people escape in sh
 	var b strings.Builder
 	i := 0
 	for ; i < len(text) && strings.IndexByte(blanks, text[i]) < 0; i++ {
@@ -132,16 +144,19 @@ func scanWord(text string) (word, rest, doubt string, err error) {
 	return b.String(), text[i:], doubt, nil
 }
 
-// mayOpenQuote reports whether a quote after prefix is surely meant for sh. It
-// is if zkCli would not read such a word as plain data.
+// mayOpenQuote reports whether a quote character inside a word is certainly
+// meant as sh quoting, and not as data. prefix is the part of the word before
+// the quote. The result is true for words that would not be plain data in zkCli
+// either, such as a flag, a path, or a word that starts with a quote.
 func mayOpenQuote(prefix string) bool {
 	return prefix == "" || strings.IndexByte(`'"-/`, prefix[0]) >= 0 ||
 		slices.Contains([]string{"@", "text:", "base64:"}, prefix)
 }
 
-// splitZkCli splits a line as ZooKeeper's own shell does: quotes count only
-// around a whole word, and nothing can be escaped. It skips a line that begins
-// with #, and rejects the quotes that zkCli would silently drop.
+// splitZkCli splits a line into words as ZooKeeper's zkCli does. Quotes have an
+// effect only around a whole word, and there are no escapes. A line that begins
+// with # is skipped. Where zkCli would silently drop a misplaced quote,
+// splitZkCli returns an error.
 func splitZkCli(line string) (words []string, err error) {
 	for {
 		if line, err = skipBlanks(line); err != nil {

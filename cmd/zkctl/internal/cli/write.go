@@ -58,7 +58,9 @@ func (g *znodeCommands) createCommand() *cobra.Command {
 	return cmd
 }
 
-// shortestPath returns path, with a digit if the server will append a number.
+// shortestPath returns the path to validate before a znode is created. For a
+// sequential znode, it appends one digit in place of the number that the server
+// will append, because a prefix such as "/jobs/" is not a valid path by itself.
 func (f *createFlags) shortestPath(path string) string {
 	if f.sequential {
 		return path + "0"
@@ -66,8 +68,9 @@ func (f *createFlags) shortestPath(path string) string {
 	return path
 }
 
-// createOp returns the operation that the flags and arguments ask for. The server
-// checks them too, but only after -p has made the parents.
+// createOp validates the flags and arguments of zkctl create, and returns the
+// create operation. The server would reject invalid values too, but only after
+// -p had already created the parents.
 func (g *znodeCommands) createOp(f *createFlags, args []string) (op wire.Op, err error) {
 	mode := zk.Persistent
 	for m, on := range map[zk.CreateMode]bool{
@@ -128,7 +131,7 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	}
 	if f.parents {
 		acl := zk.OpenACL()
-		if len(args) > 2 { // through an open parent, anyone could replace the znode
+		if len(args) > 2 { // the znode has an ACL, but an open parent would let anyone replace it
 			if acl, err = c.InheritedACL(ctx, zkpath.Parent(f.shortestPath(args[0]))); err != nil {
 				return err
 			}
@@ -148,12 +151,14 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if err != nil {
 		return err
 	}
-	// A signal during the output is the normal end of an ephemeral znode, or fails the command anyway.
+	// Ignore a write error that a signal has caused. For an ephemeral znode, a
+	// signal is the normal way to end the command. For other znodes, the signal
+	// makes the command fail anyway.
 	if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil && cmd.Context().Err() == nil {
 		return err
 	}
 	if given := c.Timeout(); f.ephemeral && given != g.conn.timeout && !g.conn.warnedTimeout {
-		g.conn.warnedTimeout = true // a shell may create many
+		g.conn.warnedTimeout = true // warn only once, because a shell may create many ephemeral znodes
 		g.out.Notef("the session's timeout is %v, not %v: the server limits it", given, g.conn.timeout)
 	}
 	if f.ephemeral && !g.conn.shared {

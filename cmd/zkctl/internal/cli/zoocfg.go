@@ -10,8 +10,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fromConfigFlag adds the flag --from-config to migrate. It stands for a
-// --from-dir with each directory of a zoo.cfg.
+// fromConfigFlag adds the flag --from-config to zkctl migrate. The flag names a
+// zoo.cfg, and has the same effect as passing that file's dataDir and
+// dataLogDir with --from-dir.
 func fromConfigFlag(cmd *cobra.Command, dirs *[]string, out *printer) {
 	file := cmd.Flags().String("from-config", "",
 		"zoo.cfg of an Apache ZooKeeper, a `file` whose dataDir and dataLogDir to copy from")

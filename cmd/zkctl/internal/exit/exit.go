@@ -10,7 +10,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Exit codes.
+// These are the exit codes of zkctl, which docs/zkctl.md explains.
 const (
 	OK          = 0
 	Internal    = 1
@@ -28,12 +28,14 @@ const (
 	Interrupted = 130
 )
 
-// usageError is a mistake in the command line.
+// usageError marks an error as a mistake in the command line, so that it gets
+// the exit code Usage.
 type usageError struct{ error }
 
 func (e usageError) Unwrap() error { return e.error }
 
-// codedError adds a code to an error without changing its text.
+// codedError makes an error match a zk.Code, without changing the error's
+// message.
 type codedError struct {
 	error
 	code zk.Code
@@ -44,13 +46,15 @@ func (e codedError) Unwrap() []error { return []error{e.error, e.code} }
 // Usagef formats an error that has the exit code Usage.
 func Usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// Status is the exit code of a command that ran under a lock. zkctl passes it
-// on and prints nothing, because the command reports its own errors.
+// Status is an error that carries the exit code of a command that zkctl lock
+// has run. zkctl exits with the same code and prints no message, because the
+// command reports its own errors.
 type Status int
 
 func (s Status) Error() string { return fmt.Sprintf("it ended with code %d", int(s)) }
 
-// ErrDiffers means that a comparison has found differences.
+// ErrDiffers is returned if the verification of a copy finds differences
+// between the source and the destination.
 var ErrDiffers = errors.New("the two ensembles differ")
 
 // Code returns the exit code for err.
@@ -76,7 +80,7 @@ func Code(err error) int {
 		return NoNode
 	case zk.ErrNodeExists:
 		return NodeExists
-	case zk.ErrBadVersion, zk.ErrCompacted: // what the caller has seen is too old
+	case zk.ErrBadVersion, zk.ErrCompacted: // both mean that the caller's version or zxid is out of date
 		return BadVersion
 	case zk.ErrNotEmpty:
 		return NotEmpty
@@ -99,9 +103,10 @@ func Code(err error) int {
 	return Internal
 }
 
-// AsUsage marks err as a mistake in the command line, or in a file that it
-// names.
+// AsUsage wraps err so that it gets the exit code Usage. Use it for a mistake
+// in the command line, or in a file that the command line names.
 func AsUsage(err error) error { return usageError{err} }
 
-// WithCode gives err the exit code of a ZooKeeper error, and keeps its text.
+// WithCode wraps err so that it matches code, and therefore gets the exit code
+// that belongs to code. The error's message is unchanged.
 func WithCode(err error, code zk.Code) error { return codedError{err, code} }

@@ -13,24 +13,26 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// signalLag is how much later zkctl may notice a signal than the end of another
-// process that has got it too.
+// signalLag is how long zkctl waits for a signal that may still be on its way.
+// When zkctl and another process both receive a signal, zkctl may see that
+// process exit before it notices the signal itself.
 const signalLag = 50 * time.Millisecond
 
 var (
-	mu       sync.Mutex             // guards the following
-	life     = context.Background() // ends at SIGTERM
-	command  = life                 // also ends at SIGINT
-	stop     context.CancelFunc     // of command
+	mu       sync.Mutex             // guards the variables below
+	life     = context.Background() // canceled by SIGTERM
+	command  = life                 // the current command's context; canceled by SIGINT too
+	stop     context.CancelFunc     // cancels command
 	release  = func() {}            // undoes listen
-	accepted bool                   // no signal is a failure any more, and no command follows
+	accepted bool                   // no further command will run, and signals no longer count as failures
 )
 
-// background says that the parent has started zkctl with SIGINT ignored.
+// background is true if the parent process started zkctl with SIGINT ignored,
+// as sh does for a background job.
 var background = signal.Ignored(os.Interrupt)
 
-// Catch handles the signals for the rest of the process. It returns a context
-// that ends at SIGTERM, and not at SIGINT.
+// Catch installs the handlers for SIGINT and SIGTERM. It returns a context for
+// the lifetime of the program, which is canceled by SIGTERM but not by SIGINT.
 func Catch() context.Context {
 	mu.Lock()
 	defer mu.Unlock()
@@ -40,7 +42,8 @@ func Catch() context.Context {
 	return life
 }
 
-// listen lets SIGINT end the context of the command. The caller holds mu.
+// listen installs a SIGINT handler that cancels the current command's context.
+// The caller must hold mu.
 func listen() {
 	signals, done := make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(signals, os.Interrupt)
@@ -53,14 +56,16 @@ func listen() {
 		}
 	}()
 	release = sync.OnceFunc(func() {
-		signal.Stop(signals) // unlike Reset, it first delivers a signal that is on its way
+		signal.Stop(signals) // unlike Reset, Stop first delivers a pending signal
 		close(signals)
 		<-done
 	})
 }
 
-// Release lets the next SIGINT kill the process, unless the parent has it ignored.
-// An earlier one has ended the command's context when it returns.
+// Release removes the SIGINT handler, so that the next SIGINT kills the
+// process, unless the parent process started zkctl with SIGINT ignored. If a
+// SIGINT arrived before the call, the command's context has been canceled by
+// the time Release returns.
 func Release() {
 	mu.Lock()
 	undo := release
@@ -68,8 +73,10 @@ func Release() {
 	undo()
 }
 
-// Pause is for the time between the commands of a script. If the parent has SIGINT
-// ignored, as sh has for a background job, zkctl ignores it too, until resume.
+// Pause is called between two commands of a script. If the parent process
+// started zkctl with SIGINT ignored, as sh does for a background job, Pause
+// makes zkctl ignore SIGINT again until resume is called. Otherwise it does
+// nothing.
 func Pause() (resume func()) {
 	if !background {
 		return func() {}
@@ -82,8 +89,11 @@ func Pause() (resume func()) {
 	}
 }
 
-// Raise lets a SIGINT that nobody has accepted kill the process, where the system
-// can do that. Only then does bash end its own script too. Call [Release] first.
+// Raise terminates the process with SIGINT if a SIGINT has arrived that no
+// command has accepted. This matters when a bash script runs zkctl, because
+// bash aborts its script after Ctrl-C only if the child was killed by the
+// signal. Raise does nothing on systems where a process cannot send itself that
+// signal. Call [Release] first.
 func Raise() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -91,21 +101,23 @@ func Raise() {
 		return
 	}
 	if self, err := os.FindProcess(os.Getpid()); err == nil && self.Signal(os.Interrupt) == nil {
-		time.Sleep(grace) // another thread may get the signal
+		time.Sleep(grace) // wait to be killed, since another thread may receive the signal
 	}
 }
 
-// Context returns the context for a command. It ends at the next signal, or has
-// ended if no command may start.
+// Context returns the context for the current command, which the next signal
+// cancels. If no command may start, as after SIGTERM, the context is already
+// canceled.
 func Context() context.Context {
 	mu.Lock()
 	defer mu.Unlock()
 	return command
 }
 
-// Accept says that the signals so far are no failure, because the caller is meant
-// to end at one. After SIGINT the next command gets a new context. After SIGTERM
-// there is no next command.
+// Accept declares that the signals received so far are not a failure. A command
+// calls it if a signal is the normal way to end that command. After SIGINT,
+// Accept creates a fresh context for the next command. After SIGTERM, no
+// further command runs.
 func Accept() {
 	mu.Lock()
 	defer mu.Unlock()
@@ -115,8 +127,11 @@ func Accept() {
 	}
 }
 
-// AcceptForChild is Accept for a command whose child has ended, and may have handled
-// a signal that zkctl has yet to notice. Unless the command is the last, it waits for that.
+// AcceptForChild is like [Accept], for a command whose child process has just
+// exited. The child may have handled a signal that zkctl has received too, but
+// has not noticed yet. AcceptForChild waits briefly for such a signal, so that
+// the signal does not cancel the next command. If last is true, no command
+// follows, and AcceptForChild does not wait.
 func AcceptForChild(last bool) {
 	if !last {
 		wait.Sleep(Context(), signalLag)
@@ -128,7 +143,8 @@ func AcceptForChild(last bool) {
 	accepted = true
 }
 
-// Err returns context.Canceled if a signal has come that nobody has accepted.
+// Err returns context.Canceled if a signal has arrived and no command has
+// accepted it. Otherwise it returns nil.
 func Err() error {
 	mu.Lock()
 	defer mu.Unlock()

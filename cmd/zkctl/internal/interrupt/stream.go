@@ -13,16 +13,22 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// grace is how long a call may take if it still matters after a signal.
+// grace is how long zkctl still waits after a signal for I/O that should
+// complete anyway, such as printing an error message.
 const grace = time.Second
 
-// maxChunk bounds one read, or one write to a stream, and so what goes on after a signal.
+// maxChunk is the maximum size of one read, and of one write to anything but a
+// regular file. It limits how much data an abandoned call can still transfer
+// after a signal.
 const maxChunk = 32 << 10
 
-// await returns the result of call, or abandons it at a signal. No portable way
-// cancels a system call that waits for a terminal or a pipe.
+// await runs call in a goroutine and returns its result. If a signal arrives
+// first, await returns context.Canceled and leaves the goroutine running,
+// because there is no portable way to cancel a system call that is blocked on a
+// terminal or a pipe.
 //
-// After a signal, the call still gets some time if patient says so.
+// If patient returns true after a signal, await gives the call up to grace to
+// finish before abandoning it.
 func await[T any](patient func() bool, call func() (T, error)) (none T, err error) {
 	ctx := Context()
 	if ctx.Err() != nil && !patient() {
@@ -50,28 +56,32 @@ func await[T any](patient func() bool, call func() (T, error)) (none T, err erro
 	return none, ctx.Err()
 }
 
-// finishing reports whether the last command has accepted the signals. It may still
-// print its result, and its script may be at its end.
+// finishing reports whether the last command of this run has accepted the
+// signals. I/O then gets extra time despite a signal, because that command may
+// still have to print its result, and zkctl may still have to read the end of
+// the script.
 func finishing() bool {
 	mu.Lock()
 	defer mu.Unlock()
 	return accepted
 }
 
-// Reader returns a reader that fails at a signal. The read that it abandons may
-// still take data from r.
+// Reader wraps r so that a signal makes a blocked Read fail. The underlying
+// read is not canceled, and may still consume data from r.
 func Reader(r io.Reader) io.Reader { return reader{r} }
 
 type reader struct{ from io.Reader }
 
 func (r reader) Read(p []byte) (int, error) {
-	own := make([]byte, min(len(p), maxChunk)) // an abandoned read must not have p
+	own := make([]byte, min(len(p), maxChunk)) // a private buffer, because an abandoned read must not write to p
 	n, err := await(finishing, func() (int, error) { return r.from.Read(own) })
 	return copy(p, own[:n]), err
 }
 
-// TextReader is Reader for data that has no mark at its end. If that comes in the
-// middle of a line, it first makes sure that no signal has cut it off.
+// TextReader is like [Reader], for text in which truncation cannot be detected.
+// Ctrl-C may also kill the program that writes to a pipe, which looks like a
+// normal end of the input. If the input ends in the middle of a line, the
+// reader therefore waits briefly, and fails if a signal arrives.
 func TextReader(r io.Reader) io.Reader {
 	if IsRegular(r) {
 		return Reader(r)
@@ -105,29 +115,29 @@ func (r *textReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Writer returns a writer that fails at a signal. The write that it abandons may
-// still reach w.
+// Writer wraps w so that a signal makes a blocked Write fail. The underlying
+// write is not canceled, so its data may still reach w.
 func Writer(w io.Writer) io.Writer { return &writer{to: w} }
 
-// MessageWriter is Writer for what the user should also see after a signal. It
-// then only fails if w blocks for a second.
+// MessageWriter is like [Writer], for messages that the user should see even
+// after a signal. After a signal, a write fails only if w blocks for a second.
 func MessageWriter(w io.Writer) io.Writer { return &writer{to: w, messages: true} }
 
 type writer struct {
 	to       io.Writer
 	messages bool
-	blocked  atomic.Bool // a write was abandoned, so the next ones would wait in vain
+	blocked  atomic.Bool // a write was abandoned, so waiting for later writes is pointless
 }
 
 func (w *writer) patient() bool { return (w.messages || finishing()) && !w.blocked.Load() }
 
 func (w *writer) Write(p []byte) (written int, err error) {
 	size := maxChunk
-	if len(p) > size && IsRegular(w.to) { // another process may append to it between two writes
+	if len(p) > size && IsRegular(w.to) { // write all at once, or another process could append in between
 		size = len(p)
 	}
 	for chunk := range slices.Chunk(p, size) {
-		own := bytes.Clone(chunk) // an abandoned write must not have p
+		own := bytes.Clone(chunk) // a copy, because an abandoned write must not keep using p
 		n, err := await(w.patient, func() (int, error) { return w.to.Write(own) })
 		written += n
 		w.blocked.Store(err != nil)
@@ -138,13 +148,13 @@ func (w *writer) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
-// OpenFile opens an existing file. A named pipe waits for its other end, or for
-// a signal.
+// OpenFile opens an existing file. Opening a named pipe blocks until its other
+// end is opened, so OpenFile gives up if a signal arrives.
 func OpenFile(name string, flag int) (*os.File, error) {
 	ctx := Context()
 	return await(finishing, func() (*os.File, error) {
 		f, err := os.OpenFile(name, flag, 0)
-		if err == nil && ctx.Err() != nil && !finishing() { // nobody waits for it any more
+		if err == nil && ctx.Err() != nil && !finishing() { // the caller has already given up
 			f.Close()
 			return nil, ctx.Err()
 		}
@@ -153,13 +163,14 @@ func OpenFile(name string, flag int) (*os.File, error) {
 }
 
 // IsStream reports whether name is a pipe, a terminal or another device. Unlike
-// a file, that may block, and gives its data only once.
+// a regular file, such a stream may block, and its data can be read only once.
 func IsStream(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && !info.Mode().IsRegular() && !info.IsDir()
 }
 
-// ReadFile is os.ReadFile, but a signal ends the wait for a stream.
+// ReadFile is like os.ReadFile, but if name is a pipe or a device, a signal
+// aborts the read.
 func ReadFile(name string) ([]byte, error) {
 	if !IsStream(name) {
 		return os.ReadFile(name)

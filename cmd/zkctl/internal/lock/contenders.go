@@ -23,7 +23,8 @@ type Contender struct {
 	Name    string    `json:"name"`
 }
 
-// Contenders returns the holders and the waiters of a lock, in their order.
+// Contenders returns the holders and the waiters of the lock at path, in the
+// order of the wait queue.
 func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, error) {
 	names, _, err := c.Children(ctx, path)
 	if err != nil {
@@ -42,11 +43,11 @@ func Contenders(ctx context.Context, c *tree.Client, path string) ([]Contender, 
 			return nil, err
 		}
 		for i, r := range results {
-			if r.Code == zk.ErrNoNode { // it has just gone
+			if r.Code == zk.ErrNoNode { // the znode was deleted after it was listed
 				continue
 			}
 			list = append(list, Contender{
-				Holds:   r.Stat.EphemeralOwner != 0, // a stray blocks the lock, but nobody holds it
+				Holds:   r.Stat.EphemeralOwner != 0, // a non-ephemeral znode blocks the lock, but is not a holder
 				Since:   r.Stat.Ctime.UTC(),
 				Session: r.Stat.EphemeralOwner.String(),
 				Data:    strings.ToValidUTF8(string(r.Data), "\uFFFD"),

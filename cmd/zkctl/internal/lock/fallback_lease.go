@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// RunFallback is Run for Apache ZooKeeper and older members, which give a client
-// no zk.Session.
+// RunFallback is like [Job.Run], but works with Apache ZooKeeper and with
+// members of older releases, which do not support a zk.Session on a client.
 func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 	waiting, cancel := j.waitContext(ctx)
 	defer cancel()
@@ -21,7 +21,7 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 	if err != nil {
 		return err
 	}
-	defer func() { // also after an interrupt
+	defer func() { // release the lock even if an interrupt has canceled ctx
 		ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 		defer cancel()
 		c.Delete(ctx, me, zk.AnyVersion)
@@ -31,7 +31,8 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 	}
 	var first supervisor.Lease
 	err = c.WithTimeout(ctx, func(ctx context.Context) (err error) {
-		// After a slow answer too little of the lease is left, so ask again.
+		// A lease is measured from when its request was sent. If the response
+		// was slow and too little of the lease remains, ask for a new one.
 		for err == nil && time.Until(first.Term) < c.Timeout()/4 {
 			first, err = confirmLock(ctx, c, me, token)
 		}
@@ -45,11 +46,14 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 	})
 }
 
-// confirmLock returns a lease if the holder's znode still exists.
+// confirmLock checks that the holder's znode, me, still exists, and returns a
+// new lease for the command.
 //
-// A connection proves nothing, because a partitioned server goes on answering
-// pings. A sync reaches the leader, and the session then lasts for two thirds
-// of its timeout. The lease ends early enough for the command to stop by then.
+// A working connection does not prove that the session is alive, because a
+// server that is cut off from the leader keeps answering pings. confirmLock
+// therefore sends a sync, which has to reach the leader. The session then lasts
+// for another two thirds of its timeout, and the lease ends early enough for
+// the command to stop within that time.
 func confirmLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid) (supervisor.Lease, error) {
 	sent, timeout := time.Now(), c.Timeout()
 	if err := c.Sync(ctx); err != nil {
@@ -62,19 +66,22 @@ func confirmLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid) 
 	if !ok || st.Czxid != token {
 		return supervisor.Lease{}, errDeleted
 	}
-	timeout = min(timeout, c.Timeout()) // a new connection negotiates it again
-	// The supervisor sees wall clock times only, so follow a clock that was set.
+	timeout = min(timeout, c.Timeout()) // a reconnect may have negotiated a shorter timeout
+	// The supervisor receives wall clock times only. Derive them from the
+	// current time and the monotonic elapsed time, in case the system clock has
+	// been changed.
 	now := time.Now()
 	term := now.Add(timeout/2 - now.Sub(sent))
 	return supervisor.Lease{Term: term, Kill: term.Add(stopTime(timeout))}, nil
 }
 
-// renewLock sends leases until ctx ends or the lock is lost. In the second case
-// the last one ends at once.
+// renewLock periodically confirms the lock, and sends each new lease to the
+// channel leases, until ctx is canceled or the lock is lost. If the lock is
+// lost, it sends a final lease that ends immediately, which stops the command.
 func renewLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid, leases chan<- supervisor.Lease) {
 	var changed <-chan zk.Event
 	for ctx.Err() == nil {
-		if changed == nil { // if this fails, the next confirmation notices a deletion
+		if changed == nil { // if the watch cannot be set, confirmLock still detects a deletion
 			_, _, changed, _ = c.ExistsW(ctx, me)
 		}
 		l, err := confirmLock(ctx, c, me, token)

@@ -17,8 +17,10 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// enqueue creates this session's znode in the wait queue. If the outcome of the
-// creation is unknown, it looks for the znode by its unique name.
+// enqueue creates this session's znode in the wait queue of the lock at path.
+// It returns the znode's path and the fencing token. If the outcome of the
+// create is unknown, enqueue looks for the znode by its unique name before
+// trying again.
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
 	unique := layout.Lock.CuratorPrefix(tree.UUID())
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
@@ -44,7 +46,7 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 			switch {
 			case err == nil:
 				me = r.Path
-			case errors.Is(err, zk.ErrNoNode): // the empty container was reaped
+			case errors.Is(err, zk.ErrNoNode): // the server has deleted the empty container in the meantime
 				continue
 			case e != nil && e.MaybeApplied && ctx.Err() == nil:
 				names, _, err := c.Children(ctx, path)
@@ -70,8 +72,9 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 	return me, token, err
 }
 
-// awaitFirst waits until me is first in the queue. It watches only its
-// predecessor, so that a release wakes one waiter.
+// awaitFirst waits until the znode me is first in the lock's wait queue. It
+// watches only the znode directly ahead of me, so that releasing the lock wakes
+// only one waiter. If try is set, it returns errHeld instead of waiting.
 func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) error {
 	name := zkpath.Base(me)
 	mine := layout.LockNumber(name)

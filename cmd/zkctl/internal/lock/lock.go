@@ -19,11 +19,11 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Job is a command to run under a lock.
+// Job describes an external command to run while holding the lock at Path.
 type Job struct {
 	Path    string
-	Try     bool          // do not wait for another holder
-	Wait    time.Duration // bounds the wait, if it is positive
+	Try     bool          // fail instead of waiting if another client holds the lock
+	Wait    time.Duration // if positive, the maximum time to wait for the lock
 	Command supervisor.Command
 	OnStart func() // called before the command starts
 }
@@ -37,14 +37,15 @@ func strayError(path string) error {
 	return fmt.Errorf("%s is in the way and is not ephemeral: delete it", path)
 }
 
-// holderData returns the data of our contender's znode: the host and the process
-// id.
+// holderData returns the data for this process's znode in the lock's wait
+// queue: the host name and the process ID.
 func holderData() []byte {
 	host, _ := os.Hostname()
 	return fmt.Appendf(nil, "%s %d", host, os.Getpid())
 }
 
-// waitContext returns a context that is canceled when j.Wait is over.
+// waitContext returns the context for acquiring the lock. If j.Wait is
+// positive, the context is canceled after that time, with errHeld as the cause.
 func (j Job) waitContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if j.Wait > 0 {
 		return context.WithTimeoutCause(ctx, j.Wait, errHeld)
@@ -60,8 +61,8 @@ func explainTimeout(ctx context.Context, err error) error {
 	return err
 }
 
-// releaseTimeout bounds the release. If that fails, the end of the session
-// releases the lock.
+// releaseTimeout limits how long releasing the lock may take. If the release
+// fails, the lock is released when the session ends.
 const releaseTimeout = time.Second
 
 // Run acquires a recipes.Lock, runs the command, and releases the lock.
@@ -74,7 +75,7 @@ func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	}
 	held, err := j.acquire(waiting, s)
 	if err == nil {
-		defer func() { // also after an interrupt
+		defer func() { // release the lock even if an interrupt has canceled ctx
 			ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 			defer cancel()
 			held.Release(ctx)
@@ -89,7 +90,9 @@ func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	case errors.Is(err, recipes.ErrBroken):
 		return errDeleted
 	case errors.Is(err, recipes.ErrLost):
-		return exit.WithCode(errors.New(err.Error()), zk.ErrSessionExpired) // the new error drops the code of the cause
+		// Keep only the message, so that the code of the underlying error
+		// cannot determine the exit code.
+		return exit.WithCode(errors.New(err.Error()), zk.ErrSessionExpired)
 	case err != nil:
 		return explainTimeout(waiting, err)
 	}
@@ -97,10 +100,12 @@ func (j Job) Run(ctx context.Context, s *zk.Session) error {
 	return j.supervise(ctx, zk.Zxid(held.Token()), leaseOf(s), renew)
 }
 
-// acquire takes the lock with its parent's ACL. Members up to release 99c02c43 cannot fill
-// that in, and get an open lock as from their own zkctl.
+// acquire acquires the lock, and asks the member to give the lock's znodes the
+// ACL of their parent. Members up to release 99c02c43 reject that request.
+// acquire then creates the znodes with an open ACL, as the zkctl of those
+// releases does.
 func (j Job) acquire(ctx context.Context, s *zk.Session) (*recipes.Held, error) {
-	if err := s.Sync(ctx); err != nil { // the operator may just have closed the parent on another member
+	if err := s.Sync(ctx); err != nil { // the parent's ACL may just have been tightened on another member
 		return nil, err
 	}
 	on := func(s *zk.Session) (*recipes.Held, error) {
@@ -117,8 +122,10 @@ func (j Job) acquire(ctx context.Context, s *zk.Session) (*recipes.Held, error) 
 	return held, err
 }
 
-// awaitOthers waits for earlier contenders whose names recipes.Lock ignores and
-// zkctl lock respects, such as the plain lock-0000000001 of ZooKeeper's manual.
+// awaitOthers waits until no contender from another lock implementation is
+// ahead of held in the wait queue. recipes.Lock ignores some znode names that
+// zkctl lock treats as contenders, such as the plain lock-0000000001 from
+// ZooKeeper's manual.
 func (j Job) awaitOthers(ctx context.Context, held *recipes.Held) error {
 	ctx, cancel := held.Context(ctx)
 	defer cancel()
@@ -146,10 +153,12 @@ func (j Job) awaitOthers(ctx context.Context, held *recipes.Held) error {
 	}
 }
 
-// leaseOf returns a lease that stops the command by the end of the session's.
+// leaseOf returns a lease for the command that ends together with the session's
+// current lease. The command gets SIGKILL at the session's deadline, and
+// SIGTERM shortly before.
 func leaseOf(s *zk.Session) supervisor.Lease {
-	// The supervisor sees only wall clock times. So convert the deadline each time, in
-	// case that clock was changed.
+	// The supervisor receives wall clock times only. Convert the deadline anew
+	// on every call, in case the system clock has been changed.
 	kill := time.Now().Add(time.Until(s.Deadline()))
 	return supervisor.Lease{Term: kill.Add(-stopTime(s.Timeout())), Kill: kill}
 }
@@ -157,8 +166,10 @@ func leaseOf(s *zk.Session) supervisor.Lease {
 // stopTime is how long a command has between SIGTERM and SIGKILL.
 func stopTime(sessionTimeout time.Duration) time.Duration { return sessionTimeout / 12 }
 
-// followLease sends the session's leases until ctx is canceled or the lock is
-// lost. In the second case the last one ends at once.
+// followLease periodically sends a lease that reflects the session's current
+// deadline to the channel leases, until ctx is canceled or the lock is lost. If
+// the lock is lost, it sends a final lease that ends immediately, which stops
+// the command.
 func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervisor.Lease) {
 	s := held.Session()
 	tick := time.NewTicker(stopTime(s.Timeout()) / 4)
@@ -182,13 +193,15 @@ func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervis
 	}
 }
 
-// supervise runs the command under the first lease, and under those that renew
-// sends until its context is canceled.
+// supervise runs the command through package supervisor, with the fencing token
+// in $ZK_TOKEN and first as the initial lease. It runs renew in a goroutine,
+// which must send further leases until its context is canceled.
 func (j Job) supervise(
 	ctx context.Context, token zk.Zxid, first supervisor.Lease, renew func(context.Context, chan<- supervisor.Lease),
 ) error {
 	j.OnStart()
-	// The command handles an interrupt itself, so that must not end the renewals.
+	// Keep renewing the lease after an interrupt, because the command handles
+	// the signal itself and may keep running.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	leases := make(chan supervisor.Lease)
 	var renewing sync.WaitGroup

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package monitor sends four-letter words to servers and parses the responses.
-// It opens no session, so it also reaches servers without a quorum.
+// Package monitor queries servers with ZooKeeper's four-letter words, which are
+// short diagnostic commands such as srvr, and parses the responses. It opens no
+// session, so it also works with servers that have no quorum.
 package monitor

@@ -20,14 +20,15 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// Client asks servers for four-letter words, which need no session.
+// Client sends four-letter words to the servers in Addrs. It opens a new
+// connection for each word, and needs no session.
 type Client struct {
 	Addrs   []string
 	Timeout time.Duration
 	TLS     certs.Files
 }
 
-// query asks one server for a four-letter word.
+// query sends a four-letter word to one server, and returns the response.
 func (m *Client) query(ctx context.Context, addr, word string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(m.Timeout, 5*time.Second))
 	defer cancel()
@@ -85,16 +86,16 @@ type Status struct {
 	Znodes      string `json:"znodes,omitempty"`
 	Connections string `json:"connections,omitempty"`
 	Outstanding string `json:"outstanding,omitempty"`
-	Received    string `json:"received,omitempty"` // requests
-	Latency     string `json:"latency,omitempty"`  // of requests in ms: least/average/most
+	Received    string `json:"received,omitempty"` // the number of requests received
+	Latency     string `json:"latency,omitempty"`  // request latency in ms, as min/avg/max
 	Version     string `json:"version,omitempty"`
 	Error       string `json:"error,omitempty"`
 
-	SpaceWarning string `json:"spaceWarning,omitempty"` // as in zk.Stats
+	SpaceWarning string `json:"spaceWarning,omitempty"` // see zk.Stats.SpaceWarning
 }
 
-// Statuses asks each server of --server for its status. Each error names its
-// server.
+// Statuses asks each server for its status. Both results are in the order of
+// Addrs, and each error includes the address of its server.
 func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 	answers, errs := m.QueryAll(ctx, "srvr")
 	list := make([]Status, len(m.Addrs))
@@ -121,26 +122,32 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 	return list, errs
 }
 
-// Session is a session as the commands cons and dump show it.
+// Session describes a session, based on the responses to the four-letter words
+// cons and dump.
 type Session struct {
 	ID string `json:"id"`
-	// "" while it has no connection to the servers that were asked.
+	// Client, Server, Timeout and Since are empty if the session is not
+	// connected to any of the servers that were queried.
 	Client     string   `json:"client,omitempty"`
 	Server     string   `json:"server,omitempty"`
 	Timeout    string   `json:"timeout,omitempty"`
-	Since      string   `json:"since,omitempty"` // of the connection
+	Since      string   `json:"since,omitempty"` // when the connection was established
 	Ephemerals []string `json:"ephemerals,omitempty"`
 }
 
-// parseConnections reads lines such as "
-// /127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)".
+// parseConnections parses a server's response to the word cons, and stores each
+// connection's details in the Session that the function of returns for its
+// session ID. The response has lines such as:
+//
+//	/127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)
 func parseConnections(text, server string, of func(id string) *Session) {
 	for line := range strings.Lines(text) {
 		client, rest, ok := strings.Cut(strings.TrimSpace(line), "](")
 		if !ok {
 			continue
 		}
-		// An IPv6 address has brackets too.
+		// Cut at the last bracket, because an IPv6 address contains brackets
+		// too.
 		client = client[:max(strings.LastIndexByte(client, '['), 0)]
 		fields := map[string]string{}
 		for f := range strings.SplitSeq(strings.TrimSuffix(rest, ")"), ",") {
@@ -161,8 +168,9 @@ func parseConnections(text, server string, of func(id string) *Session) {
 	}
 }
 
-// parseDump reads the output of the dump command: the sessions, and the
-// ephemerals of each.
+// parseDump parses the response to the word dump, which lists the sessions and
+// their ephemeral znodes. It calls the function of with each session ID, and
+// adds the znodes to the Session that it gets back.
 func parseDump(text string, of func(id string) *Session) {
 	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
 	var s *Session
@@ -185,8 +193,8 @@ func parseDump(text string, of func(id string) *Session) {
 	}
 }
 
-// Sessions lists the sessions by id. Each server knows only its own
-// connections, so all of them are asked.
+// Sessions returns the ensemble's sessions, sorted by ID. It queries every
+// server, because each server knows only its own connections.
 func (m *Client) Sessions(ctx context.Context) ([]*Session, error) {
 	cons, errs := m.QueryAll(ctx, "cons")
 	sessions := map[string]*Session{}

@@ -17,12 +17,13 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Root is where the quotas are. A quota on /a is two znodes below Root/a:
-// zookeeper_limits has the limits, and zookeeper_stats the usage, which the
-// servers maintain.
+// Root is the znode below which quotas are stored. A quota on /a consists of
+// two znodes below Root/a: zookeeper_limits holds the limits, and
+// zookeeper_stats holds the current usage, which the servers keep up to date.
 const Root = "/zookeeper/quota"
 
-// Limits are the limits that a quota may have; -1 is none.
+// Limits lists the four limits that a quota can have, each with its short flag,
+// its name and its help text. A limit whose value is -1 is not set.
 var Limits = [...]struct{ Flag, Name, Help string }{
 	{"n", "count", "soft limit on the number of znodes, PATH included"},
 	{"b", "bytes", "soft limit on the bytes of data"},
@@ -30,7 +31,8 @@ var Limits = [...]struct{ Flag, Name, Help string }{
 	{"B", "byteHardLimit", "hard limit on the bytes of data"},
 }
 
-// parseQuota reads the text of either znode.
+// parseQuota parses the data of a zookeeper_limits or zookeeper_stats znode,
+// and returns the values by name.
 func parseQuota(text string) map[string]int64 {
 	q := map[string]int64{}
 	for f := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ';' }) {
@@ -42,7 +44,9 @@ func parseQuota(text string) map[string]int64 {
 	return q
 }
 
-// ParseLimits is parseQuota with -1 for the limits that the text does not have.
+// ParseLimits parses the data of a zookeeper_limits znode. The result has an
+// entry for every limit in [Limits], which is -1 if the text does not set that
+// limit.
 func ParseLimits(text string) map[string]int64 {
 	q := parseQuota(text)
 	for _, l := range Limits {
@@ -53,15 +57,17 @@ func ParseLimits(text string) map[string]int64 {
 	return q
 }
 
-// FormatLimits returns the data of zookeeper_limits, in a form that old servers
-// also read.
+// FormatLimits returns the data for a zookeeper_limits znode, in a format that
+// old servers can read too.
 func FormatLimits(q map[string]int64) string {
 	return fmt.Sprintf("count=%d,bytes=%d=;byteHardLimit=%d;countHardLimit=%d", q["count"], q["bytes"],
 		q["byteHardLimit"], q["countHardLimit"])
 }
 
-// Create creates the znodes of the quota at the path at, and their missing
-// parents. It uses one transaction, because an ACL may reject a part.
+// Create creates the two znodes of a quota, and any missing parents. at is
+// [Root] followed by the path that the quota limits. Create uses a single
+// transaction, because an ACL might allow only some of the znodes to be
+// created.
 func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 	acl, err := c.InheritedACL(ctx, at)
 	if err != nil {
@@ -84,8 +90,9 @@ func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 	return err
 }
 
-// Delete deletes the znodes of a quota, and those above them that nothing else
-// needs.
+// Delete deletes the two znodes of a quota, and then those of their ancestors
+// below [Root] that have become empty. at is Root followed by the path that the
+// quota limits.
 func Delete(ctx context.Context, c *tree.Client, at string, version int32) error {
 	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version),
 		wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {
@@ -102,8 +109,9 @@ func Delete(ctx context.Context, c *tree.Client, at string, version int32) error
 	return nil
 }
 
-// checkNotNested rejects a quota above or below another, because servers count
-// only for the innermost.
+// checkNotNested returns an error if an ancestor or a descendant of the quota's
+// path already has a quota. Quotas must not be nested, because servers count a
+// znode only towards the innermost quota.
 func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 	for i := len(Root) + 1; i < len(at); i++ {
 		if at[i] != '/' {
@@ -128,7 +136,8 @@ func checkNotNested(ctx context.Context, c *tree.Client, at string) error {
 	return err
 }
 
-// Set sets the given limits of the quota on path, and keeps its others.
+// Set sets the given limits of the quota on path, and leaves its other limits
+// unchanged. It creates the quota if there is none.
 func Set(ctx context.Context, c *tree.Client, path string, given map[string]int64) error {
 	at := Root + path
 	if _, ok, err := c.Exists(ctx, path); err != nil {
@@ -170,7 +179,7 @@ func Read(ctx context.Context, c *tree.Client, path string) (limits, used map[st
 	return ParseLimits(string(results[0].Data)), parseQuota(string(results[1].Data)), nil
 }
 
-// Remove removes the named limits of the quota on path. Without names it
+// Remove removes the named limits from the quota on path. If names is empty, it
 // removes the whole quota.
 func Remove(ctx context.Context, c *tree.Client, path string, names []string) error {
 	at := Root + path

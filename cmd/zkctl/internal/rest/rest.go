@@ -19,18 +19,22 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// maxResponse bounds what is read of a response.
+// maxResponse is the maximum number of bytes that are read from a response
+// body.
 const maxResponse = 4 << 20
 
-// Client calls one member. It uses no proxy and follows no redirect, so a request
-// and its password go nowhere else.
+// Client sends requests to the REST API of one member. It uses no proxy and
+// follows no redirects, so that a request and its password are never sent to
+// any other host.
 type Client struct {
 	base *url.URL
-	user *url.Userinfo // nil for none
+	user *url.Userinfo // the credentials for basic authentication, or nil
 	http http.RoundTripper
 }
 
-// New returns a client for the console at a URL. auth has the values of --auth.
+// New returns a client for the member whose web console has the URL address.
+// auth holds the values of --auth. It must be empty, or have a single entry of
+// the form basic:USER:PASSWORD.
 func New(address string, auth []string, files certs.Files) (*Client, error) {
 	base, err := url.Parse(address)
 	switch {
@@ -56,8 +60,9 @@ func New(address string, auth []string, files certs.Files) (*Client, error) {
 	return c, err
 }
 
-// Post sends in as JSON to a route below api/v1, and decodes the response into out.
-// An error has the member's zk.Code.
+// Post encodes the value in as JSON, sends it to the given route below api/v1,
+// and decodes the response into out. If the member rejects the request, the
+// error matches the zk.Code that the member has reported.
 func (c *Client) Post(ctx context.Context, route string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {
@@ -87,7 +92,7 @@ func (c *Client) Post(ctx context.Context, route string, in, out any) error {
 	return nil
 }
 
-// problem returns the error that a response describes.
+// problem converts an unsuccessful HTTP response to an error.
 func problem(r *http.Response, body *json.Decoder) error {
 	var p struct {
 		Code, Title, Detail string

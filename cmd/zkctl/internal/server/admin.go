@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk/admin"
 )
 
-// adminAccess is what callers from this host may do, by the value of
-// --admin-access.
+// adminAccess maps each value of --admin-access to the access level that HTTP
+// callers on the same machine get.
 var adminAccess = map[string]admin.Access{"read": admin.Read, "write": admin.Write, "operate": admin.Operate}
 
 // console serves a member's console, REST, metrics and health over HTTP.
@@ -23,8 +23,8 @@ type console struct {
 	ended  chan error
 }
 
-// openConsole listens for callers of HTTP: on loopback, if the address has no
-// host.
+// openConsole starts the HTTP server on --admin-addr. If that address has no
+// host, the server listens on the loopback interface only.
 func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 	addr := f.AdminAddr
 	if strings.HasPrefix(addr, ":") {
@@ -45,8 +45,9 @@ func (f *Config) openConsole(s *instance, log *slog.Logger) (*console, error) {
 	return c, nil
 }
 
-// close does not shut down gracefully, because a request that watches for
-// changes never ends.
+// close stops the HTTP server and drops its connections. It does not attempt a
+// graceful shutdown, because a request that watches for changes would never
+// finish.
 func (c *console) close() {
 	c.http.Close()
 	<-c.ended

@@ -20,7 +20,8 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Config holds the flags of zkctl serve. Errors name the flags.
+// Config holds the flags of zkctl serve. Call [Config.Check] and then
+// [Config.Serve]. Their errors refer to the settings by their flag names.
 type Config struct {
 	ZooCfg                              string
 	ID, Dir                             string
@@ -48,35 +49,37 @@ type Config struct {
 	PeerCA, SecretFile                  string
 	PlainToo                            bool
 	JAASFile                            string
-	SASL                                wire.SASL // Check fills in the users
+	SASL                                wire.SASL // Check reads the users from JAASFile
 	LogLevel                            string
 	DevCluster                          int
 	AdminAddr                           string
 	AdminAccess                         string
 
-	// Only a zoo.cfg sets these.
+	// The fields in this group have no flags. They are set only from a zoo.cfg.
 	zooDirs       []string        // dataDir, and dataLogDir if there is one
-	zooQuorum     zoocfg.Quorum   // ZooKeeper's, by the ids of the members
-	observers     map[string]bool // by id
-	serversFile   string          // the file with server.N, if those name the members
+	zooQuorum     zoocfg.Quorum   // ZooKeeper's quorum rule, whose server IDs are the members' IDs
+	observers     map[string]bool // the IDs of the members that are observers
+	serversFile   string          // the file with the server.N lines, if those define the members
 	otherVoters   []zoocfg.Server
-	secureAddr    string // a second client port, with TLS; ClientAddr then has none
+	secureAddr    string // a second client port with TLS; if set, ClientAddr does not require TLS
 	jaasSection   string
-	zooClientAddr string // ZooKeeper's, if --client-addr overrides it
+	zooClientAddr string // the client address in zoo.cfg, if --client-addr overrides it
 
-	warnings []string // from Check, for Serve to log
+	warnings []string // collected by Check, and logged by Serve
 	peers    []zk.Peer
 	level    slog.Level
 	certs    certs.Reloader
 	hold     hold
 }
 
-// errorCodes has the values of --error-codes.
+// errorCodes maps each value of --error-codes to the corresponding setting of
+// wire.Server.
 var errorCodes = map[string]wire.ErrorCodes{
 	"zookeeper": wire.ZooKeeperCodes, "old": wire.OldCodes, "exact": wire.ExactCodes,
 }
 
-// CheckAddr checks an address. A missing host is fine.
+// CheckAddr returns an error unless s has the form host:port with a valid port
+// number. The host may be empty.
 func CheckAddr(s string) error {
 	_, port, err := net.SplitHostPort(s)
 	if err != nil {
@@ -88,9 +91,10 @@ func CheckAddr(s string) error {
 	return nil
 }
 
-// defaultClientHost puts loopback in place of a missing host in --client-addr,
-// and returns a warning, or "" if there is a host. Such an address once meant
-// all interfaces, so the user has to learn how to ask for that.
+// defaultClientHost sets the host of --client-addr to 127.0.0.1 if the user has
+// given only a port. In that case it returns a warning that explains how to
+// listen on all interfaces, because earlier releases did that for such an
+// address. If the address has a host, it returns "".
 func (f *Config) defaultClientHost() string {
 	if !strings.HasPrefix(f.ClientAddr, ":") {
 		return ""
@@ -101,8 +105,9 @@ func (f *Config) defaultClientHost() string {
 		f.ClientAddr)
 }
 
-// Check validates the flags, fills in defaults and reads the files that they
-// name. given reports whether the user has set a flag. Call it before Serve.
+// Check validates the flags, fills in defaults, and reads the files that the
+// flags name. It must be called before Serve. The function given reports
+// whether the user has set the flag with a certain name.
 func (f *Config) Check(given func(string) bool) error {
 	if f.ZooCfg == "" {
 		return f.checkValues(given)
@@ -211,7 +216,8 @@ func isDigest(text string) bool {
 	return user != "" && hash != ""
 }
 
-// readUsers reads the users of SASL from --jaas-file.
+// readUsers loads the SASL users and their passwords from the file of
+// --jaas-file.
 func (f *Config) readUsers() error {
 	if f.JAASFile == "" {
 		if f.SASL.Required || len(f.SASL.SuperUsers) > 0 {
@@ -251,7 +257,7 @@ func (f *Config) checkMembers(given func(string) bool) error {
 			return exit.Usagef("--dev-cluster does not use --observer, --zone and --peer-ca")
 		}
 		if !given("words") {
-			f.Words = []string{"*"} // so that every command can be tried
+			f.Words = []string{"*"} // allow all four-letter words, so that every zkctl command works
 		}
 		return nil
 	}

@@ -12,8 +12,10 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// checkDir keeps a new member from serving an empty tree in place of the data
-// of a ZooKeeper. A member that already lives beside such data still starts.
+// checkDir fails if --dir is the data directory of an Apache ZooKeeper and no
+// member has run there yet. A new member cannot use ZooKeeper's files in place,
+// so it would serve an empty tree instead of that data. If a member has already
+// run in the directory, checkDir only adds a warning.
 func (f *Config) checkDir() error {
 	if f.Dir == "" {
 		return nil
@@ -34,15 +36,16 @@ func (f *Config) checkDir() error {
 	return nil
 }
 
-// sharesDirWithZooKeeper reports whether --dir is a ZooKeeper's directory. With
-// dataLogDir, ZooKeeper may have written nothing to dataDir yet.
+// sharesDirWithZooKeeper reports whether --dir is a data directory of an Apache
+// ZooKeeper. If --dir is the dataDir of zoo.cfg, it also looks for files in
+// dataLogDir, because ZooKeeper may not have written anything to dataDir yet.
 func (f *Config) sharesDirWithZooKeeper() bool {
 	return zoocfg.HasData(f.Dir) ||
 		len(f.zooDirs) > 1 && filepath.Clean(f.Dir) == filepath.Clean(f.zooDirs[0]) && zoocfg.HasData(f.zooDirs[1])
 }
 
-// hasMemberData reports whether a member has run on --dir. Every release keeps
-// its votes in raft.db.
+// hasMemberData reports whether a member has run in --dir before. It looks for
+// the file raft.db, in which every release stores the member's votes.
 func (f *Config) hasMemberData() bool {
 	dir := f.Dir
 	if f.DevCluster > 0 {

@@ -14,9 +14,10 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// openDevCluster opens a whole ensemble in this process. Its members are m1,
-// m2, ..., each with its directory below --dir, and its client port above that
-// of --client-addr.
+// openDevCluster implements --dev-cluster by opening all members of an ensemble
+// in this process. The members are named m1, m2 and so on. Each has its own
+// subdirectory of --dir, and their client ports count up from the port of
+// --client-addr.
 func (f *Config) openDevCluster(ctx context.Context, log *slog.Logger) (list []*instance, err error) {
 	host, text, _ := net.SplitHostPort(f.ClientAddr)
 	port, _ := strconv.Atoi(text)

@@ -16,17 +16,21 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// How often a new member asks the other servers before it starts, and how long
-// it waits for them.
+// These constants are for awaitStandalone. askEvery is the interval at which it
+// checks on a standalone server, and askTimeout limits each request to another
+// server.
 const (
 	askEvery   = 200 * time.Millisecond
 	askTimeout = time.Second
 )
 
-// awaitStandalone holds a new member back while a listed server runs standalone.
-// That one has the data, and no port for members until it is restarted. The new
-// members would bootstrap an empty ensemble without it. It returns false if ctx is
-// canceled.
+// awaitStandalone delays the first start of a member while another server in
+// its zoo.cfg still runs standalone. It returns false if ctx is canceled.
+//
+// This happens when an operator grows a single server into an ensemble. The
+// standalone server has the data, but does not listen for other members until
+// it is restarted. If the new members did not wait, they would bootstrap an
+// empty ensemble without that server.
 func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 	if f.hasMemberData() {
 		return true
@@ -38,7 +42,7 @@ func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 			ask.Addrs, asked = append(ask.Addrs, addr), append(asked, s)
 		}
 	}
-	statuses, _ := ask.Statuses(ctx) // errors are expected, since most servers do not run yet
+	statuses, _ := ask.Statuses(ctx) // errors are expected, since most servers are not running yet
 	dialer := net.Dialer{Timeout: askTimeout}
 	for i, s := range asked {
 		for attempt := 0; statuses[i].Mode == "standalone"; attempt++ {
@@ -58,8 +62,9 @@ func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 	return ctx.Err() == nil
 }
 
-// clientAddrOf returns where another server serves clients, or "" if that is
-// unknown. Without a port in its line it has this one's, as it would with the same
+// clientAddrOf returns the address at which the server s serves clients, or ""
+// if that is unknown. If its server.N line has no client port, clientAddrOf
+// assumes this member's client port, which s would have if it used the same
 // zoo.cfg.
 func (f *Config) clientAddrOf(s zoocfg.Server) string {
 	host, port, _ := net.SplitHostPort(s.ClientAddr)
@@ -75,12 +80,18 @@ func (f *Config) clientAddrOf(s zoocfg.Server) string {
 	return net.JoinHostPort(host, port)
 }
 
-// builtInZnodes are those of an empty tree: /, /zookeeper, and its config and quota.
+// builtInZnodes is the number of znodes in an empty tree: /, /zookeeper,
+// /zookeeper/config and /zookeeper/quota.
 const builtInZnodes = 4
 
-// explainOtherEnsemble adds advice to the error that other listed servers belong
-// to another ensemble. New servers form one if the server with the data is down.
-// Either side may get the error, and the advice deletes nothing.
+// explainOtherEnsemble adds advice to err if it matches zk.ErrClusterMismatch,
+// which means that other configured servers belong to a different ensemble.
+// Other errors are returned unchanged.
+//
+// New servers form such a separate ensemble if they start while the server with
+// the data is down. Either side may get the error, so the advice depends on
+// whether this member has any znodes. It never tells the user to delete
+// anything.
 func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
 		return err

@@ -21,20 +21,27 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// hold keeps a member from serving until it has passed its takeover.Gate. The
-// zero value holds nothing.
+// hold keeps a member from serving clients while its ensemble may still be
+// waiting for the data of an Apache ZooKeeper. Such a member is called held.
+// The hold ends when takeover.Gate.Pass returns nil. The zero value does not
+// hold the member.
 type hold struct {
 	over chan struct{} // closed when the member may serve
-	memo takeover.Memo // zero without --dir
-	dirs []string      // ZooKeeper's, if it has files there
-	ask  bool          // other members may have files
+	memo takeover.Memo // the takeover state that is stored in --dir; zero without --dir
+	dirs []string      // the directories with ZooKeeper's files, or nil if there are none
+	ask  bool          // other members may have ZooKeeper's files, so wait to hear from them
 
-	quorum      zoocfg.Quorum // ZooKeeper's, if a zoo.cfg describes it
-	migrateAddr string        // where zkctl migrate fills the tree; "" if it does not
+	quorum      zoocfg.Quorum // ZooKeeper's quorum rule, if a zoo.cfg describes it
+	migrateAddr string        // the value of --migrate-addr; "" if no zkctl migrate is expected
 }
 
-// planHold decides whether the member is held: if it has ZooKeeper's files to
-// take over, or is new and awaits a migration or may meet members that have files.
+// planHold decides whether the member must wait before it serves clients, and
+// sets f.hold if so. The member is held in these cases:
+//
+//   - It has ZooKeeper's files to take over.
+//   - It was still held when it last stopped.
+//   - It is new, and waits for zkctl migrate on --migrate-addr.
+//   - It is new, and has peers that may have ZooKeeper's files.
 func (f *Config) planHold() error {
 	h := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}
 	isNew := f.Dir == "" || !f.hasMemberData()
@@ -55,7 +62,7 @@ func (f *Config) planHold() error {
 		return err
 	}
 	if h.memo.Served() {
-		if err := h.memo.Mark(named); err != nil { // earlier releases have left no marker
+		if err := h.memo.Mark(named); err != nil { // a takeover by an earlier release left no marker file
 			f.warnings = append(f.warnings, err.Error())
 		}
 		return nil
@@ -63,7 +70,10 @@ func (f *Config) planHold() error {
 	if h.dirs, err = f.filesToTakeOver(); err != nil {
 		return err
 	}
-	if isNew && f.PeerAddr == "" && len(f.peers) == 0 { // no other member can have the data, so leave --dir empty
+	// If ZooKeeper's files have been taken over before, a new member without
+	// peers cannot get the newer data from anyone else. Fail now, before
+	// anything is written to --dir.
+	if isNew && f.PeerAddr == "" && len(f.peers) == 0 {
 		if err := h.memo.CheckMarker(h.dirs); err != nil {
 			return fmt.Errorf("ZooKeeper's files: %w", err)
 		}
@@ -79,8 +89,8 @@ func (f *Config) planHold() error {
 	return nil
 }
 
-// filesToTakeOver returns the directories of the ZooKeeper server that this
-// member replaces, or nil.
+// filesToTakeOver returns the data directories of the ZooKeeper server that
+// this member replaces, or nil if there are no files to take over.
 func (f *Config) filesToTakeOver() ([]string, error) {
 	if f.FromDirs != nil {
 		if f.DevCluster > 0 {
@@ -108,7 +118,7 @@ func (f *Config) filesToTakeOver() ([]string, error) {
 			"zkctl migrate --from "+f.zooClientAddr+" --follow copies its znodes; "+
 			"to serve no client before that, start with a new --dir and --migrate-addr")
 		return nil, nil
-	case !hasData: // it would serve an empty tree in place of files that it cannot see
+	case !hasData: // an unreadable directory may have data, so do not serve an empty tree
 		return nil, exit.Usagef("ZooKeeper's files cannot be taken over: %w: "+
 			"let this user read them, or remove that directory from the file", unread)
 	}
@@ -117,8 +127,9 @@ func (f *Config) filesToTakeOver() ([]string, error) {
 	return f.zooDirs, nil
 }
 
-// runsBesideZooKeeper reports whether --client-addr has moved this member to
-// another port than that of zoo.cfg, where ZooKeeper still listens.
+// runsBesideZooKeeper reports whether ZooKeeper is still running next to this
+// member. That is assumed if --client-addr gives the member a different port
+// than zoo.cfg does, and the port in zoo.cfg accepts connections.
 func (f *Config) runsBesideZooKeeper() bool {
 	host, port, err := net.SplitHostPort(f.zooClientAddr)
 	if _, ours, _ := net.SplitHostPort(f.ClientAddr); err != nil || port == ours {
@@ -132,10 +143,12 @@ func (f *Config) runsBesideZooKeeper() bool {
 	return err == nil
 }
 
-// begin records the hold, before the member writes its first file.
+// begin records in the member's directory that the member is held. It must be
+// called before the member writes its first file.
 func (h *hold) begin() error { return h.memo.Begin(h.dirs) }
 
-// await waits until the member has passed its gate, and then ends the hold.
+// await blocks until the takeover or migration allows the member to serve, and
+// then ends the hold. It returns immediately if the member is not held.
 func (h *hold) await(ctx context.Context, s *instance, log *slog.Logger) error {
 	if h.over == nil {
 		return nil
@@ -169,19 +182,21 @@ func (h *hold) isOver() bool {
 	}
 }
 
-// shownWhileHeld are the console's paths that show no znodes.
+// shownWhileHeld matches the HTTP paths that the console serves even while the
+// member is held. None of them exposes znodes.
 var shownWhileHeld = regexp.MustCompile(
 	`^/(|livez|startupz|metrics|ui/.*|commands.*|api/v1/(status|members|recover-quorum))$`)
 
-// guard answers the console's other requests with 503 while the member is held,
-// as before it has started.
+// guard wraps the console's handler. While the member is held, the wrapper
+// serves only the paths in shownWhileHeld. Other requests get status 503, as
+// they do before a member has started.
 func (h *hold) guard(console *admin.Handler) http.Handler {
 	closed := &admin.Handler{}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch path := r.URL.Path; {
 		case h.isOver() || shownWhileHeld.MatchString(path):
 			console.ServeHTTP(w, r)
-		case path == "/readyz" || path == "/healthz": // the member's own reason comes first
+		case path == "/readyz" || path == "/healthz": // if the member is unhealthy itself, report that reason
 			failure := &failureOnly{ResponseWriter: w}
 			console.ServeHTTP(failure, r)
 			if failure.dropped {
@@ -193,7 +208,8 @@ func (h *hold) guard(console *admin.Handler) http.Handler {
 	})
 }
 
-// failureOnly drops a response that has the status 200.
+// failureOnly is an http.ResponseWriter that discards a response with status
+// 200, and passes any other response on.
 type failureOnly struct {
 	http.ResponseWriter
 	dropped bool

@@ -13,24 +13,26 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Limits holds the flags that limit the tree and its clients. For a count, 0
-// means any number.
+// Limits holds the flags that limit the size of the tree and the resources that
+// clients may use. In the fields that are counts, 0 means no limit.
 type Limits struct {
-	DataBytes                 bytesize.Size // 0 leaves it to the disk
-	RequestBytes, QueuedBytes bytesize.Size // 0 means wire's default
+	DataBytes                 bytesize.Size // with 0, only memory and disk limit the tree
+	RequestBytes, QueuedBytes bytesize.Size // 0 selects the default of package wire
 	Ephemerals, Watches       int
 	Connections, PerAddress   int
 }
 
 const (
-	// anyNumber is more than fits into memory, and leaves room for sums in an int.
+	// anyNumber is the limit that stands for "no limit". It is more than fits
+	// into memory, but small enough that sums do not overflow an int.
 	anyNumber = 1 << 30
 
-	// The default of zk.Config.MaxValueSize, and the most that it may be.
+	// usualValue is the default of zk.Config.MaxValueSize, and largestValue is
+	// its maximum.
 	usualValue, largestValue = 1 << 20, 32 << 20
 
-	// queuedWrites is how much ZooKeeper queues: 1,000 requests of the largest
-	// size.
+	// queuedWrites is the value for zk.Config.MaxQueuedBytes. It matches what
+	// ZooKeeper can queue, which is 1,000 requests of the largest size.
 	queuedWrites = 1000 << 20
 )
 
@@ -77,7 +79,7 @@ func (l *Limits) forPort() wire.Limits {
 	}
 }
 
-// readLimits takes the limits that a zoo.cfg can have.
+// readLimits fills in the limits that can be set in a zoo.cfg.
 func (r *zooReader) readLimits() {
 	l := &r.f.Limits
 	if n, ok := r.takeInt("maxClientCnxns", "max-connections-per-address", 0); ok {

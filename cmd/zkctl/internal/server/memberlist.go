@@ -16,15 +16,19 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// listSettles is how long the members may differ from the list before that is
-// logged. It outlasts an election and the leader's next poll.
+// listSettles is how long the ensemble's membership may differ from the
+// configured member list before a warning is logged. It is long enough for an
+// election and for the leader's next poll.
 const listSettles = 4 * time.Second
 
-// followsList reports whether edits to server.N or --member change the members.
-// As in ZooKeeper, they do not where clients may change them.
+// followsList reports whether the ensemble's membership follows the configured
+// member list, so that editing the server.N lines or the --member flags adds
+// and removes members. As in ZooKeeper, that is not the case if clients may
+// change the membership (--reconfig). It is not the case with --voters either.
 func (f *Config) followsList() bool { return len(f.peers) > 0 && !f.Reconfig && f.Voters == 0 }
 
-// memberChanges returns hooks that signal each new configuration on a channel.
+// memberChanges returns hooks for zk.Config, and a channel on which those hooks
+// signal that the ensemble's membership has changed.
 func memberChanges() (zk.Hooks, <-chan struct{}) {
 	changed := make(chan struct{}, 1)
 	return zk.Hooks{MembersChanged: func([]zk.Peer) {
@@ -35,10 +39,12 @@ func memberChanges() (zk.Hooks, <-chan struct{}) {
 	}}, changed
 }
 
-// watchList logs how the members differ from this member's list, and what to do,
-// until ctx is canceled. changed signals a new configuration.
+// watchList logs a warning with advice whenever the ensemble's membership
+// differs from this member's configured list (server.N or --member). It runs
+// until ctx is canceled. The channel changed signals a change of the
+// membership.
 func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan struct{}, log *slog.Logger) {
-	if len(f.peers) == 0 || f.Voters > 0 { // with these flags, the list need not name every member
+	if len(f.peers) == 0 || f.Voters > 0 { // there is no list, or the list need not name every member
 		return
 	}
 	source := "--member"
@@ -46,7 +52,7 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 		source = f.serversFile
 	}
 	for said := ""; ; {
-		if said == "" { // after a warning, poll instead: the advice depends on whether there is a leader
+		if said == "" { // after a warning, poll instead, since the advice also depends on having a leader
 			select {
 			case <-changed:
 			case <-ctx.Done():
@@ -60,7 +66,7 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 		if err != nil || len(members) == 0 {
 			continue
 		}
-		if f.followsList() { // a dropped member observes until it stops
+		if f.followsList() { // ignore members dropped from the list, which are observers until they stop
 			members = slices.DeleteFunc(members, func(m zk.MemberInfo) bool {
 				return !m.Voter && !slices.ContainsFunc(f.peers, func(p zk.Peer) bool { return p.ID == m.ID })
 			})
@@ -77,8 +83,9 @@ func (f *Config) watchList(ctx context.Context, m *zk.Member, changed <-chan str
 	}
 }
 
-// compareList describes how the members differ from a list. It is "" if they do
-// not. Addresses do not count, because members announce their own.
+// compareList describes how the ensemble's members differ from the configured
+// list, or returns "" if they match. It compares IDs and roles, but not
+// addresses, because each member publishes its own address.
 func compareList(list []zk.Peer, members []zk.MemberInfo) string {
 	role := map[bool]string{true: "a voter", false: "an observer"}
 	var differences []string
@@ -99,7 +106,8 @@ func compareList(list []zk.Peer, members []zk.MemberInfo) string {
 	return strings.Join(differences, "; ")
 }
 
-// listAdvice says how the members become those of the list.
+// listAdvice tells the operator how to make the ensemble's membership match the
+// configured list. led reports whether the ensemble has a leader.
 func (f *Config) listAdvice(led bool) string {
 	switch {
 	case !led:
@@ -118,14 +126,17 @@ func (f *Config) listAdvice(led bool) string {
 		"or correct the flags"
 }
 
-// explainAlone adds advice to an error of zk.Open, if a member that was to run
-// alone has refused the directory of a larger ensemble. ZooKeeper would serve
-// it, although the others may have later writes, and may go on without it.
+// explainAlone replaces an error of zk.Open with advice, if the member was
+// started standalone on a directory that belongs to an ensemble with other
+// voters. Other errors are returned unchanged.
+//
+// ZooKeeper would serve such a directory. A member refuses to, because the
+// other voters may have later writes, and may continue without this member.
 func (f *Config) explainAlone(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrBadArguments) {
 		return err
 	}
-	in, _ := zk.Inspect(ctx, f.Dir, nil) // if it fails, it has no Peers
+	in, _ := zk.Inspect(ctx, f.Dir, nil) // if Inspect fails, in.Peers is empty
 	var voters []string
 	for _, p := range in.Peers {
 		if p.Voter && p.ID != in.Member {

@@ -31,14 +31,16 @@ func (f *Config) checkMigrateAddr() error {
 	return nil
 }
 
-// migrationPort serves zkctl migrate while the client port is held. It has the
-// client port's TLS, SASL and limits. Only its address keeps clients away.
+// migrationPort is the temporary port on --migrate-addr, through which zkctl
+// migrate fills the tree while the client port is not serving yet. It has the
+// same TLS, SASL and limits as the client port. Nothing but its different
+// address keeps ordinary clients from using it.
 type migrationPort struct {
 	instance *instance
 	log      *slog.Logger
 	listen   net.Listener
 	server   *wire.Server
-	admitted chan struct{} // closed when it may serve
+	admitted chan struct{} // closed when the port may serve
 	stopped  chan struct{}
 }
 
@@ -58,8 +60,9 @@ func (s *instance) openMigrationPort(addr string, log *slog.Logger) (*migrationP
 	return p, nil
 }
 
-// admit lets the port serve. The client address is published first, or the port
-// would offer its own.
+// admit lets the migration port start serving. It first publishes the address
+// of the regular client port, because the migration port would otherwise
+// advertise its own address as the member's client address.
 func (p *migrationPort) admit(ctx context.Context) error {
 	if err := p.instance.announce(ctx); err != nil {
 		return err
@@ -70,10 +73,12 @@ func (p *migrationPort) admit(ctx context.Context) error {
 	return nil
 }
 
-// close first answers the pending requests, such as the one that ended the hold.
+// close shuts the migration port down. It first lets pending requests finish,
+// including the request with which zkctl migrate has declared the migration
+// complete.
 func (p *migrationPort) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	p.server.Shutdown(ctx) // it closes the connections in any case
+	p.server.Shutdown(ctx) // Shutdown closes the connections even if it fails
 	<-p.stopped
 }

@@ -21,14 +21,15 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// instance is one member with its client port.
+// instance is one running member together with its client port.
 type instance struct {
 	member *zk.Member
 	server *wire.Server
 	client net.Listener
 	secure net.Listener // nil unless a zoo.cfg asks for two client ports
 
-	// newServer returns a server with the settings of the flags, which waits for hold.
+	// newServer returns a wire.Server for the member, configured from the
+	// flags. The server admits no clients until the channel hold is closed.
 	newServer func(hold <-chan struct{}) *wire.Server
 }
 
@@ -76,7 +77,8 @@ func (f *Config) open(ctx context.Context, cfg zk.Config, clientAddr string) (*i
 	return s, nil
 }
 
-// openInstances opens what the flags describe.
+// openInstances opens the member that the flags describe, or all members if
+// --dev-cluster is set.
 func (f *Config) openInstances(ctx context.Context, hooks zk.Hooks, log *slog.Logger) (list []*instance, err error) {
 	defer func() {
 		if err != nil {
@@ -110,7 +112,7 @@ func (f *Config) openInstances(ctx context.Context, hooks zk.Hooks, log *slog.Lo
 			return nil, err
 		}
 	}
-	cfg.Standalone = listen == "" // it could reach no other member
+	cfg.Standalone = listen == "" // without a transport, the member cannot reach other members
 	s, err := f.open(ctx, cfg, f.ClientAddr)
 	if err != nil && cfg.Standalone {
 		return nil, f.explainAlone(ctx, err)
@@ -163,8 +165,10 @@ func (f *Config) Serve(ctx context.Context, out, errOut io.Writer) (err error) {
 	return f.supervise(ctx, ports, ready, func() { fmt.Fprintln(out, f.readyLine(list)+page) })
 }
 
-// whenReady returns a channel that gets nil once all instances serve, or the reason
-// why one cannot. It gets nothing if a member stops, because its port reports why.
+// whenReady waits in the background until all instances serve clients. The
+// returned channel then receives nil, or it receives the error that keeps an
+// instance from serving. If a member stops, the channel receives nothing,
+// because that member's client port reports the error.
 func (f *Config) whenReady(ctx context.Context, list []*instance, log *slog.Logger) <-chan error {
 	ready := make(chan error, 1)
 	go func() {
@@ -186,7 +190,9 @@ func (f *Config) whenReady(ctx context.Context, list []*instance, log *slog.Logg
 	return ready
 }
 
-// supervise returns when ctx is canceled, a port stops, or ready has an error.
+// supervise is the main loop of Serve. It calls onReady once all instances
+// serve, and periodically checks the certificates. It returns when ctx is
+// canceled, when a client port stops, or when ready delivers an error.
 func (f *Config) supervise(ctx context.Context, ports *clientPorts, ready <-chan error, onReady func()) error {
 	idle := time.NewTicker(certs.IdleCheckInterval)
 	defer idle.Stop()
@@ -201,7 +207,9 @@ func (f *Config) supervise(ctx context.Context, ports *clientPorts, ready <-chan
 			}
 			onReady()
 		case err := <-ports.stopped:
-			// A member of a dev cluster was removed.
+			// A stopped port is normally fatal. The exception is a member that
+			// was removed from a dev cluster whose other members are still
+			// running.
 			ports.running--
 			if ports.running > 0 && f.DevCluster > 0 && errors.Is(err, zk.ErrNotMember) {
 				continue
@@ -218,9 +226,10 @@ func (f *Config) supervise(ctx context.Context, ports *clientPorts, ready <-chan
 	}
 }
 
-// clientPorts are the goroutines that accept clients.
+// clientPorts tracks the goroutines that accept client connections, one for
+// each port.
 type clientPorts struct {
-	stopped chan error // gets the result of each
+	stopped chan error // receives the result of each goroutine
 	running int        // how many results have not been received
 }
 
@@ -244,7 +253,8 @@ func (s *instance) serve(server *wire.Server, l net.Listener) error {
 	return server.Serve(l)
 }
 
-// wait returns the failures of the ports that still ran at the shutdown.
+// wait waits for the remaining ports to stop after the shutdown, and returns
+// their errors, except for those that merely report the shutdown.
 func (p *clientPorts) wait() (err error) {
 	for range p.running {
 		if e := <-p.stopped; !isClosed(e) {
@@ -254,7 +264,8 @@ func (p *clientPorts) wait() (err error) {
 	return err
 }
 
-// isClosed reports whether a port has stopped because its server or member has.
+// isClosed reports whether err, the result of serving a port, only means that
+// the server or its member was closed.
 func isClosed(err error) bool {
 	return errors.Is(err, wire.ErrServerClosed) || errors.Is(err, zk.ErrClosed)
 }
@@ -262,8 +273,10 @@ func isClosed(err error) bool {
 // advertise waits until the instance is ready, and then publishes its client
 // address, which may have changed since the last start.
 //
-// A member that a recovery has left behind takes no write. It keeps running, because
-// the operator needs its console to undo that recovery, or to make a backup.
+// If the other members have recovered the quorum without this one, the member
+// rejects all writes with zk.ErrClusterMismatch. advertise then retries instead
+// of failing, so that the member keeps running. The operator needs its console
+// to undo that recovery, or to make a backup.
 func (s *instance) advertise(ctx context.Context) error {
 	for {
 		if err := s.server.Ready(ctx); err != nil {
@@ -282,16 +295,17 @@ func (s *instance) advertise(ctx context.Context) error {
 func (s *instance) announce(ctx context.Context) error {
 	addr := s.client.Addr().(*net.TCPAddr)
 	host := addr.IP.String()
-	if addr.IP.IsUnspecified() { // no place to dial: take the host that other members dial
+	if addr.IP.IsUnspecified() { // clients cannot dial 0.0.0.0, so use the host that other members dial
 		var err error
 		if host, _, err = net.SplitHostPort(s.member.Addr()); err != nil {
-			return nil // the only member, whose clients already know its address
+			return nil // this is the only member, so its clients already know its address
 		}
 	}
 	return s.member.SetClientAddr(ctx, net.JoinHostPort(host, strconv.Itoa(addr.Port)))
 }
 
-// readyLine returns the line that scripts wait for.
+// readyLine returns the line that zkctl serve prints once it serves clients.
+// Scripts wait for this line.
 func (f *Config) readyLine(list []*instance) string {
 	var clients []string
 	for _, s := range list {
@@ -313,8 +327,8 @@ func (f *Config) readyLine(list []*instance) string {
 // shutdownTimeout bounds the graceful shutdown.
 const shutdownTimeout = 5 * time.Second
 
-// shutdown closes all client ports before any member, so that running requests
-// still find a quorum.
+// shutdown stops all instances gracefully. It shuts down all client ports
+// before any member, so that requests in progress still have a quorum.
 func shutdown(list []*instance) error {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()

@@ -15,9 +15,11 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// zooReader fills a Config from a zoo.cfg. It takes each setting that it
-// honours, and names all that remain. It collects errors, so that the user can
-// correct them in one go.
+// zooReader fills in a Config from ZooKeeper's zoo.cfg. Its methods take each
+// supported setting, which means that they remove it from the embedded
+// zoocfg.Config. At the end, nameRest reports the settings that are left.
+// Errors are collected instead of returned, so that the user sees all of them
+// in one run.
 type zooReader struct {
 	*zoocfg.Config
 	f     *Config
@@ -25,7 +27,8 @@ type zooReader struct {
 	errs  []error
 }
 
-// readZooCfg sets from --config whatever the user has not set with a flag.
+// readZooCfg applies the settings of the zoo.cfg that --config names. A flag
+// that the user has given takes precedence over the file.
 func (f *Config) readZooCfg(given func(string) bool) error {
 	if given("dev-cluster") {
 		return exit.Usagef("--dev-cluster names its own members: omit --config")
@@ -54,13 +57,16 @@ func (f *Config) readZooCfg(given func(string) bool) error {
 
 func (r *zooReader) fail(err error) { r.errs = append(r.errs, err) }
 
-// ignore tells the user that a setting is not honoured, and why.
+// ignore records a warning that the setting s has no effect, with the reason
+// why.
 func (r *zooReader) ignore(s zoocfg.Setting, why string) {
 	r.f.warnings = append(r.f.warnings, fmt.Sprintf("%v is not honoured: %s", s, why))
 }
 
-// takeFor takes a setting, and reports whether it is there and no flag
-// overrides it. flag is "" if there is none for it.
+// takeFor takes the setting key from the zoo.cfg, and reports whether it should
+// be applied. It returns false if the setting is missing, or if the user has
+// overridden it with the named flag. flag is "" if no flag corresponds to the
+// setting.
 func (r *zooReader) takeFor(key, flag string) (zoocfg.Setting, bool) {
 	s, ok := r.Take(key)
 	if ok && r.given(flag) {
@@ -70,7 +76,8 @@ func (r *zooReader) takeFor(key, flag string) (zoocfg.Setting, bool) {
 	return s, ok
 }
 
-// takeBool takes a setting, and reports whether it is true.
+// takeBool is like takeFor for a boolean setting. It returns true only if the
+// setting applies and its value is true.
 func (r *zooReader) takeBool(key, flag string) (zoocfg.Setting, bool) {
 	s, on := r.takeFor(key, flag)
 	if on {
@@ -81,7 +88,8 @@ func (r *zooReader) takeBool(key, flag string) (zoocfg.Setting, bool) {
 	return s, on
 }
 
-// takeInt takes a setting, and reports whether it has a valid number.
+// takeInt is like takeFor for an integer setting whose minimum is least. It
+// returns true only if the setting applies and its value is valid.
 func (r *zooReader) takeInt(key, flag string, least int) (int, bool) {
 	s, ok := r.takeFor(key, flag)
 	if !ok {
@@ -106,7 +114,9 @@ func (r *zooReader) readDirs(dirs []zoocfg.Setting) {
 	}
 }
 
-// readServers sets the members, and returns this member's line if it has one.
+// readServers configures the member's ID and the member list from the server.N
+// lines and the file myid. It returns this member's own server.N line, or the
+// zero Server if there is none.
 func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	f := r.f
 	servers, err := r.TakeServers()
@@ -124,7 +134,7 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 		}
 		return self
 	}
-	if f.ID == "" && alone { // ZooKeeper needs no myid then
+	if f.ID == "" && alone { // ZooKeeper needs no myid file for a single server
 		f.ID = servers[0].ID
 	} else if f.ID == "" {
 		if f.ID, err = zoocfg.ReadMyID(dataDir); err != nil {
@@ -137,7 +147,10 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	}
 	quorum, err := r.ReadQuorum(servers)
 	r.fail(err)
-	if !alone && (self.ID != "" || !quorum.IsMajority()) { // with other ids, the members count their own majority
+	// Keep ZooKeeper's quorum rule for the takeover. If the rule is a plain
+	// majority and this member's ID is not one of ZooKeeper's, the members use
+	// a majority of their own instead.
+	if !alone && (self.ID != "" || !quorum.IsMajority()) {
 		f.zooQuorum = quorum
 	}
 	if hasPeerType && strings.EqualFold(peerType.Value, "observer") != self.Observer {
@@ -168,8 +181,9 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	return self
 }
 
-// takeAddr takes a port and the setting for its host. It returns "" if there is
-// no port.
+// takeAddr takes a port setting, such as clientPort, together with the matching
+// host setting, such as clientPortAddress. It returns the port setting and the
+// combined address, which is "" if the port is not set.
 func (r *zooReader) takeAddr(key string) (zoocfg.Setting, string) {
 	port, hasPort := r.Take(key)
 	host, hasHost := r.Take(key + "Address")
@@ -227,8 +241,9 @@ func (r *zooReader) readClientPorts(self zoocfg.Server) {
 	r.defaultHost(secure, &f.secureAddr)
 }
 
-// mergeAddrs returns the address that two settings describe, if they agree. a
-// may be empty, and either may lack the host.
+// mergeAddrs combines two settings for the client address into one address, and
+// reports whether they are consistent with each other. The address a may be
+// empty, and either address may lack a host.
 func mergeAddrs(a, b string) (string, bool) {
 	hostA, portA, _ := net.SplitHostPort(a)
 	hostB, portB, _ := net.SplitHostPort(b)
@@ -239,8 +254,9 @@ func mergeAddrs(a, b string) (string, bool) {
 	return b, a == "" || portA == portB && (anyHost(hostA) || hostA == hostB)
 }
 
-// defaultHost puts loopback in place of a missing host, and warns, because
-// ZooKeeper would listen on all interfaces.
+// defaultHost sets the host of *addr to 127.0.0.1 if the setting s gives only a
+// port. It also adds a warning, because ZooKeeper would listen on all
+// interfaces in that case.
 func (r *zooReader) defaultHost(s zoocfg.Setting, addr *string) {
 	if !strings.HasPrefix(*addr, ":") {
 		return
@@ -261,7 +277,7 @@ func (r *zooReader) readOptions() {
 	}
 	for _, o := range [...]struct {
 		key, flag string
-		least     int // -1 asks for the default
+		least     int // the smallest valid value; a value of -1 selects the default
 		to        *time.Duration
 	}{
 		{"tickTime", "tick", 1, &f.Tick},
@@ -287,11 +303,11 @@ func (r *zooReader) readOptions() {
 		}
 	}
 	if _, on := r.takeBool("localSessionsUpgradingEnabled", "upgrade-local-sessions"); on {
-		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, it needs local sessions
+		f.UpgradeLocalSessions = f.LocalSessions // as in ZooKeeper, this has no effect without local sessions
 	}
 	r.readLimits()
 	if s, ok := r.takeFor("4lw.commands.whitelist", "words"); ok {
-		f.Words = []string{"srvr"} // ZooKeeper answers these whatever the list says
+		f.Words = []string{"srvr"} // ZooKeeper always answers srvr, and isro in read-only mode
 		if f.ReadOnly {
 			f.Words = append(f.Words, "isro")
 		}
@@ -306,8 +322,10 @@ func (r *zooReader) readOptions() {
 	}
 }
 
-// alwaysSo has the settings that a member honours for one value only, because it
-// always behaves that way. Other spellings of that value follow it.
+// alwaysSo lists the zoo.cfg settings for which a member's behaviour is fixed.
+// It maps each key to the value that describes this behaviour, followed by any
+// alternative spellings, separated by spaces. A setting with such a value is
+// accepted without a warning.
 var alwaysSo = map[string]string{
 	"admin.enableServer":                     "false",
 	"admin.forceHttps":                       "false",
@@ -326,7 +344,8 @@ var alwaysSo = map[string]string{
 	"syncEnabled":                            "true",
 }
 
-// reasons says why a setting is not honoured, by the beginning of its key.
+// reasons holds the explanations for zoo.cfg settings that have no effect on a
+// member. Each entry is a key prefix and the text for the warning.
 var reasons = [...][2]string{
 	{"admin.", "--admin-addr serves the console and ZooKeeper's commands"},
 	{"autopurge.", "old snapshots and logs are always deleted"},
@@ -339,8 +358,8 @@ var reasons = [...][2]string{
 	{"weight.", "each voter has one vote"},
 }
 
-// nameRest warns of each setting that nothing has taken, or fails if it
-// concerns security.
+// nameRest reports the zoo.cfg settings that have not been applied. Such a
+// setting causes a warning, or an error if it concerns security.
 func (r *zooReader) nameRest() {
 	for _, s := range r.Shadowed {
 		r.ignore(s, "a later line sets it again")

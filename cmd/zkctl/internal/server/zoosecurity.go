@@ -9,20 +9,24 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// securityWords match keys by their parts, so that a misspelled setting, or one
-// of a later ZooKeeper, stops the start too.
+// securityWords matches the zoo.cfg keys that concern security. It looks for
+// substrings instead of complete keys, so that a misspelled setting, or a
+// setting from a later ZooKeeper release, also prevents the member from
+// starting.
 var securityWords = regexp.MustCompile(`ACL|Acl|(?i:(^|[._-])acl|skipacl|ssl|tls|https|x509|cert|` +
 	`keystore|truststore|cipher|fips|secur|auth|sasl|jaas|kerberos|login|password|secret|super|digest|audit|` +
 	`unification|4lw|whitelist|allowlist|clientPortAddr)`)
 
-// concernsSecurity reports whether ignoring a setting might let somebody in, or
-// leave something unprotected.
+// concernsSecurity reports whether ignoring the zoo.cfg setting key might allow
+// unauthorized access, or leave something unprotected.
 func concernsSecurity(key string) bool {
 	return securityWords.MatchString(key) && key != "digest.enabled" && key != "jaasLoginRenew"
 }
 
-// replaceByFlags handles settings that the user must replace by flags. It fails
-// unless those flags are given.
+// replaceByFlags handles security settings of zoo.cfg for which zkctl serve
+// needs flags instead, such as Java key stores. given reports whether the user
+// has passed those flags. If so, each setting in list causes a warning, and
+// otherwise an error.
 func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
 	for _, s := range list {
 		if given {
@@ -33,8 +37,9 @@ func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags stri
 	}
 }
 
-// readClientAuth makes sure that a TLS port asks for client certificates if
-// ZooKeeper would, which it does by default. secure is secureClientPort.
+// readClientAuth ensures that a TLS port requires client certificates wherever
+// ZooKeeper would require them, which it does by default. If the flags for that
+// are missing, it records an error. secure is the setting secureClientPort.
 func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	hasCA := r.f.TLS.CA != ""
 	unified, on := r.takeBool("client.portUnification", "plain-too")
@@ -60,8 +65,9 @@ func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	r.replaceByFlags(r.TakePrefix("ssl.trustStore."), hasCA || none, "--tls-ca")
 }
 
-// readIneffective takes the settings about SASL that protect nothing by themselves.
-// It names them in full, so that a misspelled one still stops the start.
+// readIneffective takes the SASL settings that provide no protection by
+// themselves, and ignores them with a warning. It matches their exact keys, so
+// that a misspelled security setting still prevents the member from starting.
 func (r *zooReader) readIneffective() {
 	take := func(why string, keys ...string) {
 		for _, key := range keys {
@@ -78,8 +84,9 @@ func (r *zooReader) readIneffective() {
 		"quorum.auth.learner.loginContext", "quorum.auth.server.loginContext")
 }
 
-// readTLS handles key stores, which are in Java's formats, and the protection
-// of the connections between members.
+// readTLS handles the settings for Java key stores, and for securing the
+// connections between members. A member cannot use these settings, so the user
+// must pass the equivalent flags.
 func (r *zooReader) readTLS() {
 	f := r.f
 	r.replaceByFlags(r.TakePrefix("ssl.keyStore."), f.TLS.Cert != "", "--tls-cert")
@@ -97,9 +104,11 @@ func (r *zooReader) readTLS() {
 	r.readHostnameChecks()
 }
 
-// readHostnameChecks handles whether certificates must name their hosts. Members
-// always check instead that a peer's certificate names its id, so the setting
-// loosens nothing. The setting for clients has no effect on ZooKeeper's servers.
+// readHostnameChecks handles the settings that control whether a certificate
+// must match its host name. They are safe to ignore. Members always check
+// instead that a peer's certificate names the peer's ID, so the settings for
+// the quorum cannot loosen that check. The setting ssl.hostnameVerification is
+// for clients, and has no effect on ZooKeeper's servers either.
 func (r *zooReader) readHostnameChecks() {
 	for _, key := range [...]string{"ssl.quorum.hostnameVerification", "ssl.quorum.clientHostnameVerification"} {
 		if s, _ := r.takeBool(key, ""); s.Key != "" {
@@ -138,8 +147,9 @@ func (r *zooReader) readAuth() {
 	} else if on {
 		f.SASL.Required, needUsers = true, append(needUsers, enforce)
 	}
-	// Many guides have this line. To honour it would lock out clients that work
-	// today, so the user is told that it closes nothing.
+	// Many guides recommend requireClientAuthScheme, although ZooKeeper has no
+	// such setting. Enforcing it would lock out clients that work today, so
+	// only warn the user that it provides no protection.
 	if s, ok := r.Take("requireClientAuthScheme"); ok && !f.SASL.Required {
 		r.ignore(s, "ZooKeeper has no such setting either, so clients get in without SASL; "+
 			"sessionRequireClientSASLAuth=true requires it")

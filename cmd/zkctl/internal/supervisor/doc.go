@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package supervisor ensures that no process of a command outlives its lease.
+// Package supervisor runs the command of zkctl lock, and ensures that none of
+// the command's processes keeps running after its lease has ended. A [Lease] is
+// a deadline that zkctl lock keeps extending while it holds the lock.
 //
-// Run starts the command through a supervisor, which is a second zkctl process,
-// and sends it the leases through a pipe. So the command also stops if zkctl
-// lock is killed or hangs. The command stays in the caller's process group,
-// which keeps terminals, pipelines and job control working.
+// [Run] does not start the command directly. It starts a second zkctl process,
+// the supervisor, and sends it the leases through a pipe. The supervisor runs
+// [Main], which starts the command and enforces the leases. As a result, the
+// command is stopped even if zkctl lock is killed or hangs.
+//
+// The command stays in the caller's process group, so that terminals, pipelines
+// and job control keep working.
 package supervisor

@@ -10,16 +10,18 @@ import (
 	"strings"
 )
 
-// These systems give orphans to init, so processTree has to remember them.
+// adoptsOrphans is false on these systems, because they reparent orphaned
+// processes to init. A processTree therefore has to remember the descendants
+// that it has seen.
 const adoptsOrphans = false
 
 func adoptOrphans(bool) {}
 
-// listProcesses asks ps for the processes that are alive.
+// listProcesses returns all live processes, which it gets by running ps.
 func listProcesses() (table []processInfo, err error) {
 	ps := exec.Command("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
 	out, err := ps.Output()
-	if len(out) == 0 { // otherwise the error may only mean that waitChild has reaped ps
+	if len(out) == 0 { // if there is output, err may only mean that waitChild has reaped ps
 		return nil, err
 	}
 	for line := range strings.Lines(string(out)) {

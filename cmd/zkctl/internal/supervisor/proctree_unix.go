@@ -16,14 +16,14 @@ import (
 // processInfo is a row of the system's process table.
 type processInfo struct {
 	pid, parent int
-	start       string // tells it from a later process with the same pid
+	start       string // the start time, which distinguishes it from a later process with the same pid
 }
 
-// processTree finds the processes that this one starts from now on, and all
-// their descendants.
+// processTree tracks the processes that the current process starts after the
+// tree was created, and all their descendants.
 type processTree struct {
-	older map[int]string // start by pid: descendants from before, which do not count
-	known map[int]string // start by pid: still in the tree when their parent dies
+	older map[int]string // start times by pid of descendants that predate the tree, and are excluded
+	known map[int]string // start times by pid of those seen last, to find them after their parent dies
 }
 
 func newProcessTree() (*processTree, error) {
@@ -39,18 +39,21 @@ func newProcessTree() (*processTree, error) {
 
 func (t *processTree) close() { adoptOrphans(false) }
 
-// track notes the descendants, on systems that let orphans leave the tree.
+// track records the current descendants, so that they can still be found if
+// their parent dies. This is needed only if the current process cannot adopt
+// orphans.
 func (t *processTree) track() {
 	if !adoptsOrphans {
 		t.list(true)
 	}
 }
 
-// list returns the pids that are alive, parents first. Daemons, which are in
-// another session than this process, are included on request.
+// list returns the pids of the tree's live processes, parents first. Daemons,
+// meaning processes that are in a different Unix session than the current
+// process, are included only if daemons is true.
 func (t *processTree) list(daemons bool) (pids []int) {
 	table, err := listProcesses()
-	if err != nil { // use what was seen last
+	if err != nil { // fall back to the processes that were seen last
 		for pid, start := range t.known {
 			if syscall.Kill(pid, 0) != syscall.ESRCH {
 				table = append(table, processInfo{pid: pid, start: start})
@@ -90,12 +93,13 @@ func (t *processTree) list(daemons bool) (pids []int) {
 
 func signalAll(pids []int, s syscall.Signal) {
 	for _, pid := range pids {
-		syscall.Kill(pid, s) // it may have ended meanwhile
+		syscall.Kill(pid, s) // ignore errors, since the process may have exited already
 	}
 }
 
-// waitChild delivers the child's exit code, -1 after a signal. It also reaps
-// the orphans that this process has adopted.
+// waitChild returns a channel that receives the child's exit code, or -1 if a
+// signal has killed the child. It also reaps the orphans that the current
+// process has adopted.
 func waitChild(child *os.Process) <-chan int {
 	exited := make(chan int, 1)
 	go func() {
@@ -114,10 +118,13 @@ func waitChild(child *os.Process) <-chan int {
 	return exited
 }
 
-// startWithPipe starts cmd with r open in it. It avoids Cmd.ExtraFiles, which
-// would replace a descriptor 3 that the caller's shell meant for the command.
+// startWithPipe starts cmd so that it inherits the pipe r. The function args
+// returns the command line, given the pipe's file descriptor.
+//
+// It does not use Cmd.ExtraFiles, which would put the pipe on descriptor 3. The
+// user's shell may have opened descriptor 3 for the command.
 func startWithPipe(cmd *exec.Cmd, r *os.File, args func(fd uintptr) []string) error {
-	fd, err := syscall.Dup(int(r.Fd())) // the copy stays open across exec
+	fd, err := syscall.Dup(int(r.Fd())) // unlike r, the duplicate stays open across exec
 	if err != nil {
 		return err
 	}
@@ -126,7 +133,8 @@ func startWithPipe(cmd *exec.Cmd, r *os.File, args func(fd uintptr) []string) er
 	return cmd.Start()
 }
 
-// openPipe is the other half of startWithPipe.
+// openPipe opens, in the supervisor process, the pipe that startWithPipe has
+// passed to it.
 func openPipe(fd uintptr) *os.File {
 	syscall.CloseOnExec(int(fd))
 	return os.NewFile(fd, "leases")

@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// processTree finds the processes that this one starts from now on, and all
-// their descendants. It is a job object that this process has joined.
+// processTree tracks the processes that the current process starts after the
+// tree was created, and all their descendants. It is implemented as a Windows
+// job object that the current process has joined.
 type processTree struct{ job windows.Handle }
 
 func newProcessTree() (*processTree, error) {
@@ -22,7 +23,7 @@ func newProcessTree() (*processTree, error) {
 		return nil, fmt.Errorf("create a job for the command: %w", err)
 	}
 	var limits windows.JOBOBJECT_EXTENDED_LIMIT_INFORMATION
-	// This lets a daemon leave the job.
+	// Allow a daemon to break away from the job object.
 	limits.BasicLimitInformation.LimitFlags = windows.JOB_OBJECT_LIMIT_BREAKAWAY_OK
 	_, err = windows.SetInformationJobObject(job, windows.JobObjectExtendedLimitInformation,
 		uintptr(unsafe.Pointer(&limits)), uint32(unsafe.Sizeof(limits)))
@@ -38,17 +39,20 @@ func newProcessTree() (*processTree, error) {
 
 func (t *processTree) close() { windows.CloseHandle(t.job) }
 
-// track has nothing to do: the system keeps the list.
+// track does nothing on Windows, because the job object keeps track of the
+// processes.
 func (t *processTree) track() {}
 
-// list returns the pids that are alive, at most as many as one query holds. A
-// daemon has left the job, and cannot be included.
+// list returns the pids of the tree's live processes, at most as many as fit
+// into one query. Its argument, which asks for daemons on Unix, is ignored,
+// because a daemon has left the job object and cannot be found.
 func (t *processTree) list(bool) (pids []int) {
 	var info struct { // JOBOBJECT_BASIC_PROCESS_ID_LIST
 		assigned, listed uint32
 		ids              [1024]uintptr
 	}
-	// With ERROR_MORE_DATA the list is full. After other errors it is empty.
+	// The error can be ignored. After ERROR_MORE_DATA, the list is filled to
+	// its capacity, and after any other error it is empty.
 	windows.QueryInformationJobObject(t.job, windows.JobObjectBasicProcessIdList,
 		uintptr(unsafe.Pointer(&info)), uint32(unsafe.Sizeof(info)), nil)
 	for _, id := range info.ids[:info.listed] {
@@ -59,7 +63,8 @@ func (t *processTree) list(bool) (pids []int) {
 	return pids
 }
 
-// signalAll kills, since Windows has no signal that asks a process to end.
+// signalAll kills the processes regardless of the requested signal, because
+// Windows has no signal that asks a process to exit.
 func signalAll(pids []int, _ syscall.Signal) {
 	for _, pid := range pids {
 		if p, err := os.FindProcess(pid); err == nil {
@@ -69,7 +74,7 @@ func signalAll(pids []int, _ syscall.Signal) {
 	}
 }
 
-// waitChild delivers the child's exit code.
+// waitChild returns a channel that receives the child's exit code.
 func waitChild(child *os.Process) <-chan int {
 	exited := make(chan int, 1)
 	go func() {
@@ -79,7 +84,8 @@ func waitChild(child *os.Process) <-chan int {
 	return exited
 }
 
-// startWithPipe starts cmd with r open in it.
+// startWithPipe starts cmd so that it inherits the pipe r. The function args
+// returns the command line, given the pipe's handle.
 func startWithPipe(cmd *exec.Cmd, r *os.File, args func(fd uintptr) []string) error {
 	h := syscall.Handle(r.Fd())
 	if err := syscall.SetHandleInformation(h, syscall.HANDLE_FLAG_INHERIT, syscall.HANDLE_FLAG_INHERIT); err != nil {
@@ -90,5 +96,6 @@ func startWithPipe(cmd *exec.Cmd, r *os.File, args func(fd uintptr) []string) er
 	return cmd.Start()
 }
 
-// openPipe is the other half of startWithPipe.
+// openPipe opens, in the supervisor process, the pipe that startWithPipe has
+// passed to it.
 func openPipe(fd uintptr) *os.File { return os.NewFile(fd, "leases") }

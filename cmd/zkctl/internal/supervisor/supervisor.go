@@ -18,24 +18,27 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// Arg, as the first argument, makes zkctl a supervisor. The pipe's
-// descriptor and the command follow.
+// Arg is the hidden first argument that makes zkctl run as a supervisor. It is
+// followed by the file descriptor of the lease pipe, and then by the command to
+// run.
 const Arg = "__supervise"
 
-// pollInterval is how often the supervisor looks for processes that remain.
+// pollInterval is how often the supervisor checks whether the processes that it
+// is stopping have exited.
 const pollInterval = 50 * time.Millisecond
 
 var errLockLost = exit.WithCode(errors.New("the lock was lost, so the command was ended"), zk.ErrSessionExpired)
 
-// Lease bounds how long a command may run. The times are absolute, so that a
-// Lease does not grow while it waits in the pipe.
+// Lease says until when a command may run. It holds absolute times instead of
+// durations, so that a delay in the pipe to the supervisor cannot extend the
+// lease.
 type Lease struct {
-	Term time.Time // when its processes get SIGTERM
+	Term time.Time // when the command's processes get SIGTERM
 	Kill time.Time // when they get SIGKILL
 }
 
-// message is a message to the supervisor: a new lease, or a signal that zkctl
-// lock has received.
+// message is what zkctl lock sends to the supervisor through the pipe: either a
+// new lease, or a signal that zkctl lock has received.
 type message struct {
 	Lease  *Lease
 	Signal syscall.Signal
@@ -49,8 +52,10 @@ type Command struct {
 	Stdout, Stderr io.Writer
 }
 
-// Run runs a command until all its processes have ended. It passes on
-// the leases that extend or end the first one.
+// Run runs a command under a supervisor process, and returns when all of the
+// command's processes have exited. first is the initial lease. Each lease that
+// arrives on the channel leases replaces the previous one, and may extend or
+// shorten the command's time.
 func Run(command Command, first Lease, leases <-chan Lease) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
@@ -87,7 +92,8 @@ func Run(command Command, first Lease, leases <-chan Lease) error {
 		case s := <-signals:
 			messages.Encode(message{Signal: s.(syscall.Signal)})
 		case err := <-ended:
-			// Processes remain only if the supervisor has died before them.
+			// If the supervisor died unexpectedly, the command's processes may
+			// still be running, so kill any that remain.
 			code := supervisor.ProcessState.ExitCode()
 			killAll(tree, code < 0)
 			switch {
@@ -101,7 +107,9 @@ func Run(command Command, first Lease, leases <-chan Lease) error {
 	}
 }
 
-// executable returns this program, even if an update has replaced its file.
+// executable returns a path with which zkctl can start itself. It prefers
+// /proc/self/exe, which refers to the running binary even if an upgrade has
+// replaced the file.
 func executable() string {
 	const running = "/proc/self/exe"
 	if _, err := os.Stat(running); err == nil {
@@ -113,14 +121,18 @@ func executable() string {
 	return os.Args[0]
 }
 
-// Main is the supervisor's main function.
+// Main is the entry point of the supervisor process. pipe is the number of the
+// file descriptor from which it reads the leases. Main starts the command, and
+// returns when the command's processes have exited or have been stopped.
 func Main(pipe string, command []string) error {
 	fd, err := strconv.ParseUint(pipe, 10, 32)
 	if err != nil {
 		return exit.Usagef("%s is for zkctl lock alone", Arg)
 	}
-	// The command handles the signals for the process group. A signal that is
-	// ignored, as under nohup, stays ignored, so that the command inherits that.
+	// Signals for the process group are the command's to handle, so catch and
+	// discard them to keep the supervisor alive. Do not catch a signal that is
+	// already ignored, as under nohup, so that the command inherits the ignored
+	// state.
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE} {
 		if !signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)
@@ -153,8 +165,9 @@ func Main(pipe string, command []string) error {
 	return enforceLease(tree, child.Process, *first.Lease, messages)
 }
 
-// enforceLease waits for a command's processes, and stops them when the lease
-// ends.
+// enforceLease waits until all of the command's processes have exited, and
+// stops them if the lease ends first. messages delivers new leases and signals
+// from zkctl lock.
 func enforceLease(tree *processTree, child *os.Process, current Lease, messages <-chan message) error {
 	exited := waitChild(child)
 	expiry := time.NewTimer(time.Until(current.Term))
@@ -162,8 +175,8 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 	killAt := time.Now().Add(time.Until(current.Kill)) // on the monotonic clock
 	var (
 		poll     <-chan time.Time
-		code     int  // of the child, once exited is nil
-		stopping bool // a signal has asked for the end, and the rest of the tree has not had it yet
+		code     int  // the child's exit code, valid once exited is nil
+		stopping bool // a signal has arrived, and the child's leftover processes still need SIGTERM
 		notified bool // the user has been told that the lock is kept
 		pause    = 2 * pollInterval
 	)
@@ -181,7 +194,8 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 				tree.track()
 				continue
 			case o.Signal == syscall.SIGTERM && exited != nil:
-				// An interrupt reaches the child by itself.
+				// Forward only SIGTERM. Ctrl-C goes to the whole process group,
+				// so the child has already received it.
 				tree.track()
 				child.Signal(o.Signal)
 			}
@@ -192,14 +206,17 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 			pause = min(2*pause, time.Second)
 			if !notified {
 				notified = true
-				// A full pipe must not hold up the end of the lease.
+				// Print in a goroutine, so that a blocked standard error cannot
+				// delay stopping the command when the lease ends.
 				go fmt.Fprintln(os.Stderr, "zkctl: keeping the lock until the command's background processes end")
 			}
 		}
 		if exited != nil {
 			continue
 		}
-		// A daemon has left the command on purpose, and may outlive it.
+		// The child has exited, but its background processes may remain. Do not
+		// wait for daemons, because they have detached on purpose in order to
+		// outlive the command.
 		left := tree.list(false)
 		if len(left) == 0 {
 			if code == 0 {
@@ -215,7 +232,9 @@ func enforceLease(tree *processTree, child *os.Process, current Lease, messages 
 	}
 }
 
-// stopAll ends all processes of a command that has lost its lock.
+// stopAll stops all processes of a command whose lock is lost, including
+// daemons. It sends SIGTERM immediately, and SIGKILL at killAt to the processes
+// that remain. It returns errLockLost.
 func stopAll(tree *processTree, killAt time.Time) error {
 	signalAll(tree.list(true), syscall.SIGTERM)
 	for time.Until(killAt) > 0 && len(tree.list(true)) > 0 {
@@ -225,7 +244,8 @@ func stopAll(tree *processTree, killAt time.Time) error {
 	return errLockLost
 }
 
-// killAll repeats the kill, because a process may fork before it dies.
+// killAll sends SIGKILL to the tree's processes until none is left. One pass is
+// not enough, because a process may fork just before it dies.
 func killAll(tree *processTree, daemons bool) {
 	for pause := time.Millisecond; ; pause = min(2*pause, pollInterval) {
 		left := tree.list(daemons)

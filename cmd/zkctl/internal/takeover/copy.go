@@ -21,15 +21,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// copy replaces the tree by ZooKeeper's, and verifies it. Nobody serves yet, so
-// it can be repeated after any failure.
+// copy replaces the ensemble's tree with the contents of this member's
+// ZooKeeper files, and verifies the result. It then waits until ZooKeeper's
+// sessions with ephemeral znodes would have expired. No member serves clients
+// yet, so copy can safely be repeated after any failure.
 func (g *Gate) copy(ctx context.Context, s sight) error {
 	began := time.Now()
 	g.report.Notef("copying ZooKeeper's znodes from %s, up to zxid %v", strings.Join(g.Dirs, ", "), g.position.Zxid)
 	if err := g.restore(ctx, s); err != nil {
 		return fmt.Errorf("copying ZooKeeper's znodes: %w", err)
 	}
-	files, err := g.read() // again, to notice a ZooKeeper that still writes
+	files, err := g.read() // read the files again, to detect a ZooKeeper that is still writing
 	var list []*backup.Record
 	if err == nil {
 		list, err = files.Records("/")
@@ -52,7 +54,9 @@ func (g *Gate) copy(ctx context.Context, s sight) error {
 	return nil
 }
 
-// read reads the files, which must be as this member has offered them.
+// read loads ZooKeeper's files. It fails with exit.ErrDiffers if their position
+// differs from the one that this member has offered, which means that ZooKeeper
+// has written to them since.
 func (g *Gate) read() (*zkdata.Tree, error) {
 	files, _, err := g.load()
 	if err != nil {
@@ -65,7 +69,8 @@ func (g *Gate) read() (*zkdata.Tree, error) {
 	return files, nil
 }
 
-// restore puts the znodes, the quotas and the record in place at once.
+// restore replaces the ensemble's tree in one atomic Member.Restore. The new
+// tree has ZooKeeper's znodes and quotas, and keeps the takeover record.
 func (g *Gate) restore(ctx context.Context, s sight) error {
 	files, err := g.read()
 	if err != nil {
@@ -75,24 +80,28 @@ func (g *Gate) restore(ctx context.Context, s sight) error {
 	if err != nil {
 		return err
 	}
-	// The version must not go back, or a slow member's offer could replace the record.
+	// Preserve the version of the record's znode. If the version went back, a
+	// slow member's outdated offer could pass its version check and overwrite
+	// the record.
 	own := backup.ReservedRecord{Path: recordPath, Data: s.bytes(), Version: s.stat.Version}
 	reserved := append(quotaRecords(files.Limits("/")), own)
 	var snapshot bytes.Buffer
-	// The time is the ensemble's, because this host's clock may be wrong.
+	// Use the record's modification time, which is in the ensemble's time, as
+	// the snapshot's time, because this machine's clock may be wrong.
 	if err := backup.WriteSnapshot(&snapshot, list, reserved, g.position.Zxid, s.stat.Mtime); err != nil {
 		return err
 	}
 	g.report.Progress(fmt.Sprintf("restoring %d znodes", len(list)))
 	err = g.Member.Restore(ctx, &snapshot)
 	if errors.Is(err, zk.ErrThrottled) {
-		wait.Sleep(ctx, reportInterval) // each attempt reads all files
+		wait.Sleep(ctx, reportInterval) // back off, because each attempt reads all files
 		return fmt.Errorf("the ensemble takes up to a minute to drop a copy that was interrupted: %w", err)
 	}
 	return err
 }
 
-// quotaRecords returns the znodes of the quotas, parents first.
+// quotaRecords returns the znodes below /zookeeper/quota that represent the
+// given quotas, parents first.
 func quotaRecords(limits map[string]string) (list []backup.ReservedRecord) {
 	made := map[string]bool{}
 	for _, path := range slices.Sorted(maps.Keys(limits)) {
@@ -109,7 +118,8 @@ func quotaRecords(limits map[string]string) (list []backup.ReservedRecord) {
 	return list
 }
 
-// verify compares what the member has with the records and limits.
+// verify checks that the member's tree matches the znodes in want and the
+// quotas in limits. If it does not, the error matches exit.ErrDiffers.
 func verify(ctx context.Context, m *zk.Member, want []*backup.Record, limits map[string]string) error {
 	var saved bytes.Buffer
 	if _, err := m.Backup(ctx, &saved); err != nil {
@@ -137,8 +147,9 @@ func verify(ctx context.Context, m *zk.Member, want []*backup.Record, limits map
 	})
 }
 
-// firstDifference compares two sorted lists, and returns a path or "".
-// Containers and TTL znodes may be missing, because the leader reaps them.
+// firstDifference compares two sorted lists of znodes, and returns the path of
+// the first znode that differs, or "" if they match. Containers and TTL znodes
+// may be missing from have, because the leader may already have deleted them.
 func firstDifference(want, have []*backup.Record) string {
 	for _, r := range want {
 		switch {
@@ -164,7 +175,9 @@ func isCopy(c, r *backup.Record) bool {
 		c.Container == r.Container && c.TTL == r.TTL && c.Creates >= r.Creates
 }
 
-// hasPast allows for a later pzxid, because the leader may have reaped a child.
+// hasPast reports whether a copied znode has the zxids, times and versions that
+// it had in ZooKeeper. Its pzxid may be higher, because the leader may already
+// have deleted a child that was a container or a TTL znode.
 func hasPast(st zk.Stat, p *backup.Past) bool {
 	return st.Czxid == p.Czxid && st.Mzxid == p.Mzxid && st.Pzxid >= p.Pzxid &&
 		st.Ctime.UnixMilli() == p.Ctime && st.Mtime.UnixMilli() == p.Mtime &&

@@ -9,18 +9,24 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 )
 
-// A copy takes time, in which an operator may stop members and go back to
-// ZooKeeper. So all offer their files again before anybody serves. That second
-// offer binds a member: it does not start again if ZooKeeper writes afterwards.
+// This file implements the end of a takeover. Copying ZooKeeper's files takes
+// time, during which an operator may stop members and go back to ZooKeeper. So
+// before any member serves, all members report again how new their files are.
+// This second offer is binding: if ZooKeeper writes to a member's files
+// afterwards, that member refuses to start.
 
-// askAgain begins the second round of offers, once the copy is verified.
+// askAgain starts the second round of offers, in which the members report again
+// how new their ZooKeeper files are. It is called once this member has verified
+// its copy.
 func (g *Gate) askAgain(ctx context.Context, s sight) error {
 	s.Phase, s.Copied = offering, true
 	s.Offers = map[string]*offer{g.Member.ID(): g.ownOffer()}
 	return s.store(ctx, g.Member)
 }
 
-// finish lets all members pass, because no second offer is newer than the copy.
+// finish marks the takeover as done, which lets all members serve. It is called
+// on the member that made the copy, once the second round of offers has shown
+// that no member has newer files.
 func (g *Gate) finish(ctx context.Context, s sight) error {
 	lastLog := zkdata.NewestLog(g.Dirs)
 	if _, err := g.read(); err != nil {
@@ -33,8 +39,11 @@ func (g *Gate) finish(ctx context.Context, s sight) error {
 	return s.store(ctx, g.Member)
 }
 
-// promise records on disk that the ensemble serves in place of the files, which
-// end with lastLog. format is the memo's text.
+// promise records on disk that the ensemble replaces this member's ZooKeeper
+// files, so that a later start can detect whether ZooKeeper has written to them
+// since. It writes both the memo and the marker file. lastLog is the zxid in
+// the name of ZooKeeper's newest log file, and format is the memo's text,
+// either vouched or tookOver.
 func (g *Gate) promise(format string, lastLog int64) error {
 	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
 		return err
@@ -45,7 +54,9 @@ func (g *Gate) promise(format string, lastLog int64) error {
 	return nil
 }
 
-// leave is the last step of a member that may serve.
+// leave is the last step of Pass, once the ensemble may serve. It records in
+// the memo that this member has finished waiting. It fails if ZooKeeper has
+// written to this member's files since the copy was made.
 func (g *Gate) leave(s sight) error {
 	if g.Dirs == nil {
 		return g.Memo.write("")
@@ -66,14 +77,21 @@ func (g *Gate) leave(s sight) error {
 	return g.promise(tookOver, lastLog)
 }
 
-// wroteAfter reports whether the files have a write of a later epoch. Only that
-// shows a member which has missed the takeover that ZooKeeper has run since: more
-// of the same epoch is normal for a leader whose followers were stopped first.
+// wroteAfter reports whether this member's ZooKeeper files contain a write from
+// an epoch later than the given one. A member that has missed the takeover uses
+// it to detect that ZooKeeper has run again since the copy.
+//
+// Additional writes in the same epoch do not prove that, because they are
+// normal on a ZooKeeper leader whose followers were stopped first.
 func (g *Gate) wroteAfter(epoch, lastLog int64) (bool, error) {
-	if lastLog>>32 > epoch { // this saves reading the files, during which our vote would let the others serve
+	// Decide from the log file's name if possible. Reading the files takes
+	// time, during which this member's vote would let the other members serve.
+	if lastLog>>32 > epoch {
 		return true, nil
 	}
-	if current, _ := zkdata.ReadEpoch(g.Dirs); current <= epoch { // nobody needs these files if they are damaged
+	// There is no later epoch, so do not read the files. They are no longer
+	// needed, and damage in them should not stop the member.
+	if current, _ := zkdata.ReadEpoch(g.Dirs); current <= epoch {
 		return false, nil
 	}
 	files, _, err := g.load()

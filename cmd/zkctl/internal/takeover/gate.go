@@ -17,51 +17,68 @@ import (
 )
 
 const (
-	// pollInterval is how often a member that waits looks at the record.
+	// pollInterval is how often a waiting member reads the takeover record.
 	pollInterval = 100 * time.Millisecond
 
-	// patience is how long a member without files waits for the last voters,
-	// once a majority has none either.
+	// patience is how long a member without ZooKeeper files waits to hear from
+	// the remaining voters, once it knows that a majority of the voters has no
+	// files either.
 	patience = 5 * time.Second
 )
 
-// Gate decides when a member may begin to serve. It is used once.
+// Gate decides when a member may start serving clients, and performs that
+// member's part of the takeover in the meantime. Set the exported fields and
+// call [Gate.Pass]. A Gate cannot be reused.
 type Gate struct {
 	Member *zk.Member
-	Dirs   []string // with the files of the ZooKeeper server that it replaces; nil if there are none
-	Memo   Memo     // after its Check and Begin
+	Dirs   []string // the data directories of the ZooKeeper server to replace; nil if there are none
+	Memo   Memo     // Memo.Check and Memo.Begin must have been called
 	Log    *slog.Logger
 
-	// Quorum is that of ZooKeeper, if it is known. A majority of the members need
-	// not have the writes of a ZooKeeper with weights, or with more servers.
+	// Quorum is the quorum rule of the ZooKeeper that is being replaced, or nil
+	// if it is unknown. If ZooKeeper used weights, or had more servers than the
+	// ensemble has members, the files of a majority of the members may lack
+	// acknowledged writes. The Gate uses the rule to detect that.
 	Quorum zoocfg.Quorum
 
-	// Announce publishes the member's client address, which tells the others
-	// that it has no files. Set it if others may have some. The member then waits
-	// until they have either announced an address or begun a takeover.
+	// Announce publishes the member's client address. The Gate calls it on a
+	// member without ZooKeeper files, and the other members take the published
+	// address as a sign that this member has none.
+	//
+	// Set Announce if other members may have such files. The member then waits
+	// until the others have either published their addresses too, or started a
+	// takeover.
 	Announce func(context.Context) error
 
-	// Admit lets zkctl migrate in. Set it if that is to fill a new ensemble. It is
-	// called once all members that look will wait, and again only if it fails.
+	// Admit opens the member's migration port to zkctl migrate. Set it if that
+	// command is to fill a new ensemble. Admit is called once the takeover
+	// record tells all members to wait for the migration, and is called again
+	// only if it fails.
 	Admit func(context.Context) error
 
 	report    *reporter
-	position  *zkdata.Position // of the files, once they were read
-	lastLog   int64            // their newest log file at that time
-	unlogged  error            // why they may lack writes; nil if they have their log
-	contended bool             // the last step has failed only because another member wrote first
+	position  *zkdata.Position // how new the files are; nil until they have been read
+	lastLog   int64            // the zxid of the newest log file when the files were read
+	unlogged  error            // set if the files lack their log, and so may lack writes
+	contended bool             // the last step failed only because another member wrote first
 	offered   bool             // this process has stored an offer in the record
-	verified  *zkdata.Birth    // of the oldest znode, once this process has finished its copy
+	verified  *zkdata.Birth    // the oldest copied znode; nil until this process has verified a copy
 	announced bool
 	admitted  bool
-	majority  time.Time // since when most voters are known to have no files
+	majority  time.Time // when a majority of the voters was first known to have no files
 	unopposed bool      // no voter is expected to have files
 }
 
-// Pass returns nil once the member may serve. It waits through outages. It
-// fails if the files cannot be read or restored, and with exit.ErrDiffers if the
-// copy does not match them. The other members then keep waiting. It also fails if
-// ZooKeeper has written to them since the others began to serve.
+// Pass blocks until the member may serve clients, and then returns nil. It
+// keeps waiting while the ensemble is unavailable. Besides the context's error,
+// Pass returns an error in these cases:
+//
+//   - ZooKeeper's files cannot be read or restored. The other members then keep
+//     waiting.
+//   - The copy does not match the files. The error matches exit.ErrDiffers, and
+//     the other members keep waiting.
+//   - ZooKeeper has written to this member's files since the other members
+//     began to serve.
 func (g *Gate) Pass(ctx context.Context) error {
 	g.report = &reporter{log: g.Log, last: time.Now()}
 	for {
@@ -91,8 +108,9 @@ func (g *Gate) Pass(ctx context.Context) error {
 	}
 }
 
-// look reads the state of the takeover. If the member has files, the read times
-// out, so that the caller can report that there is no leader.
+// look reads the state of the takeover. If the member has ZooKeeper files, the
+// read times out after reportInterval, so that Pass can log that it is waiting
+// for a leader.
 func (g *Gate) look(ctx context.Context) (sight, error) {
 	if g.Dirs != nil {
 		var cancel context.CancelFunc
@@ -102,6 +120,9 @@ func (g *Gate) look(ctx context.Context) (sight, error) {
 	return look(ctx, g.Member)
 }
 
+// isOpen reports whether the member may serve, given the state s. That is the
+// case if the takeover is done. If no takeover has started, the member may serve
+// if the ensemble is already in use, or if there is no data to wait for.
 func (g *Gate) isOpen(s sight) bool {
 	switch {
 	case s.Phase != "":
@@ -116,7 +137,9 @@ func (g *Gate) isOpen(s sight) bool {
 	return !s.pristine || g.Dirs == nil && g.Admit == nil && (g.Announce == nil || g.unopposed)
 }
 
-// step does what is next for this member, or says what it waits for.
+// step performs this member's next action in the takeover, given the state s.
+// If the member can only wait, step returns a message that says what it is
+// waiting for.
 func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 	id := g.Member.ID()
 	_, listed := s.Offers[id]
@@ -129,7 +152,9 @@ func (g *Gate) step(ctx context.Context, s sight) (awaited string, err error) {
 	case s.Phase == "" && g.Dirs == nil:
 		return g.awaitOthers(ctx)
 	case s.Phase == "" || s.Phase == copying && s.From == id && (!g.offered || g.Dirs == nil):
-		// After a restart the offers begin anew, because ZooKeeper may have run again.
+		// Start collecting offers. Also start over if this member was restarted
+		// during its copy, because ZooKeeper may have run again in the
+		// meantime.
 		s.Phase, s.Offers = offering, nil
 		return "", s.store(ctx, g.Member)
 	case s.Phase == copying && s.From == id && g.verified != nil:
@@ -151,8 +176,11 @@ func (g *Gate) voters(ctx context.Context) ([]zk.MemberInfo, error) {
 	return slices.DeleteFunc(members, func(m zk.MemberInfo) bool { return !m.Voter }), err
 }
 
-// awaitMigration admits zkctl migrate only now. Its first write would otherwise
-// make the ensemble look like one that is in use.
+// awaitMigration opens the migration port if necessary, and reports that the
+// member is waiting for zkctl migrate. The port must not open before the record
+// is in the phase migrating. Otherwise, the first copied znode would make the
+// members think that the ensemble is already in use, and they would stop
+// waiting.
 func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 	if g.Admit != nil && !g.admitted {
 		if err := g.Admit(ctx); err != nil {
@@ -163,8 +191,11 @@ func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 	return "waiting until zkctl migrate --from has verified its copy, through a member's --migrate-addr", nil
 }
 
-// awaitOthers keeps a member without files from serving before one with files
-// has begun the takeover.
+// awaitOthers makes a member without ZooKeeper files wait to hear from the
+// other voters, so that it does not serve an empty tree before a member with
+// files has started the takeover. It sets g.unopposed once all other voters
+// have shown that they have no files, or once a majority has and the time in
+// patience has passed.
 func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	if !g.announced {
 		if err := g.Announce(ctx); err != nil {
@@ -201,19 +232,22 @@ func idsOf(members []zk.MemberInfo, match func(zk.MemberInfo) bool) (ids []strin
 }
 
 const (
-	// reportInterval is how often a member says why it does not serve yet.
+	// reportInterval is how often a waiting member may log why it is not
+	// serving yet.
 	reportInterval = 5 * time.Second
 
-	// repeatInterval is how often it gives the same reason, which may last for hours.
+	// repeatInterval is how often the member repeats an unchanged reason. It is
+	// longer than reportInterval, because a wait may last for hours.
 	repeatInterval = time.Minute
 )
 
-// reporter logs at the level that zkctl serve shows by default, because an
-// operator is waiting.
+// reporter logs the progress of a takeover. It uses the level Warn, which zkctl
+// serve shows by default, because an operator is waiting for the member to
+// start.
 type reporter struct {
 	log    *slog.Logger
-	last   time.Time // of the last line, or of the start
-	reason string    // the last one that was logged
+	last   time.Time // when the last line was logged, or when Pass started
+	reason string    // the reason for waiting that was logged last
 }
 
 func (r *reporter) Notef(format string, args ...any) {

@@ -15,18 +15,21 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 )
 
-// ZooKeeper's files stay behind after a takeover, and grow older with every write
-// to the members. A marker beside them says so, because the member's own directory
-// may be missing one day. ZooKeeper ignores files of that name.
+// After a takeover, ZooKeeper's files remain on disk, and become more outdated
+// with every write to the ensemble. If a member later starts without its data
+// directory, for example because a volume is not mounted, it must not take over
+// from those files again. A marker file next to ZooKeeper's files therefore
+// records the takeover. ZooKeeper ignores a file of this name.
 const (
 	markerFile = "zkctl-took-over"
 	markerText = "zkctl serve has taken over from these files, after log.%x\n"
 	markerZxid = "they ended at zxid %x\n" // a second line, if the member has read them
 )
 
-// CheckMarker fails if a member with another directory has served in place of the
-// files in dirs. A marker expires when ZooKeeper writes again, because the operator
-// has then gone back to it.
+// CheckMarker returns an error if a marker file shows that ZooKeeper's files in
+// dirs have already been taken over by a member with a different data
+// directory. The marker is ignored if ZooKeeper has written to the files since,
+// because the operator has then gone back to ZooKeeper.
 func (m *Memo) CheckMarker(dirs []string) error {
 	if _, own := m.lastLog(); own {
 		return nil
@@ -48,8 +51,11 @@ func (m *Memo) CheckMarker(dirs []string) error {
 	return nil
 }
 
-// hasExpired reports whether ZooKeeper has written to dirs since a marker was made.
-// One that has kept running, as beside a rehearsal, begins no new log file for that.
+// hasExpired reports whether ZooKeeper has written to dirs since the given
+// marker text was stored. A newer log file proves that. If there is none,
+// hasExpired compares the last zxid, because a ZooKeeper that has kept running,
+// for example during a rehearsal of the takeover, appends to its existing log
+// file.
 func hasExpired(marker string, dirs []string) bool {
 	lastLog, ok := scan(marker, markerText)
 	if ok && zkdata.NewestLog(dirs) > lastLog {
@@ -64,15 +70,16 @@ func hasExpired(marker string, dirs []string) bool {
 	return err == nil && int64(files.Position().Zxid) > zxid
 }
 
-// Mark puts a marker beside the files in dirs, if the memo says that the ensemble
-// serves in their place. A failure is only worth a warning, because the files may
-// be on a read-only volume.
+// Mark writes a marker file next to ZooKeeper's files in dirs, if the memo says
+// that the ensemble has replaced those files. The caller should treat an error
+// as a warning only, because the files may be on a read-only volume.
 func (m *Memo) Mark(dirs []string) error { return m.mark(dirs, nil) }
 
-// mark is Mark for a member that may know where the files end.
+// mark implements Mark. If end is not nil, it also records the last zxid of
+// ZooKeeper's files in the marker.
 func (m *Memo) mark(dirs []string, end *zkdata.Position) error {
 	lastLog, ok := m.lastLog()
-	if !ok || m.file == "" { // without a directory, every start is meant to begin anew
+	if !ok || m.file == "" { // a member without a directory is meant to take over at every start
 		return nil
 	}
 	want := fmt.Sprintf(markerText, lastLog)

@@ -16,27 +16,31 @@ import (
 	"github.com/zk/zk/internal/busyfile"
 )
 
-// memoFile is in the member's directory.
+// memoFile is the name of the file in the member's data directory that stores
+// the Memo.
 const memoFile = "takeover"
 
-// What memoFile may contain. A member without files removes it in the end.
+// These are the possible contents of memoFile. A member that has no ZooKeeper
+// files deletes memoFile when it starts serving.
 const (
 	heldWithFiles = "waiting, with ZooKeeper's files\n"
 	heldWithout   = "waiting\n"
-	vouched       = "waiting, after ZooKeeper's log.%x\n" // others may serve because of this member's offer
+	vouched       = "waiting, after ZooKeeper's log.%x\n" // others may serve, based on this member's second offer
 	tookOver      = "done, after ZooKeeper's log.%x\n"
 	overtaken     = "refused, because ZooKeeper has written since the copy\n"
 )
 
-// Memo is what a member remembers of a takeover over a restart. The zero value is
-// for a member without a directory, and stores nothing.
+// Memo records how far a member has got in a takeover. It is stored in the
+// member's data directory, so that it survives a restart. The zero value is for
+// a member without a directory, and stores nothing.
 type Memo struct {
 	file   string
 	text   string
-	waived bool // the operator has deleted the file, to serve without ZooKeeper's later writes
+	waived bool // the operator has deleted the file, in order to serve without ZooKeeper's later writes
 }
 
-// ReadMemo returns the memo in dir. isNew says that no member has run there.
+// ReadMemo reads the memo from the data directory dir. If isNew is true, no
+// member has run in dir yet, and the memo starts out empty.
 func ReadMemo(dir string, isNew bool) (Memo, error) {
 	m := Memo{file: filepath.Join(dir, memoFile)}
 	if isNew {
@@ -50,22 +54,25 @@ func ReadMemo(dir string, isNew bool) (Memo, error) {
 	return m, err
 }
 
-// Served reports whether the member has passed its gate with ZooKeeper's files. It
-// is never held again, so that it can start without a quorum.
+// Served reports whether the member had ZooKeeper files and has completed the
+// takeover. Such a member never waits at a Gate again, so that it can start
+// even without a quorum.
 func (m *Memo) Served() bool {
 	_, ok := scan(m.text, tookOver)
 	return ok
 }
 
-// Waiting reports whether the member was stopped before it had passed its gate.
+// Waiting reports whether the member was stopped before the takeover allowed it
+// to serve.
 func (m *Memo) Waiting() bool { return m.text != "" && !m.Served() }
 
-// NeedsFiles reports whether the member was waiting with ZooKeeper's files.
+// NeedsFiles reports whether the member was stopped during a takeover in which
+// it had ZooKeeper files. Such a member must be restarted with those files.
 func (m *Memo) NeedsFiles() bool { return m.Waiting() && m.text != heldWithout }
 
-// lastLog returns the zxid of ZooKeeper's newest log file, as of when the member
-// confirmed that the copy has all writes. It reports false if the member has not
-// confirmed that.
+// lastLog returns the zxid in the name of ZooKeeper's newest log file, as
+// recorded when this member confirmed that the ensemble's copy has all writes.
+// ok is false if the member has not confirmed that.
 func (m *Memo) lastLog() (zxid int64, ok bool) {
 	if zxid, ok = scan(m.text, vouched); ok {
 		return zxid, true
@@ -78,9 +85,13 @@ func scan(text, format string) (n int64, ok bool) {
 	return n, err == nil
 }
 
-// Check fails if ZooKeeper has accepted writes in dirs that the copy lacks. It
-// begins a new log file for them. Call it before the member opens: its vote alone
-// could let the others serve the old copy.
+// Check returns an error if ZooKeeper has written to dirs since the takeover,
+// so that the ensemble's copy lacks those writes. It detects this by the new
+// log file that a restarted ZooKeeper creates.
+//
+// Call Check before opening the member. Once the member is open, its vote alone
+// could give the other members a quorum, and they would serve the outdated
+// copy.
 func (m *Memo) Check(dirs []string) error {
 	lastLog, ok := m.lastLog()
 	if m.text != overtaken && (!ok || zkdata.NewestLog(dirs) <= lastLog) {
@@ -91,8 +102,10 @@ func (m *Memo) Check(dirs []string) error {
 		"with a new --dir; or delete %s to serve without ZooKeeper's later writes", strings.Join(dirs, ", "), m.file)
 }
 
-// Begin notes that the member waits, with ZooKeeper's files if there are dirs. Call
-// it before the member writes its first file.
+// Begin records that the member is waiting for a takeover, and whether it has
+// ZooKeeper files, which is the case if dirs is not nil. It leaves the memo
+// unchanged if the member has already confirmed a copy. Call Begin before the
+// member writes its first file.
 func (m *Memo) Begin(dirs []string) error {
 	switch _, bound := m.lastLog(); {
 	case bound:
@@ -103,7 +116,8 @@ func (m *Memo) Begin(dirs []string) error {
 	return m.write(heldWithFiles)
 }
 
-// write replaces the file durably. It removes it if text is empty.
+// write durably replaces the contents of the memo file with text. If text is
+// empty, it deletes the file.
 func (m *Memo) write(text string) error {
 	m.text = text
 	switch {

@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// load reads the files. If they have a snapshot without its log, it returns that,
-// and unlogged says what to do about it.
+// load reads this member's ZooKeeper files. If the log for the newest snapshot
+// is missing, load still returns the snapshot's tree, and sets unlogged to an
+// error that tells the operator what to do.
 func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 	files, err = zkdata.Load(g.Dirs, g.report)
 	if e, ok := errors.AsType[*zkdata.UnloggedError](err); ok {
@@ -25,14 +26,21 @@ func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 	return files, nil, err
 }
 
-// offer tells the others how new this member's files are.
+// offer writes this member's offer to the takeover record. The offer tells the
+// other members how up to date this member's ZooKeeper files are, or that it
+// has none.
 func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
-	if !g.offered { // a later marker is from a member of this ensemble that shares the directory
+	// Check for a marker only before the first offer. A marker that appears
+	// later was written by a member of this same ensemble that shares
+	// ZooKeeper's directory.
+	if !g.offered {
 		if err := g.Memo.CheckMarker(g.Dirs); err != nil {
 			return g.abstain(ctx, err)
 		}
 	}
-	// The files are read for every offer, but not for every poll or lost race.
+	// Read the files again for each new offer. Skip the read if this call only
+	// retries a write that conflicted with another member's, or only polls for
+	// another server that confirms the files (see lacksWitness).
 	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {
 		g.lastLog = zkdata.NewestLog(g.Dirs)
 		files, unlogged, err := g.load()
@@ -65,7 +73,8 @@ func (g *Gate) ownOffer() *offer {
 	return &offer{Position: *g.position, Server: serverOf(g.Dirs), Quorum: g.Quorum}
 }
 
-// serverOf returns the number of the server whose directories these are, or "".
+// serverOf returns the server number from the file myid in ZooKeeper's
+// directories, or "" if there is no such file.
 func serverOf(dirs []string) string {
 	for _, dir := range dirs {
 		if filepath.Base(dir) == "version-2" {
@@ -78,10 +87,12 @@ func serverOf(dirs []string) string {
 	return ""
 }
 
-// lacksWitness reports whether the files have no log, and no other server is at
-// exactly the same position. Such a server would show that this follower has
-// just caught up. Without one, the log may be in a directory that the operator
-// has not named.
+// lacksWitness reports whether this member's ZooKeeper files cannot be trusted
+// yet, because they have a snapshot without its log and no witness confirms
+// them. A witness is another member whose files are at exactly the same
+// position. It shows that this server was a follower that had just caught up
+// from a snapshot. Without a witness, the log may exist in a directory that the
+// operator has not named.
 func (g *Gate) lacksWitness(s sight) bool {
 	if g.unlogged == nil {
 		return false
@@ -94,8 +105,10 @@ func (g *Gate) lacksWitness(s sight) bool {
 	return true
 }
 
-// abstain leaves the takeover to the other voters, because this member's files
-// cannot be trusted. It fails with the reason if there are none.
+// abstain is called instead of making an offer if this member's ZooKeeper files
+// cannot be trusted. It returns a message that the member is waiting for the
+// other voters to do the takeover. If this member is the only voter, abstain
+// fails with reason instead.
 func (g *Gate) abstain(ctx context.Context, reason error) (awaited string, err error) {
 	voters, err := g.voters(ctx)
 	if err != nil {
@@ -107,8 +120,10 @@ func (g *Gate) abstain(ctx context.Context, reason error) (awaited string, err e
 	return "waiting for the other members, because ZooKeeper's files here do not count: " + reason.Error(), nil
 }
 
-// choose begins the copy if this member has the newest files, or ends the takeover
-// if it has copied them.
+// choose evaluates the offers in the takeover record. Once enough members have
+// made an offer and this member has the newest files, it starts the copy, or
+// finishes the takeover if it has already copied those files. In all other
+// cases, it returns a message that says what the member is waiting for.
 func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) {
 	if g.Dirs == nil {
 		return "waiting for the members that have ZooKeeper's files", nil
@@ -139,15 +154,16 @@ func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) 
 			"if the others still have theirs, take over again with a member on each, and a new --dir")
 	}
 	s.Phase, s.From, s.Copied = copying, g.Member.ID(), false
-	g.verified = nil // another member has copied since
+	g.verified = nil // any earlier copy by this member has been overwritten by another member's
 	return "", s.store(ctx, g.Member)
 }
 
-// mayLackWrites reports whether the servers whose files no member has offered
-// may have been a quorum in ZooKeeper.
+// mayLackWrites reports whether the copy may lack writes that ZooKeeper has
+// acknowledged. That is possible if the servers whose files no member has
+// offered could have formed a ZooKeeper quorum by themselves.
 func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
 	switch {
-	case g.position.Epoch == 0: // it ran alone
+	case g.position.Epoch == 0: // ZooKeeper ran standalone
 		return false
 	case g.Quorum != nil:
 		return s.missesQuorum(g.Quorum)

@@ -15,48 +15,56 @@ import (
 	"github.com/zk/zk/internal/backup"
 )
 
-// recordPath has the record. Every tree has this znode, and no copy changes it.
+// recordPath is the znode whose data is the takeover record. Every tree has
+// this znode, and copying ZooKeeper's data does not change it.
 const recordPath = backup.Reserved
 
 // The phases of a takeover.
 const (
-	offering  = "offering"  // members say which files they have, before a copy and after it
-	copying   = "copying"   // only the member From may change the record
-	migrating = "migrating" // replaces both phases while zkctl migrate copies from a running ZooKeeper
+	offering  = "offering"  // members report their ZooKeeper files, before the copy and again after it
+	copying   = "copying"   // the member in record.From copies, and only it may change the record
+	migrating = "migrating" // used instead of both while zkctl migrate copies from a running ZooKeeper
 	done      = "done"
 )
 
-// record is the state of a takeover. Members of later releases read it too.
+// record is the state of a takeover that all members share. It is stored as
+// JSON in the znode recordPath, where members of later releases read it too.
 type record struct {
-	Phase string `json:"takeover"` // "" if there was none
+	Phase string `json:"takeover"` // "" if no takeover has started
 
-	// Offers has, by member, how new its files are; nil if it has none.
+	// Offers maps the ID of each member that has reported to a description of
+	// its ZooKeeper files. The value is nil if that member has no files.
 	Offers map[string]*offer `json:"offers,omitempty"`
 
-	// From is the member that was chosen last. Once there is one, the tree may
-	// hold an unverified copy.
+	// From is the ID of the member that was most recently chosen to copy its
+	// files. Once From is set, the tree may contain an unverified copy.
 	From string `json:"from,omitempty"`
 
-	// Copied means that From has verified its copy, and has asked for these offers
-	// to learn whether it is still the newest.
+	// Copied means that the member From has verified its copy. Offers then
+	// holds the second round of offers, which shows whether that member's files
+	// are still the newest.
 	Copied bool `json:"copied,omitempty"`
 
-	// Oldest identifies the ZooKeeper ensemble that was copied.
+	// Oldest says when the oldest copied znode was created, which identifies
+	// the ZooKeeper ensemble that the copy came from.
 	Oldest zkdata.Birth `json:"oldest,omitzero"`
 }
 
-// offer describes the files of one ZooKeeper server.
+// offer is what a member tells the other members about the ZooKeeper files that
+// it has: which server they belong to, and how up to date they are.
 type offer struct {
 	zkdata.Position
 
 	// Server is the number in myid, or "" if there is no such file.
 	Server string `json:"server,omitempty"`
 
-	// Quorum is that of the server's zoo.cfg. The others may have an older file.
+	// Quorum is the quorum rule in the server's zoo.cfg. Each offer includes
+	// it, because other members may have an older version of that file.
 	Quorum zoocfg.Quorum `json:"quorum,omitempty"`
 }
 
-// parseRecord returns the zero record for data that is none.
+// parseRecord decodes the data of the znode recordPath. If the data is not a
+// takeover record, it returns the zero record.
 func parseRecord(data []byte) (r record) {
 	if json.Unmarshal(data, &r) != nil || !slices.Contains([]string{offering, copying, migrating, done}, r.Phase) {
 		return record{}
@@ -65,12 +73,14 @@ func parseRecord(data []byte) (r record) {
 }
 
 func (r record) bytes() []byte {
-	data, _ := json.Marshal(r) // it has only numbers and strings
+	data, _ := json.Marshal(r) // cannot fail, since a record has only numbers and strings
 	return data
 }
 
-// speakerFor returns the first member that has offered the files of a server, or "".
-// Without a myid, a member speaks for the server of its own name.
+// speakerFor returns the ID of the member that has offered the files of the
+// given ZooKeeper server, or "" if no member has. If several have, it returns
+// the first ID in sort order. Files without a myid are attributed to the server
+// whose number equals the member's ID.
 func (r record) speakerFor(server string) string {
 	for _, id := range slices.Sorted(maps.Keys(r.Offers)) {
 		if o := r.Offers[id]; o != nil && cmp.Or(o.Server, id) == server {
@@ -80,8 +90,10 @@ func (r record) speakerFor(server string) string {
 	return ""
 }
 
-// withoutFiles returns the voters that have offered none, or only those of a server
-// that another member speaks for.
+// withoutFiles returns the IDs of the voters that contribute no ZooKeeper
+// files. These are the voters that have not offered any, and those that have
+// offered the files of the same server as another member, because each server
+// counts only once.
 func (r record) withoutFiles(voters []zk.MemberInfo) []string {
 	return idsOf(voters, func(v zk.MemberInfo) bool {
 		o := r.Offers[v.ID]
@@ -89,14 +101,17 @@ func (r record) withoutFiles(voters []zk.MemberInfo) []string {
 	})
 }
 
-// hasMajority reports whether most voters have offered files.
+// hasMajority reports whether a majority of the voters has offered ZooKeeper
+// files, counting each ZooKeeper server once.
 func (r record) hasMajority(voters []zk.MemberInfo) bool {
 	return 2*len(r.withoutFiles(voters)) < len(voters)
 }
 
-// missesQuorum reports whether the servers whose files were not offered could have
-// acknowledged a write by themselves. own is the caller's idea of the quorum,
-// which a member of an earlier release may have dropped from the offers.
+// missesQuorum reports whether the ZooKeeper servers whose files have not been
+// offered could have acknowledged a write by themselves. It checks the quorum
+// rule of every offer, and also own, which is the caller's rule. The caller
+// passes its rule separately because a member of an earlier release may have
+// dropped the rules when it rewrote the record.
 func (r record) missesQuorum(own zoocfg.Quorum) bool {
 	missing := func(server string) bool { return r.speakerFor(server) == "" }
 	for _, o := range r.Offers {
@@ -107,7 +122,8 @@ func (r record) missesQuorum(own zoocfg.Quorum) bool {
 	return own.Among(missing)
 }
 
-// allOffered reports whether waiting would bring no further files.
+// allOffered reports whether every voter has reported, with or without files,
+// so that waiting longer would bring no more files.
 func (r record) allOffered(voters []zk.MemberInfo) bool {
 	return !slices.ContainsFunc(voters, func(v zk.MemberInfo) bool {
 		_, listed := r.Offers[v.ID]
@@ -115,8 +131,9 @@ func (r record) allOffered(voters []zk.MemberInfo) bool {
 	})
 }
 
-// newest returns the member that has offered the newest files, or "". Among equals,
-// that is the one whose copy is finished.
+// newest returns the ID of the member that has offered the newest ZooKeeper
+// files, or "" if no member has offered any. In a tie, it prefers the member
+// that has already finished its copy.
 func (r record) newest() (id string) {
 	if r.Copied && r.Offers[r.From] != nil {
 		id = r.From
@@ -129,14 +146,16 @@ func (r record) newest() (id string) {
 	return id
 }
 
-// sight is the state of the takeover, as a member has read it.
+// sight is the result of one read of the takeover's state: the record, and what
+// a member needs to know in order to act on it and update it.
 type sight struct {
 	record
-	stat     zk.Stat // of recordPath
+	stat     zk.Stat // the Stat of recordPath, whose version makes updates conditional
 	pristine bool    // no client has ever created a znode, or changed the root
 }
 
-// look returns what the ensemble has committed.
+// look waits until the member is ready, and then reads the committed state of
+// the takeover.
 func look(ctx context.Context, m *zk.Member) (s sight, err error) {
 	if err := m.Ready(ctx); err != nil {
 		return s, err
@@ -154,9 +173,10 @@ func look(ctx context.Context, m *zk.Member) (s sight, err error) {
 	return s, err
 }
 
-// store writes the record, unless another member has changed it since.
+// store writes the record back to its znode. It fails with zk.ErrBadVersion if
+// another member has changed the record since s was read.
 func (s sight) store(ctx context.Context, m *zk.Member) error {
-	session, err := m.LocalSession(zk.SessionConfig{}) // it has no lease for the restore to wait for
+	session, err := m.LocalSession(zk.SessionConfig{}) // a local session has no lease that a restore must wait out
 	if err != nil {
 		return err
 	}

@@ -15,13 +15,16 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
 )
 
-// File is a decoded text file. It is comparable, so that a caller can detect a
-// change.
+// File is the name and the decoded contents of a text file. Callers can compare
+// two Files with == to detect a change.
 type File struct{ Name, Text string }
 
-// Read reads a file of settings or keys and decodes it. Such a file has no use
-// for a byte-order mark or a carriage return anywhere, so Read leaves none.
-// A pipe is read once, and later calls return the same text.
+// Read reads and decodes a file that contains settings or keys. Byte-order
+// marks and carriage returns have no meaning in such a file, so Read removes
+// all byte-order marks, and converts all carriage returns to line feeds.
+//
+// If name is a pipe, it is read only once, and later calls return the same
+// text.
 func Read(name string) (File, error) {
 	b, err := readBytes(name)
 	if err != nil {
@@ -31,8 +34,9 @@ func Read(name string) (File, error) {
 	return File{name, strings.NewReplacer("\ufeff", "", "\r", "\n").Replace(text)}, err
 }
 
-// streams has the bytes of each pipe that the user has named. zkctl reads
-// certificates again for each connection, when a pipe would be empty or block.
+// streams caches the contents of the pipes that Read has read, by name. zkctl
+// reads its certificate files again for each connection, and a second read of a
+// pipe would return nothing or block.
 var streams sync.Map
 
 func readBytes(name string) ([]byte, error) {
@@ -46,13 +50,13 @@ func readBytes(name string) ([]byte, error) {
 	return b, err
 }
 
-// leadingMarks are byte-order marks at the start of a line, where concatenated
-// files have them.
+// leadingMarks matches byte-order marks at the start of any line, which is
+// where they end up when files are concatenated.
 var leadingMarks = regexp.MustCompile("(?m)^\ufeff+")
 
-// Decode converts UTF-8 or UTF-16 with any line ends to UTF-8 with line feeds.
-// It changes nothing inside a line, which may hold a user's data. name is for
-// errors.
+// Decode converts text in UTF-8 or UTF-16, with any style of line ending, to
+// UTF-8 with line feeds. It leaves the characters inside each line unchanged,
+// because they may be a user's data. name is used only in error messages.
 func Decode(name string, b []byte) (string, error) {
 	var order binary.ByteOrder
 	switch {
@@ -61,7 +65,8 @@ func Decode(name string, b []byte) (string, error) {
 	case bytes.HasPrefix(b, []byte{0xfe, 0xff}):
 		order = binary.BigEndian
 	}
-	// Otherwise UTF-8 text was appended to it.
+	// A file that starts as UTF-16 may have had UTF-8 text appended to it. An
+	// odd length, or the dashes of a PEM block in UTF-8, reveal that.
 	if order != nil && len(b)%2 == 0 && !bytes.Contains(b, []byte("-----")) {
 		var whole bool
 		b, whole = decodeUTF16(b, order)
@@ -79,7 +84,8 @@ func Decode(name string, b []byte) (string, error) {
 	return leadingMarks.ReplaceAllLiteralString(strings.ReplaceAll(string(b), lineEnd, "\n"), ""), nil
 }
 
-// decodeUTF16 converts b to UTF-8, up to the first surrogate without a partner.
+// decodeUTF16 converts b from UTF-16 to UTF-8. If it finds an unpaired
+// surrogate, it returns the text up to that point, and whole is false.
 func decodeUTF16(b []byte, order binary.ByteOrder) (text []byte, whole bool) {
 	for ; len(b) > 0; b = b[2:] {
 		r := rune(order.Uint16(b))

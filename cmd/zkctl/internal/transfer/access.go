@@ -16,13 +16,18 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// A directory may have been closed after it was filled, so that its ACL forbids
-// what a copy has to do. The copy then widens that ACL by an entry for its own
-// session, and puts the right one back at the end. It does so only where the
-// server would refuse otherwise, and only for znodes whose ACL it is to set or
-// that it is to delete. So running it again repairs a copy that was killed.
+// This file handles ACLs that would forbid the copy itself. For example, a
+// znode may have been made read-only after its children were created. The copy
+// then temporarily widens that ACL with an entry for its own session, and sets
+// the correct ACL at the end.
+//
+// An ACL is widened only if the server would otherwise reject a change, and
+// only on a znode whose ACL the copy is going to set, or that it is going to
+// delete. If a copy is killed, running it again therefore repairs any ACLs that
+// were left widened.
 
-// allowsAnyone reports whether the ACL gives everybody all the permissions.
+// allowsAnyone reports whether acl grants all of the permissions in perms to
+// everybody. An empty ACL counts as open.
 func allowsAnyone(acl []backup.ACL, perms zk.Perm) bool {
 	for _, e := range acl {
 		if e.Scheme == "world" {
@@ -34,8 +39,10 @@ func allowsAnyone(acl []backup.ACL, perms zk.Perm) bool {
 
 func aclKey(acl []backup.ACL) string { return fmt.Sprintf("%q", acl) }
 
-// acceptsACL asks whether the server accepts an ACL from this session. Servers
-// check the ACL of a create before its parent, and this parent does not exist.
+// acceptsACL reports whether the server accepts acl from this session. To find
+// out without changing anything, it tries to create a znode with that ACL under
+// a parent that does not exist. Servers validate the ACL before they look for
+// the parent, so zk.ErrNoNode means that the ACL is valid.
 func (t Target) acceptsACL(ctx context.Context, acl []backup.ACL) (bool, error) {
 	err := t.C.WithTimeout(ctx, func(ctx context.Context) error {
 		op := wire.OpCreate("/zkctl-"+tree.UUID()+"/x", nil, zk.Persistent)
@@ -51,8 +58,9 @@ func (t Target) acceptsACL(ctx context.Context, acl []backup.ACL) (bool, error) 
 	return false, err
 }
 
-// withGrant returns acl with an entry that gives this session the permissions.
-// Only a session that has not authenticated must give them to everybody.
+// withGrant returns a copy of acl with an extra entry that grants perms to this
+// session's identities. If the session has not authenticated, the entry has to
+// grant them to everybody.
 func (a *applier) withGrant(ctx context.Context, acl []backup.ACL, perms zk.Perm) ([]backup.ACL, error) {
 	if a.grantee.Scheme == "" {
 		a.grantee = backup.ACL{Scheme: "auth", Perm: zk.PermAll}
@@ -65,8 +73,11 @@ func (a *applier) withGrant(ctx context.Context, acl []backup.ACL, perms zk.Perm
 	return append(slices.Clone(acl), backup.ACL{Scheme: a.grantee.Scheme, ID: a.grantee.ID, Perm: perms}), nil
 }
 
-// initialACL returns the ACL to create a znode with, so that this session has
-// the permissions that it needs to fill it.
+// initialACL returns the ACL with which to create the znode r. needs holds the
+// permissions that the copy needs on that znode afterwards, for example to
+// create its children. If the znode's final ACL denies them to this session,
+// initialACL returns a widened ACL, and records that the final one must be set
+// later.
 func (a *applier) initialACL(ctx context.Context, r *Record, needs zk.Perm) ([]backup.ACL, error) {
 	if allowsAnyone(r.ACL, needs) {
 		return r.ACL, nil
@@ -90,11 +101,15 @@ func (a *applier) initialACL(ctx context.Context, r *Record, needs zk.Perm) ([]b
 	return acl, err
 }
 
-// probeFilling asks whether this session could fill a znode that has its final
-// ACL. Only the server knows all identities of a session. The transaction ends
-// in an operation that fails, so it changes nothing.
+// probeFilling reports whether this session would have the permissions in needs
+// on the znode r if r were created with its final ACL. It has to ask the
+// server, because only the server knows all identities of a session.
+//
+// The probe is a transaction that creates the znode, exercises the permissions,
+// and then creates the znode again. That last operation always fails, so the
+// transaction changes nothing.
 func (a *applier) probeFilling(ctx context.Context, r *Record, needs zk.Perm) (bool, error) {
-	if err := a.flush(ctx); err != nil { // it may create the parent
+	if err := a.flush(ctx); err != nil { // the pending operations may create r's parent
 		return false, err
 	}
 	create := createOp(&Record{Path: r.Path}, r.ACL)
@@ -118,8 +133,10 @@ func (a *applier) probeFilling(ctx context.Context, r *Record, needs zk.Perm) (b
 	}
 }
 
-// widenACL lets this session change an existing znode and its children, if it
-// may administer the znode.
+// widenACL temporarily grants this session the permissions to write an existing
+// znode, and to create and delete its children. It reports whether it has done
+// so. This requires the admin permission on the znode, and is attempted only if
+// the plan deletes the znode or has an ACL for it.
 func (a *applier) widenACL(ctx context.Context, path string) (ok bool, err error) {
 	r := a.plan.records[path]
 	if _, done := a.widened[path]; done || !a.plan.deletes[path] && (r == nil || len(r.ACL) == 0) {
@@ -144,8 +161,9 @@ func (a *applier) widenACL(ctx context.Context, path string) (ok bool, err error
 	return err == nil, err
 }
 
-// setACLs gives the znodes their ACLs, as many as it can. A znode that was
-// deleted needs none.
+// setACLs sets the ACL of each path in acls, and skips znodes that no longer
+// exist. If permission is denied for a znode, it continues with the others, and
+// returns that error at the end.
 func (a *applier) setACLs(ctx context.Context, acls map[string][]backup.ACL) error {
 	var refusal atomic.Pointer[error]
 	err := tree.ForEachBatch(slices.Sorted(maps.Keys(acls)), 1, func(path []string) error {

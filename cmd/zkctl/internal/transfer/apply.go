@@ -17,21 +17,24 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// The bytes that a request needs besides its paths, data and ACLs.
+// These constants give the number of bytes that an operation adds to a request,
+// in addition to its path, data and ACL.
 const (
-	setOverhead = 20  // exactly, for a set that is alone in its request
-	opOverhead  = 200 // at most, for any operation
+	setOverhead = 20  // the exact overhead of a request with a single set operation
+	opOverhead  = 200 // an upper bound for any operation
 )
 
-// operation is a part of a transaction.
+// operation is one operation of a transaction, with the details that the
+// applier needs to batch it and to handle its failure.
 type operation struct {
 	op     wire.Op
 	size   int
-	guard  string // the znode whose ACL must allow it, if that ACL may be widened
-	prunes bool   // it deletes a znode that others may be using
+	guard  string // the znode whose ACL to widen if the operation is denied, or ""
+	prunes bool   // the operation deletes a znode, which other clients may be using
 }
 
-// requestSize estimates the bytes that it takes to create a znode.
+// requestSize estimates the size in bytes of the operation that creates the
+// znode r.
 func requestSize(r *Record) int {
 	size := opOverhead + len(r.Path) + len(r.Data)
 	for _, e := range r.ACL {
@@ -40,11 +43,15 @@ func requestSize(r *Record) int {
 	return size
 }
 
-// fitsCreate reports whether one request can create the znode with its data. A
-// set has no ACL, so it can store a little more. The margin is for a chroot.
+// fitsCreate reports whether the znode r can be created together with its data
+// in one request. If not, the data is written by a separate set, which can
+// carry slightly more because it has no ACL. The margin of 16 KiB leaves room
+// for a chroot prefix.
 func fitsCreate(r *Record) bool { return requestSize(r) < tree.MaxRequest-16<<10 }
 
-// createOp creates the znode with the given ACL, and with its data if that fits.
+// createOp returns the operation that creates the znode r with the given ACL.
+// It leaves out the data if that does not fit into the request (see
+// fitsCreate).
 func createOp(r *Record, acl []backup.ACL) operation {
 	data, mode := r.Data, zk.Persistent
 	if !fitsCreate(r) {
@@ -67,19 +74,23 @@ func setOp(r *Record) operation {
 	return operation{op: wire.OpSet(r.Path, r.Data, zk.AnyVersion), size: requestSize(r), guard: r.Path}
 }
 
-// applier applies one plan.
+// applier holds the state of one call to Target.Apply. It batches the plan's
+// changes into transactions, and tracks the ACLs that it has temporarily
+// widened.
 type applier struct {
 	Target
 	plan    *Plan
-	pending []operation // the next transaction
-	size    int         // of pending
+	pending []operation // the operations of the next transaction
+	size    int         // the estimated size of pending, in bytes
 
-	fillable map[string]bool         // by ACL and permissions: this session has them
-	widened  map[string][]backup.ACL // the znodes whose ACL was widened, and the one to put back
-	grantee  backup.ACL              // the entry for this session in a widened ACL; zero until it is known
+	fillable map[string]bool         // the results of probeFilling, by permissions and ACL
+	widened  map[string][]backup.ACL // for each path whose ACL was widened, the ACL to set at the end
+	grantee  backup.ACL              // the identity that a widened ACL adds; zero until first needed
 }
 
-// Apply makes the changes, in as few transactions as their size allows.
+// Apply makes the changes of a plan, in as few transactions as their size
+// allows. If it fails, the transactions that have already been committed remain
+// in effect.
 func (t Target) Apply(ctx context.Context, p *Plan) error {
 	defer t.Report.Progress("")
 	a := &applier{Target: t, plan: p, fillable: map[string]bool{}, widened: map[string][]backup.ACL{}}
@@ -146,8 +157,9 @@ func (a *applier) applyChange(ctx context.Context, c change) error {
 	return a.C.WithTimeout(ctx, c.run)
 }
 
-// enqueue adds operations that belong together to the next transaction. It
-// commits that first if they do not fit.
+// enqueue adds operations to the pending transaction, and keeps them together
+// in that transaction. If they do not fit, it first commits the pending
+// operations and starts a new transaction.
 func (a *applier) enqueue(ctx context.Context, ops ...operation) error {
 	size := 0
 	for _, o := range ops {
@@ -169,9 +181,14 @@ func (a *applier) flush(ctx context.Context) error {
 	return err
 }
 
-// commit runs a transaction, and returns the index of the operation that
-// failed. It widens the ACLs that are in its way where it may. It gives up
-// deleting the znodes that others have deleted or begun to use meanwhile.
+// commit runs ops as one transaction. If that fails, it returns the index of
+// the failed operation with the error. It recovers from two kinds of failure,
+// and then tries again:
+//
+//   - If an ACL denies an operation, commit widens that ACL where it is allowed
+//     to.
+//   - If a delete fails because another client has deleted the znode or given
+//     it children in the meantime, commit drops that operation.
 func (a *applier) commit(ctx context.Context, ops []operation) (failed int, err error) {
 	for len(ops) > 0 {
 		if failed, err = a.send(ctx, ops); err == nil {
@@ -194,8 +211,9 @@ func (a *applier) commit(ctx context.Context, ops []operation) (failed int, err 
 	return 0, nil
 }
 
-// send sends one request. A single operation goes without a transaction around
-// it, which leaves room for the largest values.
+// send sends ops to the server in one request. A single operation is sent
+// without a transaction around it, because the largest values would not fit
+// together with a transaction's overhead.
 func (a *applier) send(ctx context.Context, ops []operation) (failed int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.C.RequestTimeout)
 	defer cancel()

@@ -23,12 +23,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Record is a znode that is copied.
+// Record holds the path, data, ACL and other attributes of one znode that is
+// being copied.
 type Record = backup.Record
 
-// Dump is a consistent copy of a subtree. ZooKeeper's protocol has no snapshot
-// read, so a watch collects what changes during the read. Those znodes are read
-// again until a single request covers them all.
+// Dump is an in-memory copy of a subtree, which is normally a consistent
+// snapshot.
+//
+// ZooKeeper's protocol cannot read a subtree atomically. A Dump therefore sets
+// a watch that reports which znodes change while the subtree is being read. It
+// then reads the changed znodes again, and repeats that until a single request
+// has covered all of the latest changes.
 type Dump struct {
 	report     Reporter
 	c          *tree.Client
@@ -36,39 +41,45 @@ type Dump struct {
 	mu         sync.Mutex // guards znodes, acls and the calls of Progress
 	znodes     map[string]*Record
 	Consistent bool // the records are a consistent snapshot
-	noACL      bool // without access control lists
+	noACL      bool // do not read ACLs
 	limiter    *tree.Limiter
 
-	// split means that a batch of the last read was too large for one request.
+	// split is set if the last call to read had to split a batch into several
+	// requests, so that the batch was not read atomically.
 	split atomic.Bool
 
-	// ephemerals, if not nil, collects the ephemeral znodes that are left out.
+	// ephemerals, if not nil, collects the paths of the ephemeral znodes that
+	// were skipped.
 	ephemerals map[string]bool
 
-	// existence says that only the paths matter, so a znode that the session may
-	// not read gets an empty record.
+	// existence is set if the caller only needs to know which paths exist. A
+	// znode that the session may not read then gets an empty record instead of
+	// causing an error.
 	existence bool
 
-	// acls are the access control lists read before, if they are to be
-	// remembered: each takes a request of its own.
+	// acls, if not nil, caches the ACLs that have been read, by path. Caching
+	// is worthwhile because each ACL takes a separate request.
 	acls map[string]cachedACL
 }
 
-// cachedACL is the ACL of a znode. It stays valid while the znode's czxid and
-// ACL version are the same, which saves a request.
+// cachedACL is a znode's ACL as it was last read. As long as the znode's czxid
+// and ACL version are unchanged, the ACL is still current, and does not have to
+// be requested again.
 type cachedACL struct {
 	czxid   zk.Zxid
 	version int32
 	acl     []backup.ACL
 }
 
-// errHidden rejects an ACL whose password hashes the server has masked.
-// Restoring it would lock every client out.
+// errHidden is returned for an ACL whose password hashes the server has masked.
+// Such an ACL must not be copied, because restoring it would lock every client
+// out.
 var errHidden = errors.New("its access control list is hidden: use --auth with an identity that may administer it, " +
 	"or leave lists out with --no-acl")
 
-// DumpTree reads a subtree without its ephemerals and without /zookeeper. The
-// client's RequestTimeout bounds each request, not the whole.
+// DumpTree reads the subtree at root, except for ephemeral znodes and
+// /zookeeper. The client's RequestTimeout applies to each request, and not to
+// the whole operation.
 func DumpTree(
 	ctx context.Context, c *tree.Client, root string, noACL bool, limit *tree.Limiter, report Reporter,
 ) (*Dump, error) {
@@ -82,7 +93,8 @@ func DumpTree(
 	return p, p.capture(ctx)
 }
 
-// checkRoot refuses a subtree of which nothing would be copied.
+// checkRoot returns an error if root is not a valid path, or if it lies within
+// /zookeeper, which is never copied.
 func checkRoot(c *tree.Client, root string) error {
 	if err := tree.ValidPath(root); err != nil {
 		return err
@@ -101,18 +113,21 @@ func (p *Dump) Backup(w io.Writer) error {
 	return backup.Write(w, h, p.sorted())
 }
 
-// Export writes the znodes for people to read and edit.
+// Export writes the znodes as JSON, for people to read and edit.
 func (p *Dump) Export(w io.Writer) error { return backup.Export(w, p.sorted()) }
 
-// countCreates returns how many children a znode has ever had, modulo 2^31.
-// Cversion counts their creations and deletions.
+// countCreates returns how many children have ever been created under a znode,
+// modulo 2^31. Cversion counts both creations and deletions, and NumChildren is
+// the difference between the two, so their sum is twice the number of
+// creations.
 func countCreates(st zk.Stat) int64 { return int64(uint32(st.Cversion+int32(st.NumChildren)) / 2) }
 
 // Len returns the number of znodes.
 func (p *Dump) Len() int { return len(p.znodes) }
 
-// capture reads the subtree under a watch. It starts again, twice at most, if
-// events were lost.
+// capture reads the subtree while watching it for changes, in order to get a
+// consistent snapshot. If watch events are lost, it starts over, at most twice.
+// With --legacy, it reads the subtree once, without a watch.
 func (p *Dump) capture(ctx context.Context) error {
 	if p.c.Legacy {
 		return p.readAll(ctx)
@@ -130,13 +145,14 @@ func (p *Dump) capture(ctx context.Context) error {
 	}
 }
 
-// maxUnthrottled is how many changed znodes are read again without the rate
-// limit.
+// maxUnthrottled is the number of changed znodes up to which a Dump reads them
+// again without applying the rate limit.
 const maxUnthrottled = 1000
 
-// readConsistent reads the subtree, and then what has changed, until the copy is
-// a consistent snapshot. If events were lost, it returns the reason as lost, and
-// the caller starts again.
+// readConsistent reads the whole subtree, and then repeatedly reads the znodes
+// that have changed in the meantime, until the copy is a consistent snapshot.
+// It gives up after 1,000 rounds, and leaves p.Consistent false. If watch
+// events were lost, the result lost says why, and the caller must start over.
 func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
 	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
 	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
@@ -145,15 +161,19 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if lost != nil {
 			break
 		}
-		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 { // otherwise it might never catch up
+		// Drop the rate limit if only a few znodes have changed, or if the last
+		// round has not halved their number. Otherwise the dump might never
+		// catch up with the writers.
+		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 {
 			p.limiter = nil
 		}
 		before = len(dirty)
 		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
 		var later map[string]bool
 		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
-		// One request has read all that had changed. If nothing else has changed
-		// since, the copy is consistent as of that request.
+		// If a single request has read all of the changed znodes, and no other
+		// znode has changed since, the copy is a consistent snapshot as of that
+		// request.
 		p.Consistent = oneRequest && lost == nil
 		for path := range later {
 			p.Consistent = p.Consistent && dirty[path] && !p.split.Load()
@@ -161,14 +181,15 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
-		maps.Copy(dirty, later) // keep the busy znodes while one request can read them all
+		maps.Copy(dirty, later) // while dirty is small, it keeps the busy znodes of earlier rounds too
 	}
 	return lost, err
 }
 
-// collectDuring calls fn, and returns the paths of the events that arrive
-// meanwhile. It drains the watch concurrently, because its buffer may be too
-// small for them all. lost says why some may be missing.
+// collectDuring calls fn, and returns the paths of the watch events that arrive
+// while fn runs. It receives the events in a separate goroutine, because the
+// watch's buffer may be too small to hold them all. If events may have been
+// missed, lost says why. err is the result of fn.
 func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
 	paths = map[string]bool{}
 	until, done := make(chan struct{}), make(chan error)
@@ -178,9 +199,13 @@ func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bo
 	return paths, <-done, err
 }
 
-// collectEvents adds the paths of the pending events to paths. If until is not
-// nil, it continues until that is closed. An event arrives before the response
-// to any later request, so none is missed after a read.
+// collectEvents adds the path of each pending watch event to paths. If until is
+// not nil, it keeps waiting for events until that channel is closed. It returns
+// an error if events may have been lost.
+//
+// A server sends an event before the response to any later request. After a
+// read has returned, the pending events therefore include every change that
+// preceded the read.
 func collectEvents(events <-chan zk.Event, paths map[string]bool, until <-chan struct{}) (lost error) {
 	for {
 		var ev zk.Event
@@ -221,7 +246,8 @@ func (p *Dump) readAll(ctx context.Context) error {
 	return p.read(ctx, paths)
 }
 
-// read brings the records of paths up to date.
+// read reads the given znodes, and updates their records in p.znodes. It
+// removes the records of znodes that no longer exist.
 func (p *Dump) read(ctx context.Context, paths []string) error {
 	paths = slices.DeleteFunc(paths, p.c.IsReserved)
 	slices.Sort(paths)
@@ -241,8 +267,10 @@ func (p *Dump) read(ctx context.Context, paths []string) error {
 	})
 }
 
-// batchSize returns how many of the znodes one request reads. It is all of them
-// if they are few and were small, because only a single request is atomic.
+// batchSize returns how many of the given znodes to read in one request. If the
+// znodes are few and were small when they were last read, it puts them all into
+// one request, because only a single request is atomic. Otherwise it returns
+// the client's usual batch size.
 func (p *Dump) batchSize(paths iter.Seq[string]) int {
 	n, large, pathBytes, few := 0, 0, 0, p.c.ValuesPerRead()
 	for path := range paths {
@@ -259,8 +287,9 @@ func (p *Dump) batchSize(paths iter.Seq[string]) int {
 	return max(n, few)
 }
 
-// readInHalves is readBatch, with more requests if the paths or the values are
-// too large for one.
+// readInHalves reads a batch of znodes with readBatch. If the paths or the
+// values are too large for one request, it splits the batch in half
+// recursively.
 func (p *Dump) readInHalves(ctx context.Context, batch []string) error {
 	err := p.readBatch(ctx, batch)
 	if half := len(batch) / 2; half > 0 && errors.Is(err, zk.ErrTooLarge) {
@@ -290,7 +319,7 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 			lists[i], errs[i] = cachedACL{st.Czxid, st.Aversion, acl}, err
 		})
 	}
-	if p.acls != nil { // these znodes exist, so their ACLs need not wait for the data
+	if p.acls != nil { // these znodes exist, so request their ACLs in parallel with their data
 		p.mu.Lock()
 		for i, path := range batch {
 			lists[i], asked[i] = p.acls[path]
@@ -346,17 +375,18 @@ func (p *Dump) readBatch(ctx context.Context, batch []string) error {
 	return nil
 }
 
-// sorted lists the records, parents before their children.
+// sorted returns the records, with parents before their children.
 func (p *Dump) sorted() []*Record {
 	list := slices.Collect(maps.Values(p.znodes))
 	slices.SortFunc(list, func(a, b *Record) int { return zkpath.Compare(a.Path, b.Path) })
 	return list
 }
 
-// Reporter shows the user how a long operation is doing.
+// Reporter shows the user the progress of a long-running operation.
 type Reporter interface {
-	// Progress says how far a step is, and may be called often. "" ends the step.
+	// Progress reports how far the current step has got, and may be called
+	// often. An empty text means that the step has finished.
 	Progress(text string)
-	// Notef prints a line that stays.
+	// Notef prints a message that, unlike progress, is not overwritten later.
 	Notef(format string, args ...any)
 }

@@ -39,12 +39,14 @@ func readFile[T any](name string, stdin io.Reader, parse func(io.Reader) (T, err
 	return v, err
 }
 
-// ReadBackup reads a backup of zkctl or of a member, and checks it.
+// ReadBackup reads and verifies a backup that zkctl or a member has made. If
+// name is "-", it reads stdin.
 func ReadBackup(name string, stdin io.Reader) (*backup.Backup, error) {
 	return readFile(name, stdin, backup.Read)
 }
 
-// ReadExport reads the records of an export, or of a file that a user wrote.
+// ReadExport reads znodes from a JSON file that zkctl export has produced, or
+// that a user has written. If name is "-", it reads stdin.
 func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 	list, err := readFile(name, stdin, backup.ParseRecords)
 	if err == nil && len(list) == 0 {
@@ -53,9 +55,14 @@ func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 	return list, err
 }
 
-// Inspect is zk.Inspect, but describes zkctl's backups by their own root and
-// znodes, not by the ensemble that they would make. It copies a pipe to a
-// temporary file, because only the end of a snapshot tells it from a backup.
+// Inspect describes a file or a data directory, like zk.Inspect, with two
+// differences:
+//
+//   - For a backup that zkctl has made, it reports the backup's own root and
+//     znodes, instead of the ensemble that would result from restoring the
+//     backup.
+//   - name may be a pipe. Inspect copies the pipe to a temporary file first,
+//     because a snapshot can be told from a backup only by its end.
 func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
 	if !interrupt.IsStream(name) {
 		return inspectFile(ctx, name, name)
@@ -70,19 +77,22 @@ func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
 		return zk.Inspection{}, err
 	}
 	in, err := inspectFile(ctx, f.Name(), name)
-	if errors.Is(err, backup.ErrForeign) { // a log is known by its file's name
+	if errors.Is(err, backup.ErrForeign) { // a log is recognized by its file name, which a pipe lacks
 		err = exit.Usagef("%s is a pipe, and has no backup or snapshot: save a log to a file with its own name", name)
 	}
 	return in, err
 }
 
-// inspectFile inspects what is at path, and calls it name in errors.
+// inspectFile inspects the file or directory at path. Errors refer to it as
+// name, which differs from path if path is the temporary copy of a pipe.
 func inspectFile(ctx context.Context, path, name string) (zk.Inspection, error) {
 	f, err := os.Open(path)
 	if err == nil {
 		defer f.Close()
 	}
-	// ReadAt leaves the offset alone, which /dev/stdin may share with the next open.
+	// Read with ReadAt, which does not move the file offset. If path is
+	// /dev/stdin, that offset may be shared with zk.Inspect, which opens the
+	// path again.
 	whole := func() io.Reader { return interrupt.Reader(io.NewSectionReader(f, 0, math.MaxInt64)) }
 	if err != nil || !backup.IsZkctl(whole()) {
 		in, err := zk.Inspect(ctx, path, nil)
@@ -103,10 +113,12 @@ func inspectFile(ctx context.Context, path, name string) (zk.Inspection, error) 
 	return in, nil
 }
 
-// WriteFile writes a file atomically, and compresses it if its name ends in
-// .gz. Only its owner may read it, because it holds data that ACLs protect. The
-// name "-" means stdout. Symbolic links, pipes and devices stay what they are:
-// the bytes go through them.
+// WriteFile atomically creates or replaces a file with what the function write
+// produces. If name ends in .gz, the file is compressed. Only the owner may
+// read the file, because it contains data that ACLs protect.
+//
+// If name is "-", WriteFile writes to stdout. If name is a symbolic link, a
+// pipe or a device, WriteFile writes through it instead of replacing it.
 func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error {
 	if name == "-" {
 		return write(stdout)
@@ -138,8 +150,9 @@ func WriteFile(name string, stdout io.Writer, write func(io.Writer) error) error
 	return replaceFile(name, write)
 }
 
-// followLinks returns the file that name leads to. Unlike with
-// filepath.EvalSymlinks, that file need not exist yet.
+// followLinks resolves the symbolic links in name, and returns the resulting
+// path. Unlike filepath.EvalSymlinks, it also works if the final target does
+// not exist yet.
 func followLinks(name string) (string, error) {
 	for {
 		dir, base := filepath.Split(name)
@@ -150,7 +163,7 @@ func followLinks(name string) (string, error) {
 		name = filepath.Join(dir, base)
 		target, err := os.Readlink(name)
 		if err != nil {
-			return name, nil // it is no link
+			return name, nil // name is not a symbolic link
 		}
 		name = target
 		if !filepath.IsAbs(target) {
@@ -159,13 +172,15 @@ func followLinks(name string) (string, error) {
 	}
 }
 
-// replaceFile writes a new file beside name, and renames it once it is on disk.
+// replaceFile writes a temporary file in the same directory as name, syncs it
+// to disk, and then renames it to name.
 func replaceFile(name string, write func(io.Writer) error) error {
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part")
 	if err != nil {
 		return exit.AsUsage(err)
 	}
-	// gzip writes a few hundred bytes at a time, and interrupt.Writer starts a goroutine for each write.
+	// Buffer the output, because gzip writes only a few hundred bytes at a
+	// time, and interrupt.Writer starts a goroutine for each write.
 	out := bufio.NewWriterSize(interrupt.Writer(f), 32<<10)
 	if err = cmp.Or(write(out), out.Flush(), f.Sync(), f.Close()); err == nil {
 		err = busyfile.Rename(f.Name(), name)

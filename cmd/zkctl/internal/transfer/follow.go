@@ -15,21 +15,24 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// linger is how long the follower collects changes, to copy them in one batch.
+// linger is how long migrate --follow collects changes before it copies them in
+// one batch.
 const linger = 50 * time.Millisecond
 
-// SweepBatch is how many znodes the follower compares at a time after it has
-// missed events. New changes are copied between two batches, and so do not wait
-// for the whole sweep.
+// SweepBatch is the maximum number of znodes that one step of a sweep compares.
+// A sweep is a comparison of the whole subtree, which migrate --follow runs
+// after it has missed watch events. New changes are copied between the steps,
+// so that they do not have to wait for the whole sweep.
 const SweepBatch = 2000
 
-// follow copies changes until ctx is canceled, and then all writes that the
-// source had acknowledged by that time.
+// follow keeps copying changes from the source to the destination until ctx is
+// canceled. Before it returns, it copies all writes that the source had
+// acknowledged by the time of the cancellation.
 func (m *Migration) follow(ctx context.Context, f *follower) error {
 	for failing := (time.Time{}); ; {
 		pause, ended := linger, ctx.Err() != nil
 		if ended {
-			m.OnInterrupt() // a second interrupt ends the command at once
+			m.OnInterrupt() // from now on, a second interrupt ends the command immediately
 		}
 		err := f.copyChanges(context.WithoutCancel(ctx), ended)
 		switch code := zk.CodeOf(err); {
@@ -38,7 +41,9 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 		case err == nil:
 			failing = time.Time{}
 		case slices.Contains([]zk.Code{zk.ErrNoNode, zk.ErrNodeExists, zk.ErrNotEmpty}, code):
-			// The destination reaps containers and TTL znodes by itself.
+			// The destination deletes expired containers and TTL znodes by
+			// itself, which can invalidate a plan. Retry for up to
+			// RequestTimeout.
 			if failing.IsZero() {
 				failing = time.Now()
 			}
@@ -46,7 +51,8 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 				return err
 			}
 		case slices.Contains([]zk.Code{zk.ErrUnavailable, zk.ErrTimeout, zk.ErrSessionExpired}, code) && !ended:
-			// An outage may be long, so there is no deadline.
+			// One side is unavailable. An outage may be long, so retry without
+			// a deadline.
 			pause = time.Second
 			if failing.IsZero() {
 				failing = time.Now()
@@ -66,17 +72,21 @@ func (m *Migration) follow(ctx context.Context, f *follower) error {
 	}
 }
 
-// follower tracks what has changed at the source and is not yet copied.
+// follower holds the state of migrate --follow. It tracks the znodes that have
+// changed at the source, and have not been copied yet. If it misses watch
+// events, it runs a sweep, which compares all znodes of the subtree in batches.
 type follower struct {
 	m         *Migration
-	w         *wire.Watch     // nil if its session is over
+	w         *wire.Watch     // the watch on the source; nil if its session has ended
 	dirty     map[string]bool // the changed paths that are not copied yet
-	unchecked []string        // what the sweep has yet to compare
-	missed    bool            // events were lost: unchecked must be listed again
+	unchecked []string        // the paths that the sweep still has to compare
+	missed    bool            // events were lost, so a new sweep must start
 }
 
-// noteLoss schedules a sweep if why is not nil. It returns why only if the
-// session has expired, since the watch must then be set again.
+// noteLoss handles the loss of watch events, whose cause is why. It does
+// nothing if why is nil. Otherwise it schedules a sweep, which compares all
+// znodes again. It returns why only if the session with the source has expired,
+// because the watch must then be set again.
 func (f *follower) noteLoss(why error) error {
 	if why == nil {
 		return nil
@@ -89,8 +99,12 @@ func (f *follower) noteLoss(why error) error {
 	return why
 }
 
-// copyChanges copies the changed znodes, and one batch of the sweep. With all
-// it first syncs with the source's leader, and finishes the sweep.
+// copyChanges copies the znodes that have changed at the source. If a sweep is
+// in progress, it also compares the sweep's next batch.
+//
+// The flag all is set for the final call. copyChanges then first syncs with the
+// source's leader, so that it sees every acknowledged write, and runs the sweep
+// to its end.
 func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	m := f.m
 	if f.w == nil || m.to.Err() != nil {
@@ -139,9 +153,10 @@ func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	}
 }
 
-// listCandidates lists the paths that a sweep compares. Those that the source
-// has deleted come first, children before parents, so that each deletion
-// succeeds.
+// listCandidates returns the paths that a sweep must compare: the znodes that
+// the source has now, and those that it has deleted since they were last read.
+// The deleted paths come first, with children before their parents, so that
+// each deletion at the destination succeeds.
 func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
 	paths, err := m.from.ListUserZnodes(ctx, m.Root, nil, m.Report.Progress)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -155,14 +170,16 @@ func (m *Migration) listCandidates(ctx context.Context) ([]string, error) {
 	return append(deleted, paths...), nil
 }
 
-// catchUp makes the given paths at the destination equal to the source.
+// catchUp reads the paths in dirty from the source, and creates, updates or
+// deletes them at the destination to match.
 func (m *Migration) catchUp(ctx context.Context, dirty map[string]bool) error {
 	if len(dirty) == 0 {
 		return nil
 	}
 	p := &Dump{report: m.Report, c: m.from, znodes: map[string]*Record{}, acls: m.acls}
 	paths := slices.Collect(maps.Keys(dirty))
-	// A parent's sequence counter moves with its children.
+	// Read the parents too, because creating a child advances its parent's
+	// sequence counter.
 	withParents := maps.Clone(dirty)
 	for _, path := range paths {
 		if path != m.Root {

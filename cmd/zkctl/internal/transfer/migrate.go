@@ -16,45 +16,52 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 )
 
-// Dialer opens the sessions of a migration, also after one has expired.
+// Dialer opens the sessions that a Migration needs. The Migration calls it
+// again whenever one of those sessions has expired.
 type Dialer interface {
-	// Session returns a live session with the destination. The dialer closes it.
+	// Session returns a live session with the destination. The Dialer is
+	// responsible for closing that session.
 	Session(ctx context.Context) (*tree.Client, error)
-	// DialOther opens a new session, which the caller closes. A nil auth means
-	// the identities of the destination.
+	// DialOther opens a new session with the given servers, which the caller
+	// must close. If auth is nil, it uses the same identities as for the
+	// destination.
 	DialOther(ctx context.Context, servers string, auth []string) (*tree.Client, error)
 }
 
-// Migration copies a subtree from one ensemble to another. It runs once.
+// Migration copies the subtree at Root from one ensemble, or from ZooKeeper's
+// files, to another ensemble. Set the exported fields and call [Migration.Run].
+// A Migration cannot be reused.
 type Migration struct {
-	Source     string   // the servers to copy from, "" for files
+	Source     string   // the servers to copy from, or "" to copy Records and Limits
 	SourceAuth []string // the identities to use at the source
 	Dest       string   // the servers to copy to
 	Root       string
-	Prune      bool // delete what the source does not have
+	Prune      bool // delete znodes and quotas that the source does not have
 	Following  bool // keep copying changes until the context is canceled
-	VerifyOnly bool // only compare
+	VerifyOnly bool // only compare the two sides, and copy nothing
 	Limiter    *tree.Limiter
 
-	// What to copy, if it comes from files and not from a server.
+	// Records and Limits are the znodes and the quotas to copy, if the source
+	// is ZooKeeper's files instead of a running server.
 	Records []*Record
 	Limits  map[string]string
 
 	Dialer      Dialer
 	Report      Reporter
 	Out         io.Writer                   // receives the differences
-	Confirm     func(question string) error // is asked before data is overwritten
-	OnInterrupt func()                      // is called when following stops
+	Confirm     func(question string) error // called before data is overwritten; an error aborts the copy
+	OnInterrupt func()                      // called when the cancellation of the context ends Following
 
 	from, to             *tree.Client
 	fromQuotas, toQuotas quotas
-	followed             bool                 // all changes until the end are to be copied
+	followed             bool                 // following has ended, so verify must copy what it missed
 	known                map[string]bool      // the paths that the source had when it was last read
-	acls                 map[string]cachedACL // their access control lists
+	acls                 map[string]cachedACL // the cached ACLs of the source's znodes
 }
 
-// Run copies the subtree and then compares both sides. The error wraps
-// errDiffers if they differ.
+// Run copies the subtree, unless VerifyOnly is set, and then compares the
+// source with the destination. If they differ, the error matches
+// exit.ErrDiffers.
 func (m *Migration) Run(ctx context.Context) error {
 	m.acls = map[string]cachedACL{}
 	defer m.close()
@@ -70,10 +77,12 @@ func (m *Migration) Run(ctx context.Context) error {
 	return m.copyTree(ctx)
 }
 
-// target wraps the current session with the destination.
+// target returns a Target that uses the current session with the destination.
 func (m *Migration) target() Target { return Target{m.to, m.Report} }
 
-// exactCounters returns the sequence counters of the source, by path.
+// exactCounters returns the sequence counter of each znode in list that has
+// ever had a child, by path. The counter is the number that the znode's next
+// sequential child would get at the source.
 func exactCounters(list []*Record) map[string]int64 {
 	counters := map[string]int64{}
 	for _, r := range list {
@@ -117,7 +126,8 @@ func (m *Migration) close() {
 	}
 }
 
-// copyTree copies the znodes, follows if asked to, copies the quotas, and
+// copyTree runs the steps of a migration. It copies the znodes, keeps copying
+// changes until ctx is canceled if Following is set, copies the quotas, and
 // verifies the result.
 func (m *Migration) copyTree(ctx context.Context) error {
 	f := &follower{m: m}
@@ -140,7 +150,7 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		return nil
 	}
 	var err error
-	if m.Following { // watch before anything is read
+	if m.Following { // set the watch before reading, so that no change is missed
 		if f.w, err = m.from.Watch(context.WithoutCancel(ctx), m.Root, zk.WatchSubtree); err != nil {
 			return err
 		}
@@ -158,14 +168,16 @@ func (m *Migration) copyTree(ctx context.Context) error {
 		if err := m.follow(ctx, f); err != nil {
 			return err
 		}
-		// Writers are waiting for the cutover, so finish without the rate limit.
+		// The application's writers are now waiting to switch to the
+		// destination, so finish without the rate limit.
 		ctx, m.followed, m.Limiter = context.WithoutCancel(ctx), true, nil
 		if limits, err = m.planQuotas(ctx); err != nil {
 			return err
 		}
 	}
-	// Quotas come last: they could reject writes that arrive in another order
-	// than at the source.
+	// Copy the quotas last. The znodes arrive in a different order than they
+	// were written at the source, so a quota could otherwise reject some of
+	// them.
 	if err := (Target{m.toQuotas.c, m.Report}).Apply(ctx, limits); err != nil {
 		return fmt.Errorf("quotas: %w", err)
 	}
@@ -188,8 +200,10 @@ func (m *Migration) planQuotas(ctx context.Context) (*Plan, error) {
 	return m.toQuotas.plan(have, want, m.Prune), nil
 }
 
-// planCopy plans the changes to the destination's znodes. A follower needs no
-// consistent dump, because its watch reports what changes meanwhile.
+// planCopy reads the source, and plans the changes that make the destination's
+// znodes match it. If following is true, it does not try to read a consistent
+// snapshot, because the watch of migrate --follow reports whatever changes
+// during the read.
 func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error) {
 	list := m.Records
 	if m.from != nil {
@@ -216,16 +230,22 @@ func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error)
 	return todo, err
 }
 
-// verify compares both sides, and prints the changes that are missing.
+// verify compares the source with the destination. If the destination lacks any
+// changes, verify prints them to m.Out, and returns an error that matches
+// exit.ErrDiffers.
 func (m *Migration) verify(ctx context.Context) error {
 	todo, err := m.compare(ctx)
-	if err == nil && m.followed && todo.Len() > 0 { // watches do not report ACL changes
+	// Watches do not report ACL changes, so following has missed them. Copy the
+	// remaining differences now, and compare again.
+	if err == nil && m.followed && todo.Len() > 0 {
 		if err = m.target().Apply(ctx, todo); err == nil {
 			todo, err = m.compare(ctx)
 		}
 	}
 	if err == nil && !m.VerifyOnly {
-		// Children that came and went meanwhile have raised the source's counters.
+		// Children that were created and deleted at the source during the copy
+		// have advanced its sequence counters, so advance the destination's
+		// counters to match.
 		todo.forgetReaped(canExpire)
 		err = m.target().Apply(ctx, &Plan{records: todo.records, counters: todo.counters, skips: todo.skips})
 	}
@@ -247,8 +267,9 @@ func (m *Migration) verify(ctx context.Context) error {
 	return fmt.Errorf("%w: %d changes are missing, such as %s", exit.ErrDiffers, len(missing), missing[0])
 }
 
-// compare plans the copy again, from what the leaders of both sides have. A
-// server that lags could make them look equal.
+// compare returns the changes that the destination still lacks. It first syncs
+// each session with its ensemble's leader, because a lagging server could make
+// the two sides look equal.
 func (m *Migration) compare(ctx context.Context) (*Plan, error) {
 	for _, c := range [...]*tree.Client{m.from, m.to} {
 		if c != nil && !c.ReadOnly() {
@@ -260,9 +281,10 @@ func (m *Migration) compare(ctx context.Context) (*Plan, error) {
 	return m.planCopy(ctx, false)
 }
 
-// reportSuccess compares in the other direction, once nothing is missing at the
-// destination. Extra znodes there are no failure, because the user has not asked
-// to delete them. It only tells the user that the two sides are not the same.
+// reportSuccess tells the user that the destination has everything that the
+// source has. It also looks for znodes and quotas that exist only at the
+// destination, and mentions them in the message. They are not an error, because
+// the user has not asked to delete them.
 func (m *Migration) reportSuccess(ctx context.Context, todo, limits *Plan) error {
 	var err error
 	if !m.Prune {

@@ -20,29 +20,32 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Target is the ensemble that plans are made for and applied to.
+// Target is the destination of a copy. Its methods compare the destination's
+// tree with a list of records to produce a [Plan], and apply that plan.
 type Target struct {
 	C      *tree.Client
 	Report Reporter
 }
 
-// Plan is the list of changes that make a tree equal to a list of records.
+// Plan is the list of changes that make the destination's tree match a list of
+// records.
 type Plan struct {
-	records map[string]*Record // what the tree is to have, by path
+	records map[string]*Record // the znodes that the tree should have, by path
 	parents map[string]bool    // the paths that have records below them
 
-	counters map[string]int64 // by parent, the least number of its next sequential child
-	vacant   map[string]int64 // in a restore, how far that is above the numbers in use
+	counters map[string]int64 // by parent, the lowest number that its next sequential child may get
+	vacant   map[string]int64 // in a restore, by how much counters exceeds what existing children require
 
-	// These are applied in order. ACLs come last, since they may take away the
-	// permission for the rest.
+	// The fields changes, skips and setACLs are applied in that order. ACLs
+	// come last, because a new ACL may remove the permissions that the other
+	// changes need.
 	changes []change
 	skips   map[string]int64 // by parent, how many sequence numbers to skip
 	setACLs []string         // the existing znodes whose ACL differs
 
-	overwrites int             // changes that destroy existing data
-	occupied   []string        // the records whose paths ephemeral znodes occupy
-	deletes    map[string]bool // the znodes that changes deletes
+	overwrites int             // the number of changes that destroy existing data
+	occupied   []string        // paths left out because an ephemeral znode is in the way
+	deletes    map[string]bool // the paths that the plan deletes
 	surplus    []string        // the target's znodes that have no record
 }
 
@@ -54,7 +57,9 @@ const (
 	deleteZnode
 )
 
-// change is one operation on a znode, or else a function.
+// change is one step of a Plan. It is either an operation on a znode, described
+// by kind and znode, or a call to the function run, which is used for quotas.
+// text describes the step to the user.
 type change struct {
 	kind  changeKind
 	znode *Record
@@ -72,7 +77,7 @@ func (p *Plan) add(kind changeKind, r *Record, needs zk.Perm) {
 // Len returns the number of changes.
 func (p *Plan) Len() int { return len(p.changes) + len(p.setACLs) }
 
-// Text lists the changes, one a line.
+// Text describes the changes for the user, one per line.
 func (p *Plan) Text() string {
 	var b strings.Builder
 	for _, line := range p.describe() {
@@ -91,7 +96,9 @@ func (p *Plan) describe() (lines []string) {
 	return lines
 }
 
-// describeLeftOut lists the differences that the changes do not correct.
+// describeLeftOut describes the differences that describe does not list: the
+// znodes that cannot be created because an ephemeral znode is in the way, and
+// the sequence counters of existing znodes that are too low.
 func (p *Plan) describeLeftOut() (lines []string) {
 	for _, path := range p.occupied {
 		lines = append(lines, "create "+path+" (an ephemeral znode is there)")
@@ -108,8 +115,9 @@ func (p *Plan) describeLeftOut() (lines []string) {
 	return lines
 }
 
-// Blocked returns an error if the plan leaves records out, because ephemeral
-// znodes have their paths. Deleting those would take locks from their holders.
+// Blocked returns an error if the plan leaves out some records because
+// ephemeral znodes exist at their paths. A plan never deletes an ephemeral
+// znode, because that could take a lock from its holder.
 func (p *Plan) Blocked() error {
 	if len(p.occupied) == 0 {
 		return nil
@@ -118,8 +126,10 @@ func (p *Plan) Blocked() error {
 		"run it again when their sessions have ended", len(p.occupied), p.occupied[0]), zk.ErrNodeExists)
 }
 
-// forgetReaped drops the creation of the childless znodes for which is holds. A
-// server may delete those as soon as they were copied.
+// forgetReaped removes from the plan the creation of each childless znode that
+// matches the predicate. It is used for containers and TTL znodes. A server may
+// delete those as soon as they have been copied, so their absence does not
+// count as a difference.
 func (p *Plan) forgetReaped(is func(*Record) bool) {
 	p.changes = slices.DeleteFunc(p.changes, func(c change) bool {
 		reaped := c.kind == createZnode && is(c.znode) && !p.parents[c.znode.Path]
@@ -132,19 +142,23 @@ func (p *Plan) forgetReaped(is func(*Record) bool) {
 
 func canExpire(r *Record) bool { return r.Container || r.TTL > 0 }
 
-// hasExpired reports whether the time to live of a znode in ZooKeeper's files is over.
+// hasExpired reports whether r is a TTL znode from ZooKeeper's files whose time
+// to live has already passed.
 func hasExpired(r *Record) bool {
 	return r.TTL > 0 && r.Past != nil && time.Since(time.UnixMilli(r.Past.Mtime)) > r.TTL
 }
 
-// readZnodes reads those of the paths that exist.
+// readZnodes reads the given paths from the target into d, and returns d. Paths
+// that do not exist are skipped. The caller sets the options of d, such as
+// noACL.
 func (t Target) readZnodes(ctx context.Context, paths []string, d *Dump) (*Dump, error) {
 	d.report, d.c, d.znodes, d.ephemerals = t.Report, t.C, map[string]*Record{}, map[string]bool{}
 	return d, d.read(ctx, slices.Clone(paths))
 }
 
-// plan compares the tree with the records, which are sorted. counters has, by
-// parent, the least number that the next sequential child may get.
+// plan compares the target's tree with list, which must be sorted, and returns
+// the changes that make the tree match. counters maps the path of a parent to
+// the lowest number that its next sequential child may get.
 func (t Target) plan(ctx context.Context, list []*Record, counters map[string]int64) (*Plan, error) {
 	if err := t.checkRecords(ctx, list); err != nil {
 		return nil, err
@@ -179,7 +193,7 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	list = slices.Clone(list)
 	for _, path := range above {
 		parent := &Record{Path: path, KeepData: true}
-		if hasACLs && there.znodes[path] == nil { // through an open parent, anyone could replace the records
+		if hasACLs && there.znodes[path] == nil { // an open parent would let anyone replace protected znodes
 			if parent.ACL, err = t.inheritedACL(ctx, p, path); err != nil {
 				return nil, err
 			}
@@ -213,7 +227,9 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	return p, nil
 }
 
-// inheritedACL returns the list for a missing parent that has no record.
+// inheritedACL returns the ACL for a missing parent that the copy must create,
+// although it has no record. It uses the ACL of the nearest ancestor whose
+// record has one, and otherwise inherits the ACL from the target's tree.
 func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backup.ACL, error) {
 	for above := path; above != "/"; {
 		above = zkpath.Parent(above)
@@ -225,13 +241,13 @@ func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backu
 	return tree.RecordACL(acl), err
 }
 
-// planUpdate plans the changes to an existing znode.
+// planUpdate plans the changes that turn the existing znode old into r.
 func (t Target) planUpdate(ctx context.Context, p *Plan, old, r *Record) error {
 	if differs := !bytes.Equal(old.Data, r.Data); differs && !r.KeepData {
 		p.overwrites++
 		p.add(setData, r, 0)
 	} else if (old.Data == nil) != (r.Data == nil) && !r.KeepData && r.Path != "/" {
-		p.add(setData, r, 0) // servers differ in whether the root starts null or empty
+		p.add(setData, r, 0) // null versus empty data; not for the root, where servers differ
 	}
 	if len(r.ACL) == 0 {
 		return nil
@@ -244,8 +260,9 @@ func (t Target) planUpdate(ctx context.Context, p *Plan, old, r *Record) error {
 	return nil
 }
 
-// distinct drops repeated entries, as a server does with the ACL of a request.
-// A stored ACL can have them where it was given as auth.
+// distinct returns acl without duplicate entries, as a server does with the ACL
+// in a request. A stored ACL can still have duplicates if it was set with the
+// scheme auth.
 func distinct(acl []backup.ACL) []backup.ACL {
 	seen := map[backup.ACL]bool{}
 	return slices.DeleteFunc(slices.Clone(acl), func(e backup.ACL) bool {
@@ -255,8 +272,9 @@ func distinct(acl []backup.ACL) []backup.ACL {
 	})
 }
 
-// permissionsToFill returns the permissions that the plan needs on a znode
-// after it has created it.
+// permissionsToFill returns the permissions that the plan needs on the znode r
+// after creating it, in order to create its children, advance its sequence
+// counter or write its data.
 func (p *Plan) permissionsToFill(r *Record) (needs zk.Perm) {
 	if p.parents[r.Path] {
 		needs |= zk.PermCreate
@@ -270,8 +288,9 @@ func (p *Plan) permissionsToFill(r *Record) (needs zk.Perm) {
 	return needs
 }
 
-// checkRecords rejects records that the target would refuse, before anything is
-// changed.
+// checkRecords returns an error if the target would reject any of the records,
+// for example because of its path, size or ACL. This lets a copy fail before it
+// has changed anything.
 func (t Target) checkRecords(ctx context.Context, list []*Record) error {
 	checked := map[string]bool{}
 	for _, r := range list {
@@ -312,8 +331,9 @@ func (t Target) planPrune(ctx context.Context, p *Plan, root string) error {
 	return t.planDeletes(ctx, p, slices.DeleteFunc(paths, func(path string) bool { return p.records[path] != nil }))
 }
 
-// planDeletes plans to delete those paths that exist. It keeps ephemeral
-// znodes, which belong to live sessions, and the znodes above them.
+// planDeletes plans to delete those of the given paths that exist at the
+// target. It keeps ephemeral znodes, because they belong to live sessions, and
+// it keeps their ancestors.
 func (t Target) planDeletes(ctx context.Context, p *Plan, paths []string) error {
 	there, err := t.readZnodes(ctx, paths, &Dump{noACL: true, existence: true})
 	if err != nil {

@@ -17,15 +17,17 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// quotas gives access to the quotas of an ensemble. They are outside any
-// chroot, so they may need a session of their own.
+// quotas reads and changes the quotas of one side of a migration. Quotas are
+// stored outside any chroot, so if the migration uses a chroot, c is a separate
+// session without one.
 type quotas struct {
 	c  *tree.Client
 	at string // quota.Root, followed by the chroot
 }
 
-// openQuotas uses c if servers has no chroot, and otherwise opens a session
-// without it.
+// openQuotas returns the quotas of the ensemble that c is connected to. It
+// reuses c if the connection string servers has no chroot, and otherwise opens
+// a new session without the chroot.
 func (m *Migration) openQuotas(ctx context.Context, c *tree.Client, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
 	chroot = strings.TrimSuffix(chroot, "/")
@@ -36,7 +38,8 @@ func (m *Migration) openQuotas(ctx context.Context, c *tree.Client, servers stri
 	return quotas{c, quota.Root + "/" + chroot}, err
 }
 
-// read returns the limits at root and below, by the path that they are about.
+// read returns the quotas on root and on the znodes below it. The result maps
+// the path that a quota limits to the text of its limits.
 func (q quotas) read(ctx context.Context, root string) (map[string]string, error) {
 	limits := map[string]string{}
 	paths, err := q.c.ListSubtree(ctx, q.at+strings.TrimSuffix(root, "/"))
@@ -59,7 +62,7 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 			switch r.Code {
 			case 0:
 				limits[zkpath.Parent(batch[i])[len(q.at):]] = quota.FormatLimits(quota.ParseLimits(string(r.Data)))
-			case zk.ErrNoNode: // it has just gone
+			case zk.ErrNoNode: // the quota was deleted after it was listed
 			default:
 				return nil, &zk.Error{Op: "read", Path: batch[i], Code: r.Code}
 			}
@@ -68,8 +71,9 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 	return limits, nil
 }
 
-// plan returns the changes that turn the limits have into want. With prune it
-// also deletes the other quotas.
+// plan returns the changes that turn the existing quotas, have, into the wanted
+// quotas, want. Quotas that are only in have are deleted if prune is set, and
+// are kept otherwise.
 func (q quotas) plan(have, want map[string]string, prune bool) *Plan {
 	p := &Plan{}
 	add := func(path, text string, fn func(ctx context.Context, at string) error) {

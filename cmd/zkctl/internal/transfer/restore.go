@@ -16,16 +16,18 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// Restoration says which records of a file go where.
+// Restoration describes a restore or an import: which records of the file to
+// write, and where in the tree to put them.
 type Restoration struct {
 	Records []*Record
 	Root    string // the subtree that the records describe; nothing outside it is deleted
-	Base    string // Root, or a path above it
-	To      string // takes the place of Base in all paths, unless it is empty
+	Base    string // the path prefix that To replaces; either Root or an ancestor of Root
+	To      string // if not empty, replaces Base in all paths
 	Prune   bool   // delete the znodes below Root that have no record
 }
 
-// Select keeps the records at path and below, and makes path the Base.
+// Select restricts the restoration to the subtree at path, and sets Base to
+// path. It fails if the file has no records in that subtree.
 func (r *Restoration) Select(path string) error {
 	if err := tree.ValidPath(path); err != nil {
 		return err
@@ -41,7 +43,7 @@ func (r *Restoration) Select(path string) error {
 	return nil
 }
 
-// place returns where a path of the file goes.
+// place maps a path in the file to the path at which the znode is restored.
 func (r *Restoration) place(path string) string {
 	if r.To == "" {
 		return path
@@ -50,8 +52,9 @@ func (r *Restoration) place(path string) string {
 	return cmp.Or(strings.TrimSuffix(r.To, "/")+below, "/")
 }
 
-// PlanRestore plans to put the records back. New sequential znodes will get
-// higher numbers than any before the backup.
+// PlanRestore returns the changes that restore the records of r. The plan also
+// advances the sequence counters, so that new sequential znodes get higher
+// numbers than any that were used before the backup.
 func (t Target) PlanRestore(ctx context.Context, r Restoration) (*Plan, error) {
 	list := make([]*Record, len(r.Records))
 	for i, z := range r.Records {
@@ -65,7 +68,8 @@ func (t Target) PlanRestore(ctx context.Context, r Restoration) (*Plan, error) {
 	}
 	vacant := map[string]int64{}
 	for _, z := range list {
-		// A job's counter is its deliveries, which start again with its version.
+		// Do not restore the counter of a queue's job. That counter counts the
+		// job's deliveries, which start over together with the znode's version.
 		if _, isJob := layout.ParseEntry(zkpath.Base(z.Path)); !isJob && z.Creates > counters[z.Path] {
 			vacant[z.Path] = z.Creates - counters[z.Path]
 			counters[z.Path] = z.Creates

@@ -14,12 +14,17 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Skipping slowCount sequence numbers one by one takes seconds, so the user gets
-// a note.
+// slowCount is the number of sequence numbers at which skipping them one by one
+// starts to take seconds. From this number on, the user is warned.
 const slowCount = 100_000
 
-// skipSequenceNumbers ensures that no sequence number is used twice. It removes
-// from the plan's skips what it has done.
+// skipSequenceNumbers advances the target's sequence counters, so that new
+// sequential znodes do not reuse numbers. It removes the finished entries from
+// the plan's skips.
+//
+// It first tries to set the counters directly, which only zk's members support.
+// If the server rejects that, it advances them by creating and deleting a child
+// once for each number.
 func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 	if !a.C.CountsUp {
 		err := a.skipInBatches(ctx, a.advanceBatch)
@@ -40,8 +45,10 @@ func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 	return a.skipInBatches(ctx, a.countingBatch)
 }
 
-// dropSlowSkips keeps a restore from counting for hours through numbers that no
-// znode has any more.
+// dropSlowSkips limits the work of a restore on a server that cannot set a
+// sequence counter directly. Skipping the numbers of deleted znodes one by one
+// could take hours, so it keeps at most slowCount of them in the plan. It warns
+// the user about each parent whose old numbers may therefore be reused.
 func (a *applier) dropSlowSkips() {
 	left := int64(slowCount)
 	for _, path := range slices.Sorted(maps.Keys(a.plan.vacant)) {
@@ -62,11 +69,13 @@ func (a *applier) noteReuse(path string, why any) {
 	a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, why)
 }
 
-// skipBatch makes one transaction for as many of the first paths as fit. It
-// returns how many numbers that skips for each of them.
+// skipBatch builds one transaction that advances the sequence counters of a
+// prefix of paths, as many as fit. skipped says how many sequence numbers the
+// transaction skips for each path of that prefix.
 type skipBatch func(paths []string) (ops []operation, skipped []int64)
 
-// advanceBatch sets each counter with one operation.
+// advanceBatch is the skipBatch for servers that can set a sequence counter
+// directly. It needs one operation for each path.
 func (a *applier) advanceBatch(paths []string) (ops []operation, skipped []int64) {
 	size := 0
 	for _, path := range paths {
@@ -80,8 +89,10 @@ func (a *applier) advanceBatch(paths []string) (ops []operation, skipped []int64
 	return ops, skipped
 }
 
-// countingBatch creates and deletes children, because a counter is the number
-// of children that a znode ever had.
+// countingBatch is the skipBatch for servers that cannot set a sequence counter
+// directly. It creates and deletes a temporary child for each number to skip.
+// This works because a znode's counter is the number of children that have ever
+// been created under it.
 func (a *applier) countingBatch(paths []string) (ops []operation, skipped []int64) {
 	child, size := "/zkctl-"+tree.UUID(), 0
 	for _, path := range paths {
@@ -107,14 +118,14 @@ func (a *applier) skipInBatches(ctx context.Context, batch skipBatch) error {
 		failed, err := a.commit(ctx, ops)
 		switch path := ops[failed].guard; zk.CodeOf(err) {
 		case 0:
-			for _, n := range skipped { // only the last one can be unfinished
+			for _, n := range skipped { // only the batch's last path can have numbers left to skip
 				a.plan.skips[paths[0]] -= n
 				if a.plan.skips[paths[0]] == 0 {
 					delete(a.plan.skips, paths[0])
 					paths = paths[1:]
 				}
 			}
-		case zk.ErrNoNode: // it was reaped
+		case zk.ErrNoNode: // the server has deleted the container or TTL znode
 			delete(a.plan.skips, path)
 			paths = slices.DeleteFunc(paths, func(p string) bool { return p == path })
 		case zk.ErrNoAuth, zk.ErrQuotaExceeded, zk.ErrBadArguments:

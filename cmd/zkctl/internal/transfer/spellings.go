@@ -11,11 +11,20 @@ import (
 	"github.com/zk/zk/internal/subject"
 )
 
-// A member admits a certificate under every spelling of its subject. If an ACL has
-// Go's spelling, the member hides the others (DM-109). ZooKeeper hides none, and admits
-// only Java's. A server is asked which kind it is only if an ACL depends on that.
+// This file handles x509 ACL entries when copying between zk and Apache
+// ZooKeeper. Go and Java may format a certificate's subject differently, and
+// the two kinds of server treat these spellings differently:
+//
+//   - A member accepts a certificate under every spelling of its subject. If an
+//     ACL has Go's spelling, the member hides the other spellings when it
+//     returns that ACL (DM-109).
+//   - ZooKeeper accepts only Java's spelling, and hides nothing.
+//
+// The copy asks a server which kind it is only if an ACL depends on the answer.
 
-// hasACL reports whether a znode for which the target shows an ACL has the wanted one.
+// hasACL reports whether a znode already has the ACL want, given that the
+// target returns shown as its ACL. It allows for the spellings of an x509
+// subject that a member hides.
 func (t Target) hasACL(ctx context.Context, shown, want []backup.ACL) (bool, error) {
 	shown, want = distinct(shown), distinct(want)
 	if slices.Equal(shown, want) {
@@ -36,8 +45,10 @@ func (t Target) hasACL(ctx context.Context, shown, want []backup.ACL) (bool, err
 	return t.C.IsMember(ctx)
 }
 
-// planRecords plans to copy records of the source. From a member to ZooKeeper it adds
-// Java's spellings, without which ZooKeeper would refuse clients that the member admits.
+// planRecords plans the changes that copy the source's records to the
+// destination. In a copy from a member to Apache ZooKeeper, it adds Java's
+// spelling of each x509 subject to the ACLs. ZooKeeper would otherwise reject
+// clients that the member accepts.
 func (m *Migration) planRecords(ctx context.Context, list []*Record) (*Plan, error) {
 	list = slices.Clone(list)
 	for i, r := range list {
@@ -56,7 +67,8 @@ func (m *Migration) planRecords(ctx context.Context, list []*Record) (*Plan, err
 	return m.target().plan(ctx, list, exactCounters(list))
 }
 
-// goesBack reports whether the copy is from a member to ZooKeeper.
+// goesBack reports whether the migration copies from a zk member to Apache
+// ZooKeeper.
 func (m *Migration) goesBack(ctx context.Context) (bool, error) {
 	if m.from == nil {
 		return false, nil
@@ -71,7 +83,9 @@ func (m *Migration) goesBack(ctx context.Context) (bool, error) {
 	return fromMember, nil
 }
 
-// missingForJava returns the entries that repeat those in Go's spelling for ZooKeeper.
+// missingForJava returns the entries that acl needs in addition in order to
+// work on ZooKeeper. For each x509 entry whose subject is in Go's spelling,
+// that is the same entry in Java's spelling, unless acl already has it.
 func missingForJava(acl []backup.ACL) (missing []backup.ACL) {
 	for _, e := range acl {
 		if !spelledByGo(e) {

@@ -20,33 +20,39 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// Client is a session that also works on whole subtrees.
+// Client is a session over ZooKeeper's protocol. It extends wire.Client with
+// methods that list, read and delete whole subtrees.
 type Client struct {
 	*wire.Client
-	RequestTimeout time.Duration // bounds each request of a long command
-	Legacy         bool          // the server may know only the requests of ZooKeeper 3.4
-	Chroot         string        // of the session, or ""
-	CountsUp       bool          // the server has refused to set a sequence counter
-	Member         *bool         // the answer of IsMember, once it is known
-	MaxFrame       int           // the size of the longest request; 0 means MaxRequest
+	RequestTimeout time.Duration // the timeout for each request of a long-running command
+	Legacy         bool          // use only the requests that ZooKeeper 3.4 supports
+	Chroot         string        // the session's chroot, or ""
+	CountsUp       bool          // the server cannot set a sequence counter directly
+	Member         *bool         // the cached result of IsMember, or nil
+	MaxFrame       int           // the maximum size of a request; 0 means MaxRequest
 
 	Notef func(format string, args ...any) // warns the user; may be nil
 }
 
-// IsReserved reports whether path belongs to the servers. Below a chroot, a
-// znode named zookeeper is an ordinary one.
+// IsReserved reports whether path lies within /zookeeper, the subtree that the
+// servers reserve for themselves. It takes the chroot into account, so a znode
+// named zookeeper inside a chroot is not reserved.
 func (c *Client) IsReserved(path string) bool { return zkpath.Within(c.Chroot+path, backup.Reserved) }
 
-// WithTimeout runs one request of a long command under RequestTimeout.
+// WithTimeout calls fn with a context that is limited to RequestTimeout.
+// Long-running commands wrap each request in it.
 func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()
 	return fn(ctx)
 }
 
-// IsMember reports whether the server is a member of zk, and not Apache ZooKeeper or a
-// release too old to tell apart. The first call sends an operation that only members
-// can decode, for a znode that does not exist. It is not safe for concurrent use.
+// IsMember reports whether the server is a zk member. It returns false for
+// Apache ZooKeeper, and for members that are too old to be told apart from it.
+//
+// The first call probes the server with an operation that only members can
+// decode, on a znode that does not exist. Later calls return the cached result.
+// IsMember is not safe for concurrent use.
 func (c *Client) IsMember(ctx context.Context) (bool, error) {
 	if c.Member == nil {
 		err := c.WithTimeout(ctx, func(ctx context.Context) error {
@@ -58,7 +64,10 @@ func (c *Client) IsMember(ctx context.Context) (bool, error) {
 			c.Member = new(false)
 		case zk.ErrNoNode, zk.ErrUnimplemented:
 			c.Member = new(true)
-		case zk.ErrNotReadOnly: // both kinds say so, and a member without a quorum must still be copied whole
+		// A read-only server of either kind returns this code. Assume that it
+		// is a member, so that a copy from a member without a quorum is still
+		// complete.
+		case zk.ErrNotReadOnly:
 			return true, nil
 		default:
 			return false, err
@@ -67,8 +76,9 @@ func (c *Client) IsMember(ctx context.Context) (bool, error) {
 	return *c.Member, nil
 }
 
-// CheckPath rejects a path that the server would reject. Servers differ in their
-// limit on a path's length, so it asks the server about a long one.
+// CheckPath returns an error if the server would reject path. Servers differ in
+// how long a path may be, so if the path fails zk.ValidPath, CheckPath asks the
+// server.
 func (c *Client) CheckPath(ctx context.Context, path string) error {
 	invalid := zk.ValidPath(c.Chroot + strings.TrimSuffix(path, "/"))
 	if invalid == nil || path == "/" {
@@ -87,28 +97,31 @@ func (c *Client) CheckPath(ctx context.Context, path string) error {
 	return err
 }
 
-// DataBatch is how many znodes one request reads. With 1 MiB in each, the
-// response still fits a zk server's limit.
+// DataBatch is the number of znodes whose data is read in one request. Even if
+// each znode holds 1 MiB, the response stays within the limit of a zk server.
 const DataBatch = 32
 
-// MaxReply has room for a DataBatch of the largest values, which ZooKeeper sends
-// without asking.
+// MaxReply is the size of the largest response that zkctl accepts. It has room
+// for DataBatch znodes with the largest possible values, because ZooKeeper
+// sends such a response regardless of the client's limit.
 const MaxReply = DataBatch * 33 << 20
 
-// ValuesPerRead is DataBatch, or fewer if MaxFrame says that values are large. A
-// server builds each response in memory.
+// ValuesPerRead returns how many znodes to read in one request. The result is
+// DataBatch, or less if a raised MaxFrame suggests that values are large,
+// because a server builds each response in memory.
 func (c *Client) ValuesPerRead() int {
 	return max(DataBatch*MaxRequest/max(c.MaxFrame, MaxRequest), 1)
 }
 
-// childrenBatch is how many lists of children one request asks for.
+// childrenBatch is the number of znodes whose children are listed in one
+// request.
 const childrenBatch = 128
 
 // TxnBatch is how many znodes one transaction deletes or changes.
 const TxnBatch = 500
 
-// BatchBytes bounds the paths and data of a request that has several znodes.
-// It is well below MaxRequest.
+// BatchBytes limits the total size of the paths and data in a request that
+// covers several znodes. It is well below MaxRequest.
 const BatchBytes = 512 << 10
 
 // MaxRequest is the size of the longest request that servers accept by default.
@@ -118,7 +131,9 @@ const MaxRequest = 1<<20 - 1
 // not cost one round trip for each batch.
 const maxInflight = 16
 
-// ForEachBatch calls fn concurrently for batches of list, until a call fails.
+// ForEachBatch splits list into batches of at most size elements, and calls fn
+// for up to maxInflight batches concurrently. If a call fails, it skips the
+// remaining batches, and returns an error from one of the failed calls.
 func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	parts := make(chan []T)
 	var workers sync.WaitGroup
@@ -142,15 +157,16 @@ func ForEachBatch[T any](list []T, size int, fn func(part []T) error) error {
 	return cmp.Or(errs[:]...)
 }
 
-// ListSubtree lists root and everything below it, in the order of
-// zkpath.Compare. A znode that is deleted meanwhile may or may not be listed.
+// ListSubtree returns the paths of root and of all znodes below it, in the
+// order of zkpath.Compare. A znode that is deleted during the call may or may
+// not be included.
 func (c *Client) ListSubtree(ctx context.Context, root string) ([]string, error) {
 	return c.listSubtree(ctx, root, nil, func(string) bool { return false }, func(string) {})
 }
 
-// ListUserZnodes is ListSubtree under a rate limit. It does not enter the
-// servers' own subtree, which may be unreadable. It tells progress how far it
-// is, one call at a time, and "" at the end.
+// ListUserZnodes is like ListSubtree, but obeys a rate limit, and skips the
+// reserved subtree /zookeeper, which the session may not be allowed to read. It
+// calls progress with status messages, never concurrently, and finally with "".
 func (c *Client) ListUserZnodes(
 	ctx context.Context, root string, limit *Limiter, progress func(text string),
 ) ([]string, error) {
@@ -168,11 +184,11 @@ func (c *Client) listSubtree(
 	}
 	paths := []string{root}
 	for level := paths; len(level) > 0; {
-		var mu sync.Mutex // guards below
+		var mu sync.Mutex // guards the variable below, and the calls to progress
 		var below []string
 		err := ForEachBatch(level, childrenBatch, func(batch []string) error {
 			cost := len(batch) / namesPerZnode
-			if c.Legacy { // an old server needs a request for each
+			if c.Legacy { // an old server needs a separate request for each znode
 				cost = len(batch)
 			}
 			if err := limit.Wait(ctx, cost); err != nil {
@@ -191,7 +207,7 @@ func (c *Client) listSubtree(
 					for _, name := range r.Names {
 						below = append(below, zkpath.Join(batch[i], name))
 					}
-				case zk.ErrNoNode: // it has just gone
+				case zk.ErrNoNode: // the znode was deleted after its parent was listed
 				default:
 					return &zk.Error{Op: "list", Path: batch[i], Code: r.Code}
 				}
@@ -209,8 +225,8 @@ func (c *Client) listSubtree(
 	return paths, nil
 }
 
-// readChildren lists the children of each path: in one request, where the
-// server can.
+// readChildren lists the children of each path. It uses a single request,
+// unless Legacy is set or the request would be too large.
 func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if !c.Legacy {
 		reads := make([]zk.ReadRequest, len(paths))
@@ -234,7 +250,8 @@ func (c *Client) readChildren(ctx context.Context, paths []string) ([]zk.ReadRes
 	return results, nil
 }
 
-// multiRead is MultiRead, in several requests if the paths are too long for one.
+// multiRead is like MultiRead, but splits the reads over several requests if
+// they are too large for one.
 func (c *Client) multiRead(ctx context.Context, reads []zk.ReadRequest) ([]zk.ReadResult, error) {
 	results, err := c.MultiRead(ctx, reads...)
 	half := len(reads) / 2
@@ -248,7 +265,8 @@ func (c *Client) multiRead(ctx context.Context, reads []zk.ReadRequest) ([]zk.Re
 	return append(results, rest...), err
 }
 
-// ReadData reads znodes: in one request, where the server can.
+// ReadData reads the data and Stat of each path. It uses a single request,
+// unless Legacy is set or the request would be too large.
 func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult, error) {
 	if len(paths) == 0 {
 		return nil, nil
@@ -271,9 +289,9 @@ func (c *Client) ReadData(ctx context.Context, paths []string) ([]zk.ReadResult,
 	return results, nil
 }
 
-// DeleteAll deletes the paths that ListSubtree has returned, in transactions of
-// at most size znodes. If another client changes the subtree meanwhile, it lists
-// it again, up to ten times.
+// DeleteAll deletes a subtree, in transactions of at most size znodes. paths
+// must be the result of ListSubtree. If another client changes the subtree in
+// the meantime, DeleteAll lists the subtree again and retries, up to ten times.
 func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error {
 	root := paths[0]
 	for try := 0; ; try++ {
@@ -299,8 +317,9 @@ func (c *Client) DeleteAll(ctx context.Context, paths []string, size int) error 
 	}
 }
 
-// batches cuts paths into parts of at most size paths and BatchBytes, but of at
-// least one path.
+// batches splits paths into batches that have at most size paths and at most
+// BatchBytes bytes. A path that exceeds BatchBytes by itself gets a batch of
+// its own.
 func (c *Client) batches(paths []string, size int) iter.Seq[[]string] {
 	return func(yield func([]string) bool) {
 		first, bytes := 0, 0

@@ -10,32 +10,35 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// DefaultRate is how many znodes a second a command reads of a whole tree. On
-// two cores that the servers and zkctl share, it costs writers less than 5%
-// (BenchmarkOperating).
+// DefaultRate is the default of --rate: the number of znodes per second that a
+// command such as backup reads. When the servers and zkctl share two cores,
+// reading at this rate slows writers down by less than 5% (BenchmarkOperating).
 const DefaultRate = 3000
 
-// Listing this many names, or reading this many bytes, costs as much as reading
-// one znode with its ACL.
+// The rate limit is measured in znodes, and these constants convert other work
+// to that unit. Listing namesPerZnode names, or reading BytesPerZnode bytes of
+// data, costs as much as reading one znode with its ACL.
 const (
 	namesPerZnode = 8
 	BytesPerZnode = 2048
 )
 
-// burstInterval is how often a reader sends a burst of requests. Waking zkctl
-// and the server for a few znodes costs more than reading them.
+// burstInterval is the time between two bursts of rate-limited reads. The reads
+// are grouped into bursts instead of being spaced evenly, because waking zkctl
+// and the server for a few znodes costs more than reading those znodes.
 const burstInterval = 100 * time.Millisecond
 
-// Limiter spreads the reads of several goroutines over time. A nil Limiter sets
-// no limit.
+// Limiter limits how many znodes are read per second. Several goroutines may
+// share one Limiter. A nil Limiter imposes no limit.
 type Limiter struct {
-	perZnode time.Duration // for one znode
+	perZnode time.Duration // the time that one znode costs
 	mu       sync.Mutex
 	began    time.Time
-	spent    time.Duration // the cost of what was reserved since began
+	spent    time.Duration // the total cost of the reservations since began
 }
 
-// Wait blocks until the caller may read so many znodes.
+// Wait blocks until the caller may read the given number of znodes, or until
+// ctx is done.
 func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 	if p == nil {
 		return nil
@@ -50,15 +53,16 @@ func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 	}
 }
 
-// Reserve charges so many znodes to the limit, and returns when they may be
-// read: at the start of the burst in which the earlier reservations end.
+// Reserve counts the given number of znodes against the limit without blocking,
+// and returns the time at which they may be read. That is the time by which all
+// earlier reservations are paid for, rounded down to the start of a burst.
 func (p *Limiter) Reserve(znodes int) (at time.Time) {
 	if p == nil {
 		return at
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if now := time.Now(); now.Sub(p.began) > p.spent { // an idle time earns no credit
+	if now := time.Now(); now.Sub(p.began) > p.spent { // idle time is not saved up for later reads
 		p.began, p.spent = now, 0
 	}
 	at = p.began.Add(p.spent.Truncate(burstInterval))
@@ -66,8 +70,9 @@ func (p *Limiter) Reserve(znodes int) (at time.Time) {
 	return at
 }
 
-// Allowance returns how many of some znodes may be read within d. It is at
-// least one, so that the caller makes progress.
+// Allowance returns how many znodes may be read within the duration d, up to a
+// maximum of some. It allows at least one znode if any are wanted, so that the
+// caller always makes progress.
 func (p *Limiter) Allowance(d time.Duration, some int) int {
 	if p == nil {
 		return some
@@ -75,7 +80,8 @@ func (p *Limiter) Allowance(d time.Duration, some int) int {
 	return min(some, max(int(d/p.perZnode), 1))
 }
 
-// NewLimiter returns a limit of rate znodes a second. A rate of 0 is no limit.
+// NewLimiter returns a Limiter that allows rate znodes per second. If rate is
+// 0, it returns nil, which imposes no limit.
 func NewLimiter(rate int) (*Limiter, error) {
 	switch {
 	case rate < 0 || rate > int(time.Second):

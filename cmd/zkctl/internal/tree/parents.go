@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// CreateParents creates the persistent znodes above path that are missing.
+// CreateParents creates the missing ancestors of path, as persistent znodes
+// with the given ACL.
 func CreateParents(ctx context.Context, c *Client, path string, acl []zk.ACL) error {
 	for i := 1; i < len(path); i++ {
 		if path[i] != '/' {
@@ -27,12 +28,15 @@ func CreateParents(ctx context.Context, c *Client, path string, acl []zk.ACL) er
 	return nil
 }
 
-// InheritedACL returns the list for the znodes that zkctl adds in dir, and for dir if that
-// is missing. It is layout.ACLForLock for ZooKeeper's protocol, with the rule of session.Share.
+// InheritedACL returns the ACL for the znodes that zkctl creates on its own
+// inside dir, and for dir itself if it does not exist. The ACL is derived from
+// that of dir, or of its nearest existing ancestor, by the rule of
+// session.Share. A member does the same for layout.ACLForLock, but over
+// ZooKeeper's protocol the client has to compute the ACL itself.
 //
-// That protocol cannot copy a list that the session may not read in full, and a part of it
-// would lock other users out. The result is then the open list, with a warning if dir is
-// missing.
+// If the session may not read the existing ACL in full, InheritedACL returns
+// the open ACL, because a partial copy would lock other users out. In that case
+// it also warns the user if dir does not exist.
 func (c *Client) InheritedACL(ctx context.Context, dir string) ([]zk.ACL, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()

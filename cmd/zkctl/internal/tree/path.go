@@ -11,8 +11,9 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// ValidPath is zk.ValidPath with the highest limits that any server has.
-// Client.CheckPath applies the limits of one server.
+// ValidPath is like zk.ValidPath, but applies only the most generous limits
+// that any server has. Use [Client.CheckPath] to apply the limits of a
+// particular server.
 func ValidPath(path string) error {
 	if why := zkpath.Bad(path); why != "" {
 		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
@@ -20,7 +21,7 @@ func ValidPath(path string) error {
 	return nil
 }
 
-// UUID returns a random UUID, in the form that Curator puts into names.
+// UUID returns a random UUID, in the form that Curator uses in znode names.
 func UUID() string {
 	var b [16]byte
 	rand.Read(b[:])

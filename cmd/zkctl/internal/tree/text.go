@@ -14,7 +14,7 @@ import (
 // FormatACL returns the entries as scheme:id:perms.
 func FormatACL(acl []zk.ACL) []string { return backup.FormatACL(RecordACL(acl)) }
 
-// RecordACL converts an ACL to the type that records have.
+// RecordACL converts an ACL to the type that backup.Record uses.
 func RecordACL(acl []zk.ACL) (list []backup.ACL) {
 	for _, e := range acl {
 		list = append(list, backup.ACL(e))
@@ -30,7 +30,8 @@ func RequestACL(acl []backup.ACL) (list []zk.ACL) {
 	return list
 }
 
-// ParseACL reads scheme:id:perms,... The id may have colons in it.
+// ParseACL parses a comma-separated list of scheme:id:perms entries. The id
+// part may itself contain colons.
 func ParseACL(text string) ([]zk.ACL, error) {
 	var acl []zk.ACL
 	for entry := range strings.SplitSeq(text, ",") {
@@ -43,7 +44,8 @@ func ParseACL(text string) ([]zk.ACL, error) {
 	return acl, nil
 }
 
-// ParseTTL reads the value of the flag -t.
+// ParseTTL parses the value of the flag -t of zkctl create, which is a duration
+// such as 90s or a number of milliseconds.
 func ParseTTL(text string) (time.Duration, error) {
 	d, err := backup.ParseTTL(text)
 	if err != nil {

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Package zkdata reads the snapshots and transaction logs of an Apache
-// ZooKeeper server. It changes no file, and reports a gap or damage in the log
-// instead of returning a tree that lacks acknowledged writes.
+// ZooKeeper server, so that its data can be migrated. [Load] replays these
+// files into a [Tree].
+//
+// The package never changes a file. If the log is damaged or has a gap, Load
+// fails instead of returning a tree that lacks acknowledged writes.
 package zkdata

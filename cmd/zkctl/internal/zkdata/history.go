@@ -16,30 +16,34 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
-// Position says how new a server's data is. In any majority of an ensemble's
-// voters, the one with the highest position has every acknowledged write.
+// Position says how up to date a ZooKeeper server's data is. In any majority of
+// an ensemble's voters, the server with the highest Position has every
+// acknowledged write.
 type Position struct {
 	Epoch int64   `json:"epoch"`
 	Zxid  zk.Zxid `json:"zxid"`
 }
 
-// Compare orders positions as ZooKeeper's election does.
+// Compare orders two positions as ZooKeeper's leader election does: by epoch,
+// and then by zxid.
 func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Zxid, q.Zxid))
 }
 
-// HasTreeOf reports whether a server at p has the same writes as a snapshot at q.
+// HasTreeOf reports whether a server at position p has exactly the same writes
+// as a snapshot that was taken at position q.
 func (p Position) HasTreeOf(q Position) bool {
-	if epoch := int64(q.Zxid >> 32); uint32(q.Zxid) == 0 { // it begins an epoch, and no log has it
+	if epoch := int64(q.Zxid >> 32); uint32(q.Zxid) == 0 { // q starts an epoch, so no log has an entry for it
 		return p.Epoch == epoch && p.Zxid <= q.Zxid
 	}
 	return p.Zxid == q.Zxid
 }
 
-// Position returns how new the server's data is.
+// Position returns how up to date the data in t is.
 func (t *Tree) Position() Position { return Position{max(t.epoch, t.zxid>>32), zk.Zxid(t.zxid)} }
 
-// ReadEpoch reads the file currentEpoch, which only servers of an ensemble have.
+// ReadEpoch returns the epoch from ZooKeeper's file currentEpoch in dirs. It
+// returns 0 if there is no such file, as on a standalone server.
 func ReadEpoch(dirs []string) (int64, error) {
 	for _, dir := range dirs {
 		name := filepath.Join(versionDir(dir), "currentEpoch")
@@ -68,8 +72,9 @@ func NewestLog(dirs []string) int64 {
 	return logs[len(logs)-1].zxid
 }
 
-// DataDirs returns the directories that hold the snapshots and logs which Load would
-// read for dirs. It reads no file.
+// DataDirs returns the directories that hold the snapshots and logs that [Load]
+// would read for dirs, usually their version-2 subdirectories. It only lists
+// directories, and reads no file.
 func DataDirs(dirs []string) (list []string) {
 	for _, dir := range dirs {
 		if _, isSnapshot := parseName(dir, "snapshot"); isSnapshot {
@@ -84,8 +89,9 @@ func DataDirs(dirs []string) (list []string) {
 	return list
 }
 
-// Birth is when a znode was created. ZooKeeper's ensembles have no id, but only
-// the servers of one have znodes of the same birth.
+// Birth holds the zxid and the time at which a znode was created. It is used to
+// recognize a ZooKeeper ensemble, which has no ID of its own: if two trees have
+// a znode with the same Birth, they come from the same ensemble.
 type Birth struct {
 	Zxid int64 `json:"zxid"`
 	Time int64 `json:"time"` // in milliseconds
@@ -102,7 +108,8 @@ func (t *Tree) Oldest() (oldest Birth) {
 	return oldest
 }
 
-// Has reports whether a client has created one of the znodes at b.
+// Has reports whether the tree has a znode that a client has created and whose
+// Birth is b.
 func (t *Tree) Has(b Birth) bool {
 	for _, n := range t.nodes {
 		if n.birth() == b && b.Zxid != 0 {
@@ -112,8 +119,9 @@ func (t *Tree) Has(b Birth) bool {
 	return false
 }
 
-// Lease returns the longest timeout of the sessions that own ephemeral znodes.
-// For so long after the server has stopped, a client may rely on its lock.
+// Lease returns the longest timeout among the sessions that own ephemeral
+// znodes. After ZooKeeper has stopped, a client may still rely on its lock for
+// this long.
 func (t *Tree) Lease() time.Duration {
 	var millis int32
 	for session, paths := range t.owned {

@@ -20,21 +20,25 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 )
 
-// storedFile is a snapshot or a file of the log. Its name has a zxid.
+// storedFile is one of ZooKeeper's snapshot or log files, together with the
+// zxid from its name.
 type storedFile struct {
 	path string
 	zxid int64
 }
 
-// parseName returns the file at path, if its name is one of that kind.
+// parseName parses the name of a ZooKeeper data file, such as log.1a2b. kind is
+// "snapshot" or "log". The second result is false if path does not name a file
+// of that kind.
 func parseName(path, kind string) (storedFile, bool) {
 	name, ok := strings.CutPrefix(filepath.Base(path), kind+".")
-	number, _, _ := strings.Cut(name, ".") // a suffix names the compression
+	number, _, _ := strings.Cut(name, ".") // drop a compression suffix such as .gz
 	zxid, err := strconv.ParseInt(number, 16, 64)
 	return storedFile{path, zxid}, ok && err == nil
 }
 
-// versionDir returns the subdirectory version-2, or dir if it has none.
+// versionDir returns the subdirectory version-2 of dir, in which ZooKeeper
+// keeps its files. If there is no such subdirectory, it returns dir.
 func versionDir(dir string) string {
 	if _, err := os.Stat(filepath.Join(dir, "version-2")); err == nil {
 		return filepath.Join(dir, "version-2")
@@ -42,8 +46,8 @@ func versionDir(dir string) string {
 	return dir
 }
 
-// listFiles lists the files of one kind in dirs or their version-2
-// subdirectories, oldest first.
+// listFiles returns the files of one kind, "snapshot" or "log", in dirs or in
+// their version-2 subdirectories, oldest first.
 func listFiles(dirs []string, kind string) (list []storedFile, err error) {
 	for _, dir := range dirs {
 		if dir == "" {
@@ -83,22 +87,25 @@ func (f storedFile) read() ([]byte, error) {
 	return b, nil
 }
 
-// UnloggedError is the error of Load for a server of an ensemble whose log ends
-// before its newest snapshot. That is normal for a follower that has caught up by
-// a snapshot, but it looks the same if the user has left out dataLogDir.
+// UnloggedError is returned by [Load] if the server belongs to an ensemble and
+// its log ends before its newest snapshot. That is normal for a follower that
+// has just caught up from a snapshot. However, the files look the same if the
+// user has forgotten to name dataLogDir, in which case writes may be missing.
 type UnloggedError struct {
 	error
-	Tree *Tree // of the snapshot
+	Tree *Tree // the contents of the snapshot
 }
 
-// Unwrap returns the error that says what to do.
+// Unwrap returns the underlying error, whose message tells the user what to do.
 func (e *UnloggedError) Unwrap() error { return e.error }
 
-// Load reads the tree from a server's directories. If a snapshot is damaged, it
-// reports that and uses an older one, with more of the log.
+// Load reads the tree from the data directories of a ZooKeeper server. It loads
+// the newest snapshot, and then replays the log. If a snapshot is damaged, Load
+// reports that, falls back to an older snapshot, and replays more of the log.
 //
-// A snapshot lacks the writes that followed it, so Load refuses directories
-// without the log. A user who has nothing else names the snapshot's file.
+// Load fails if the directories lack the log, because the writes after the
+// snapshot would be missing. To load a snapshot without a log, pass the path of
+// the snapshot file as the only element of dirs.
 func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	if len(dirs) == 1 {
 		f, ok := parseName(dirs[0], "snapshot")
@@ -120,8 +127,10 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 		return nil, err
 	}
 	var t *Tree
-	// Early servers wrote no snapshot before they had something. A log that
-	// begins in a later epoch may have lost its beginning.
+	// Early ZooKeeper releases wrote no initial snapshot, so a log without a
+	// snapshot is replayed onto an empty tree. Do that only if the log starts
+	// in epoch 0 or 1, because a log that starts later may have lost its
+	// beginning.
 	if len(snapshots) == 0 && len(logs) > 0 && logs[0].zxid>>32 <= 1 {
 		t = newStoredTree()
 		t.nodes[""] = &storedNode{acl: zk.OpenACL()}
@@ -138,7 +147,7 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	for i, f := range logs {
 		if i+1 < len(logs) && logs[i+1].zxid <= t.zxid+1 {
 			t.logged = max(t.logged, logs[i+1].zxid-1)
-			continue // all of it is in the snapshot
+			continue // the snapshot already includes all entries of this file
 		}
 		b, err := f.read()
 		if err == nil {
@@ -156,7 +165,8 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	if len(snapshots) == 0 {
 		return t, nil
 	}
-	// The zxid that begins an epoch has a snapshot, but no entry in the log.
+	// Check that the log reaches the newest snapshot. A snapshot at the very
+	// start of an epoch is exempt, because its zxid has no entry in the log.
 	newest := snapshots[len(snapshots)-1]
 	problem := "there is no transaction log"
 	if len(logs) > 0 {

@@ -22,20 +22,22 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// This package reads ZooKeeper's files as the server does when it starts: first
-// the newest snapshot, and then the log from there on. Clients write while the
-// server takes a snapshot, so a snapshot already has some of the later entries
-// of the log.
+// This package loads ZooKeeper's files in the same way as a starting server: it
+// reads the newest snapshot, and then replays the log from the snapshot's zxid
+// on. Clients keep writing while a server takes a snapshot, so the snapshot may
+// already reflect some of the later log entries. The replay has to tolerate
+// that.
 
-// Tree is the data that a ZooKeeper server has stored.
+// Tree is the data of a ZooKeeper server, as [Load] has read it from the
+// server's files.
 type Tree struct {
-	nodes map[string]*storedNode    // the root is ""
-	owned map[int64]map[string]bool // the ephemerals of each session
-	zxid  int64                     // of the last entry that was applied
-	time  int64                     // of that entry, if it was read from the log
+	nodes map[string]*storedNode    // by path; the root's key is ""
+	owned map[int64]map[string]bool // by session, the paths of its ephemeral znodes
+	zxid  int64                     // the zxid of the last entry that was applied
+	time  int64                     // the time of that entry, if it was read from the log
 
-	timeouts map[int64]int32 // of the sessions, in milliseconds
-	epoch    int64           // the last that the server has followed; 0 if it ran alone
+	timeouts map[int64]int32 // by session, its timeout in milliseconds
+	epoch    int64           // the server's current epoch; 0 if it ran standalone
 	logged   int64           // the highest zxid that was seen in the log
 }
 
@@ -53,17 +55,17 @@ type storedNode struct {
 
 func (n *storedNode) birth() Birth { return Birth{int64(n.past.Czxid), n.past.Ctime} }
 
-// ZooKeeper marks containers and TTL znodes by special values of the owner
-// field.
+// ZooKeeper marks containers and TTL znodes with special values in the field
+// that otherwise holds the session ID of an ephemeral znode's owner.
 const (
 	ownerContainer = math.MinInt64
-	ownerTTL       = -1 << 56 // with the milliseconds in the last 40 bits; 3.5.3 had another mark
+	ownerTTL       = -1 << 56 // the low 40 bits hold the TTL in ms; 3.5.3 used a different marker
 	ownerTTLBits   = 1<<40 - 1
-	ownerMarkBits  = 0xffff << 40 // a session's id has a part of its timestamp in these bits
+	ownerMarkBits  = 0xffff << 40 // zero for a TTL; a session ID has part of a timestamp here
 )
 
-// lifetime decodes the owner field, in which ZooKeeper also marks containers
-// and times to live.
+// lifetime decodes the owner field. It reports whether the znode is a container
+// or ephemeral, and returns its TTL if it has one.
 func (n *storedNode) lifetime() (container, ephemeral bool, ttl time.Duration) {
 	switch {
 	case n.owner == 0:
@@ -85,7 +87,8 @@ const (
 	zkFileVersion   = 2
 )
 
-// readHeader reads the beginning of either kind of file.
+// readHeader reads and checks the header of a snapshot or log file. magic is
+// the text with which that kind of file begins.
 func readHeader(j *zkproto.Decoder, magic string) error {
 	if string(j.Take(4)) != magic || j.Err() != nil {
 		return fmt.Errorf("it does not begin with %s", magic)
@@ -97,8 +100,8 @@ func readHeader(j *zkproto.Decoder, magic string) error {
 	return j.Err()
 }
 
-// readSnapshot reads a snapshot and checks its checksum. It ignores what newer
-// servers write after that.
+// readSnapshot decodes a snapshot, and verifies its checksum. It ignores the
+// additional data that newer servers write after the checksum.
 func readSnapshot(b []byte) (*Tree, error) {
 	j := zkproto.NewDecoder(b, errTruncated)
 	if err := readHeader(j, zkSnapshotMagic); err != nil {
@@ -163,8 +166,9 @@ func (t *Tree) put(path string, n *storedNode) {
 // is "".
 func parentKey(path string) string { return strings.TrimSuffix(zkpath.Parent(path), "/") }
 
-// childChanged raises the pzxid of the parent of path. A snapshot may have the
-// parent from before a change, and the child from after it.
+// childChanged advances the pzxid of the parent of path to the current entry's
+// zxid. It is called even if the snapshot already shows the change to the
+// child, because the snapshot may have captured the parent before that change.
 func (t *Tree) childChanged(path string) {
 	if parent := t.nodes[parentKey(path)]; parent != nil {
 		parent.past.Pzxid = max(parent.past.Pzxid, zk.Zxid(t.zxid))
@@ -179,14 +183,16 @@ func (t *Tree) remove(path string) {
 	}
 }
 
-// create applies a creation from the log. If the znode exists, the snapshot was
-// written later and may have newer data, which stays.
+// create replays the creation of a znode from the log. creates is the parent's
+// sequence counter after the creation. If the znode already exists, the
+// snapshot captured it after this entry, so create keeps its data, which may be
+// newer.
 func (t *Tree) create(path string, n *storedNode, creates int32) {
 	parent := t.nodes[parentKey(path)]
 	if parent == nil {
-		return // deleted later, before the snapshot came to it
+		return // the parent was deleted later, before the snapshot reached it
 	}
-	if creates == -1 { // of a server before 3.4
+	if creates == -1 { // servers before 3.4 did not log the counter
 		creates = parent.creates + 1
 	}
 	parent.creates = max(parent.creates, creates)
@@ -216,7 +222,7 @@ const (
 	txnCloseSession    = -11
 )
 
-// apply makes the change of one entry.
+// apply replays one log entry of the given kind, whose body it reads from j.
 func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	zxid := zk.Zxid(t.zxid)
 	switch kind {
@@ -272,7 +278,8 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	return j.Err()
 }
 
-// intOr reads a number at the end of an entry, if it is there.
+// intOr reads an optional integer at the end of a log entry. It returns the
+// value of missing if the entry has no such integer.
 func intOr(j *zkproto.Decoder, missing int32) int32 {
 	if len(j.Rest()) < 4 {
 		return missing
@@ -280,8 +287,10 @@ func intOr(j *zkproto.Decoder, missing int32) int32 {
 	return j.Int()
 }
 
-// closedPaths returns the ephemeral znodes that the end of a session has deleted.
-// Servers list them from 3.6 on, unless that is turned off.
+// closedPaths returns the paths of the ephemeral znodes that are listed in the
+// log entry for a closed session. ZooKeeper writes that list from version 3.6
+// on, unless the feature is turned off. Without a list, closedPaths returns
+// nil.
 func closedPaths(entry []byte) (paths []string) {
 	j := zkproto.NewDecoder(entry, errTruncated)
 	for n := j.Int(); n > 0 && j.Err() == nil; n-- {
@@ -293,8 +302,9 @@ func closedPaths(entry []byte) (paths []string) {
 	return paths
 }
 
-// applyMulti applies a transaction. The log also has rejected ones, which
-// contain an error step and change nothing.
+// applyMulti replays a transaction with several operations. ZooKeeper also logs
+// rejected transactions, which contain an operation of the kind txnError, and
+// applyMulti skips those.
 func (t *Tree) applyMulti(session int64, j *zkproto.Decoder) error {
 	type step struct {
 		kind int32
@@ -322,10 +332,10 @@ func (t *Tree) applyMulti(session int64, j *zkproto.Decoder) error {
 	return j.Err()
 }
 
-// readLog applies the entries of a log file that follow t.zxid. The server
-// preallocates the file, so zeros follow the last entry. An entry without its
-// end mark was being written when the server stopped, and was never
-// acknowledged.
+// readLog replays the entries of a log file that are newer than t.zxid.
+// ZooKeeper preallocates the file, so the last entry is followed by zeros. If
+// the last entry lacks its end marker, readLog ignores it, because the server
+// stopped while writing that entry and never acknowledged it.
 func (t *Tree) readLog(b []byte) error {
 	j := zkproto.NewDecoder(b, errTruncated)
 	if len(b) == 0 { // the server created the file, and never wrote to it
@@ -396,7 +406,8 @@ func (t *Tree) Records(root string) (list []*transfer.Record, err error) {
 	return list, nil
 }
 
-// Limits returns the quotas at root and below, by the path that they limit.
+// Limits returns the quotas on root and on the znodes below it. The result maps
+// the path that a quota limits to the text of its limits.
 func (t *Tree) Limits(root string) map[string]string {
 	limits := map[string]string{}
 	for at, n := range t.nodes {

@@ -15,14 +15,17 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// Config is a zoo.cfg. It tracks which settings the caller has taken, so that
-// the caller can name all the others.
+// Config holds the settings of a zoo.cfg. The caller takes each setting that it
+// supports with one of the Take methods, which remove the setting from the
+// Config. [Config.Rest] then returns the remaining settings, so that the caller
+// can report them as unsupported.
 type Config struct {
-	// Shadowed are the settings that a later line gives another value.
+	// Shadowed lists the settings that have no effect, because a later line
+	// gives the same key a different value.
 	Shadowed []Setting
 
 	name string
-	rest []Setting // not yet taken, in the order of the file
+	rest []Setting // the settings that have not been taken yet, in file order
 }
 
 // Load reads a zoo.cfg.
@@ -31,7 +34,8 @@ func Load(name string) (*Config, error) {
 	return c, c.add(name)
 }
 
-// add reads the settings of a file. As in Java, the last one of a key counts.
+// add reads the settings of a file into c. If a key appears more than once, the
+// last line wins, as it does in Java.
 func (c *Config) add(name string) error {
 	list, err := ReadSettings(name)
 	last := map[string]Setting{}
@@ -51,7 +55,8 @@ func (c *Config) add(name string) error {
 // Rest returns the settings that have not been taken.
 func (c *Config) Rest() []Setting { return slices.Clone(c.rest) }
 
-// Take returns a setting, and removes it from Rest.
+// Take returns the setting with the given key, and removes it from the settings
+// that Rest returns. The second result is false if there is no such setting.
 func (c *Config) Take(key string) (Setting, bool) {
 	i := slices.IndexFunc(c.rest, func(s Setting) bool { return s.Key == key })
 	if i < 0 {
@@ -62,7 +67,8 @@ func (c *Config) Take(key string) (Setting, bool) {
 	return s, true
 }
 
-// TakePrefix takes all settings whose keys begin with prefix.
+// TakePrefix is like Take, but returns all settings whose keys begin with
+// prefix.
 func (c *Config) TakePrefix(prefix string) (list []Setting) {
 	c.rest = slices.DeleteFunc(c.rest, func(s Setting) bool {
 		if !strings.HasPrefix(s.Key, prefix) {
@@ -74,12 +80,14 @@ func (c *Config) TakePrefix(prefix string) (list []Setting) {
 	return list
 }
 
-// ErrNoDataDir is wrapped by the error of TakeDirs if nothing names that directory.
+// ErrNoDataDir is wrapped by the error that TakeDirs returns if the file has no
+// dataDir and the caller has given no replacement.
 var ErrNoDataDir = errors.New("no dataDir")
 
-// TakeDirs takes dataDir, and then dataLogDir if there is one. As in ZooKeeper,
-// a relative path starts at the working directory. standIn, unless it is "", takes
-// the place of a missing dataDir.
+// TakeDirs takes the setting dataDir and, if it is present, dataLogDir, and
+// returns them in that order. If dataDir is missing and standIn is not empty,
+// standIn is used as its value. As in ZooKeeper, a relative path is relative to
+// the working directory.
 func (c *Config) TakeDirs(standIn string) (dirs []Setting, err error) {
 	for _, key := range [...]string{"dataDir", "dataLogDir"} {
 		s, ok := c.Take(key)
@@ -105,8 +113,9 @@ func (c *Config) TakeDirs(standIn string) (dirs []Setting, err error) {
 	return dirs, nil
 }
 
-// TakeServers takes the server.N lines, from the dynamicConfigFile if there is
-// one. The other settings of that file go to Rest.
+// TakeServers takes and parses the server.N lines. If the zoo.cfg names a
+// dynamicConfigFile, TakeServers reads the lines from that file instead, and
+// adds the file's other settings to those that Rest returns.
 func (c *Config) TakeServers() (servers []Server, err error) {
 	lines := c.TakePrefix("server.")
 	if dynamic, ok := c.Take("dynamicConfigFile"); ok {
@@ -116,7 +125,7 @@ func (c *Config) TakeServers() (servers []Server, err error) {
 		if err := c.add(dynamic.Value); err != nil {
 			return nil, dynamic.Errorf("%v", err)
 		}
-		c.Take("version") // ZooKeeper's own count of its changes
+		c.Take("version") // discard the version number that ZooKeeper keeps in this file
 		lines = c.TakePrefix("server.")
 		if len(lines) == 0 {
 			return nil, dynamic.Errorf("%s has no server.N", dynamic.Value)
@@ -140,14 +149,14 @@ func (c *Config) TakeServers() (servers []Server, err error) {
 	return servers, nil
 }
 
-// ReadMyID returns the server's id from the file myid in its dataDir, in the
-// form of Server.ID.
+// ReadMyID reads a server's number from the file myid in dataDir. It removes
+// leading zeros, so that the result can be compared with Server.ID.
 func ReadMyID(dataDir string) (string, error) {
 	f, err := textfile.Read(filepath.Join(dataDir, "myid"))
 	if err != nil {
 		return "", err
 	}
-	line, _, _ := strings.Cut(strings.TrimSpace(f.Text), "\n") // ZooKeeper reads one line
+	line, _, _ := strings.Cut(strings.TrimSpace(f.Text), "\n") // ZooKeeper reads only the first line
 	id, ok := parseID(strings.TrimSpace(line))
 	if !ok {
 		return "", exit.Usagef("%s: %.80q is not the number of a server", f.Name, line)
@@ -161,14 +170,15 @@ func parseID(text string) (string, bool) {
 	return strconv.FormatUint(n, 10), err == nil
 }
 
-// HasData reports whether ZooKeeper has stored a snapshot or a log in dir,
-// which is a dataDir, a dataLogDir, or the version-2 in one of them.
+// HasData reports whether dir contains a snapshot or a log of ZooKeeper. dir
+// may be a dataDir, a dataLogDir, or the subdirectory version-2 of either.
 func HasData(dir string) bool {
-	has, _ := FindData(dir) // whoever opens it reports the error
+	has, _ := FindData(dir) // code that opens the directory later reports the error
 	return has
 }
 
-// FindData is HasData, and fails if the directory exists but cannot be read.
+// FindData is like [HasData], but returns an error if the directory exists and
+// cannot be read.
 func FindData(dir string) (bool, error) {
 	if abs, _ := filepath.Abs(dir); filepath.Base(abs) != "version-2" {
 		dir = filepath.Join(dir, "version-2")

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zoocfg reads the configuration of an Apache ZooKeeper server:
-// zoo.cfg, its dynamic configuration file, and myid.
+// Package zoocfg parses the configuration files of an Apache ZooKeeper server:
+// zoo.cfg, its dynamic configuration file, and myid. [Load] is the entry point.
 //
-// It knows their syntax, and leaves it to the caller what to do about each
-// setting. Errors name the file and the line, and have the exit code Usage.
+// The package handles only the syntax of these files, and the caller decides
+// what to do with each setting. Errors name the file and the line, and map to
+// the exit code exit.Usage.
 package zoocfg

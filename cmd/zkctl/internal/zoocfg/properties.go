@@ -14,14 +14,16 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
 )
 
-// Setting is one key with its value, and where it begins.
+// Setting is a key and its value from a configuration file, together with the
+// file and the line on which the setting begins.
 type Setting struct {
 	Key, Value string
 	File       string
 	Line       int
 }
 
-// String names the setting. It omits the value, which may be a password.
+// String returns the setting's file, line and key, for use in messages. It
+// omits the value, which may be a password.
 func (s Setting) String() string { return fmt.Sprintf("%s, line %d: %s", s.File, s.Line, s.Key) }
 
 // Errorf returns a usage error about the setting.
@@ -29,7 +31,7 @@ func (s Setting) Errorf(format string, args ...any) error {
 	return exit.Usagef("%v: %s", s, fmt.Sprintf(format, args...))
 }
 
-// Int returns the value as a decimal number within bounds.
+// Int parses the value as a decimal integer in the range [least, most].
 func (s Setting) Int(least, most int) (int, error) {
 	n, err := strconv.Atoi(s.Value)
 	if err != nil || n < least || n > most {
@@ -38,7 +40,7 @@ func (s Setting) Int(least, most int) (int, error) {
 	return n, nil
 }
 
-// Bool returns the value, which is true or false in any case.
+// Bool parses the value, which must be "true" or "false", ignoring case.
 func (s Setting) Bool() (bool, error) {
 	on := strings.EqualFold(s.Value, "true")
 	if !on && !strings.EqualFold(s.Value, "false") {
@@ -47,7 +49,10 @@ func (s Setting) Bool() (bool, error) {
 	return on, nil
 }
 
-// commentHint explains the most common reason for a bad value.
+// commentHint returns a hint to append to the error for an invalid value, if
+// the value contains a #. A comment at the end of a line is the most common
+// cause of such errors, because Java's properties format treats it as part of
+// the value.
 func commentHint(value string) string {
 	if strings.Contains(value, "#") {
 		return "; a comment needs a line of its own"
@@ -55,8 +60,8 @@ func commentHint(value string) string {
 	return ""
 }
 
-// ReadSettings reads a file in the syntax of Java's properties. It returns the
-// settings in order, including those whose key comes again.
+// ReadSettings parses a file in Java's properties format. It returns all
+// settings in file order, so a key that is repeated appears more than once.
 func ReadSettings(name string) ([]Setting, error) {
 	f, err := textfile.Read(name)
 	if err != nil {
@@ -119,8 +124,9 @@ func splitSetting(line string) (key, value string) {
 
 var errBadEscape = errors.New(`\u needs four hex digits; write / or \\ in a path`)
 
-// unescape resolves Java's escapes, and trims the result as ZooKeeper does.
-// Text that is not UTF-8 is in Latin-1, the encoding of Java's properties.
+// unescape resolves the escape sequences of Java's properties format, and trims
+// the result as ZooKeeper does. Text that is not valid UTF-8 is decoded as
+// Latin-1, which is that format's encoding.
 func unescape(text string) (string, error) {
 	runes := []rune(text)
 	if !utf8.ValidString(text) {
@@ -129,7 +135,7 @@ func unescape(text string) (string, error) {
 			runes = append(runes, rune(b))
 		}
 	}
-	var units []uint16 // two escapes may be the halves of one character
+	var units []uint16 // UTF-16, because two \u escapes may form a surrogate pair
 	for i := 0; i < len(runes); i++ {
 		r := runes[i]
 		if r == '\\' && i+1 < len(runes) {

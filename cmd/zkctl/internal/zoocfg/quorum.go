@@ -8,13 +8,18 @@ import (
 	"strings"
 )
 
-// Quorum says which of ZooKeeper's servers could acknowledge a write together: more
-// than half of the weight in more than half of the groups. Each group has the
-// weights of its servers, by id. None has the weight 0.
+// Quorum is the rule by which a ZooKeeper ensemble decides whether a set of
+// servers can acknowledge a write. The servers are divided into groups, and a
+// quorum needs more than half of the weight in more than half of the groups.
+//
+// Each element of the slice is one group, and maps server IDs to their weights.
+// Servers with the weight 0 are left out.
 type Quorum []map[string]int
 
-// ReadQuorum returns the quorum of the servers, by the lines group.N and weight.N.
-// It does not take those, because members do not vote by them.
+// ReadQuorum returns the quorum rule for the given servers, as defined by the
+// settings group.N and weight.N. It leaves these settings among those that Rest
+// returns, because zk's members do not use groups or weights for their own
+// votes.
 func (c *Config) ReadQuorum(servers []Server) (Quorum, error) {
 	weights := map[string]int{}
 	var voters []string
@@ -70,7 +75,8 @@ func parseGroup(s Setting) (ids []string, err error) {
 	return ids, nil
 }
 
-// IsMajority reports whether every voter has one vote.
+// IsMajority reports whether q is a simple majority, with a single group in
+// which every voter has the weight 1.
 func (q Quorum) IsMajority() bool {
 	for _, group := range q {
 		for _, weight := range group {
@@ -82,7 +88,7 @@ func (q Quorum) IsMajority() bool {
 	return len(q) <= 1
 }
 
-// Among reports whether the servers that match are a quorum.
+// Among reports whether the servers for which match returns true form a quorum.
 func (q Quorum) Among(match func(id string) bool) bool {
 	won := 0
 	for _, group := range q {

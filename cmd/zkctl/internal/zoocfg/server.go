@@ -11,12 +11,13 @@ import (
 	"strings"
 )
 
-// Server is a line server.N=HOST:PORT:PORT[:ROLE][;[HOST:]PORT].
+// Server is a parsed line of the form
+// server.N=HOST:PORT:PORT[:ROLE][;[HOST:]PORT].
 type Server struct {
 	Setting
-	ID         string // N
-	Addr       string // the host with its first port; the second is for elections
-	MoreAddrs  bool   // further addresses follow a |
+	ID         string // the number N, without leading zeros
+	Addr       string // HOST with the first PORT; the second PORT is for elections
+	MoreAddrs  bool   // the line lists further addresses, separated by |
 	Observer   bool
 	ClientAddr string // host:port, :port or ""
 }
@@ -68,8 +69,9 @@ func parseServer(line Setting) (Server, error) {
 	return s, nil
 }
 
-// JoinAddr returns host:port, and whether both are valid. The host is a name,
-// an IP address with or without brackets, or empty.
+// JoinAddr combines host and port into the form host:port, and reports whether
+// both are valid. host may be a name, an IP address with or without brackets,
+// or empty.
 func JoinAddr(host, port string) (string, bool) {
 	if len(host) > 2 && host[0] == '[' && host[len(host)-1] == ']' {
 		host = host[1 : len(host)-1]

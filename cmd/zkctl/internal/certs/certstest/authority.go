@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// Authority signs certificates.
+// Authority is a certificate authority for one test. It writes its PEM files to
+// the temporary directory Dir. File is the path of its own certificate.
 type Authority struct {
 	t    TB
 	Dir  string
@@ -32,15 +33,16 @@ func NewAuthority(t TB) *Authority {
 	return a
 }
 
-// Issue writes a certificate for a name, and its key, and returns the files.
-// The first is the authority's own.
+// Issue creates a certificate for name that is valid for another hour. It
+// writes the certificate and its key to files, and returns their paths. The
+// first certificate, which NewAuthority issues, is the authority's own.
 func (a *Authority) Issue(name string) (cert, key string) {
 	a.t.Helper()
 	return a.IssueFor(name, time.Hour)
 }
 
-// IssueFor is Issue for a certificate with that much time left. It has been
-// valid for an hour.
+// IssueFor is like Issue, but the certificate expires after the duration left.
+// Its validity period starts one hour in the past.
 func (a *Authority) IssueFor(name string, left time.Duration) (cert, key string) {
 	a.t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -74,7 +76,7 @@ func (a *Authority) IssueFor(name string, left time.Duration) (cert, key string)
 	return write(".crt", "CERTIFICATE", der), write(".key", "PRIVATE KEY", keyDER)
 }
 
-// TB is the part of a test that an Authority uses.
+// TB is the subset of testing.TB that an Authority uses.
 type TB interface {
 	Helper()
 	TempDir() string

@@ -4,9 +4,10 @@
 // ensemble. The connections can use plain TCP, mutually authenticated TLS, or a
 // listener that the program already has.
 //
-// If you do not want to manage certificates, set zk.Config.Secret to a
-// [Secret], which the members use to authenticate each other. Otherwise, create
-// a [Transport] with [TLS], [TCP] or [Wrap], and set it as zk.Config.Transport:
+// To let the members authenticate each other without managing certificates, set
+// zk.Config.Secret to a [Secret]. To choose the transport yourself, create a
+// [Transport] with [TLS], [TCP] or [Wrap], and set it as zk.Config.Transport.
+// This example uses your own certificates:
 //
 //	tr, err := transport.TLS("0.0.0.0:7000", &tls.Config{
 //		Certificates: []tls.Certificate{mine}, // with this member's ID as a DNS name

@@ -175,7 +175,9 @@ func (c *transportCheck) dialAndEcho(from, to zk.Transport, size int) error {
 
 func (c *transportCheck) connects() error {
 	err := cmp.Or(c.dialAndEcho(c.a, c.b, 1), c.dialAndEcho(c.b, c.a, 1))
-	if err != nil { // a likely cause, because transport.Wrap cancels the context as soon as the dial returns
+	// Suggest a likely cause. transport.Wrap cancels the context as soon as the
+	// dial returns, which breaks a connection that is tied to that context.
+	if err != nil {
 		return fmt.Errorf("%w (is the connection tied to the context of its Dial?)", err)
 	}
 	return nil

@@ -38,10 +38,10 @@ func (n *Net) open(ctx context.Context, class byte, id string, at target) (*conn
 	return cn, remote, err
 }
 
-// dial opens a connection and performs the handshake. It dials the target at,
-// or all known addresses of the member id if at is empty. If the peer has
-// announced its identity, dial returns that identity even when it also returns
-// an error.
+// dial opens a connection and performs the handshake. If at has an address,
+// dial uses only that address. Otherwise it tries all known addresses of the
+// member with the given ID. If the peer has announced its identity, dial
+// returns that identity even when it also returns an error.
 func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*connection, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport

@@ -28,7 +28,7 @@ type progress struct {
 
 	term          uint64 // the leader's term, to which the indexes below belong
 	matched       uint64 // the last index that the follower has acknowledged
-	inflight      uint64 // the last index that has been sent
+	inflight      uint64 // the index of the last entry in flight
 	inflightTerm  uint64 // the term of the entry at inflight
 	inflightSince time.Time
 	knownCommit   uint64 // the commit index that the follower has received

@@ -84,8 +84,8 @@ func (p *Port) Check() error {
 //
 // Listen does not open a socket. addr is the "host:port" at which the other
 // members reach the HTTP server, where the host 0.0.0.0 stands for this
-// machine's address. A Port can serve only one member at a time. All errors
-// from Listen match transport.ErrConfig.
+// machine's address. A Port can serve only one member at a time. Errors from
+// Listen match transport.ErrConfig.
 func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if err := p.Check(); err != nil {
 		return nil, err

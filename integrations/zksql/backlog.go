@@ -8,32 +8,47 @@ import (
 	"time"
 )
 
-// Backlog describes the committed jobs that are still in an outbox.
+// Backlog describes the jobs that have been committed to an outbox, but have
+// not been moved to their queues yet.
 type Backlog struct {
-	Jobs int           // all of them
-	Age  time.Duration // since the oldest one's Enqueue, by the database's clock; 0 if there is none
-	// Held counts the jobs that the ensemble has refused, and those that wait behind
-	// one of them, for their order key or for their queue's MaxItems.
+	Jobs int // the total number of jobs, including held ones
+
+	// Age is the time since the oldest job was passed to Enqueue, measured by
+	// the database's clock. It is 0 if there are no jobs.
+	Age time.Duration
+
+	// Held is the number of jobs that the relay has set aside to retry later.
+	// It counts the jobs that the ensemble has rejected, and the jobs that must
+	// wait behind a rejected job, either because they have the same order key
+	// or because their queue has reached its MaxItems.
 	Held    int
-	Refused []RefusedJob // the oldest 100
+	Refused []RefusedJob // the rejected jobs, limited to the oldest 100
 }
 
-// RefusedJob is a job that could not be enqueued. The relay keeps trying it.
+// RefusedJob describes a job in the outbox that the relay could not add to its
+// queue. The relay keeps retrying the job. To give up on the job, delete its
+// row from the outbox table, but note that:
 //
-// If you delete its row, it may still run, because the relay can read it before the
-// DELETE commits. A locked row can stop the relay, for all queues, until its
-// transaction ends. Above READ COMMITTED, the DELETE fails if the relay changes that
-// row at the same time.
+//   - The job may still run, because the relay can read the row before your
+//     DELETE commits.
+//   - While your transaction has the row locked, it can block the relay, and
+//     with it the jobs of all queues.
+//   - At isolation levels above READ COMMITTED, the DELETE fails if the relay
+//     updates the row at the same time.
 type RefusedJob struct {
-	Seq                 int64 // the row's primary key; delete the row to give the job up
+	Seq                 int64 // the primary key of the job's row
 	Queue, ID, OrderKey string
-	Error               string // of the last attempt
+	Error               string // why the last attempt failed
 }
 
-// Backlog reads the state of the outbox. It needs neither a relay nor a quorum.
-// Its cost grows with the number of jobs. On a replica it reports what that has.
-// Errors: zk.ErrBadArguments, ctx's, and the driver's, also if row security could
-// hide a job.
+// Backlog reports how many jobs are waiting in the outbox, and which of them
+// the ensemble has rejected. It only queries the database, so it needs neither
+// a running relay nor a quorum. Its cost grows with the number of jobs. If db
+// is connected to a replica, the result reflects the replica's data.
+//
+// Backlog can return [zk.ErrBadArguments], the context's error and the driver's
+// errors. It also fails if PostgreSQL's row-level security could hide a job
+// from it.
 func (o *Outbox) Backlog(ctx context.Context, db *sql.DB) (Backlog, error) {
 	if o == nil {
 		return Backlog{}, badArgument("backlog", "nil outbox")

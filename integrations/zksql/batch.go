@@ -13,20 +13,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// A batch fits into a transaction with zk's default limits. With lower ones it is
-// split when it is refused.
+// These limits keep a batch of jobs small enough for one zk transaction under
+// zk's default limits. If the ensemble has lower limits and rejects a batch,
+// the relay splits the batch.
 const (
 	batchRows  = 256
 	batchOps   = 1000
 	batchBytes = 512 << 10
 )
 
-// maxConflicts is how often a job is tried at once while other producers and
-// workers change its key or id.
+// maxConflicts is how many times in a row the relay tries to enqueue a job if
+// the attempts conflict with other producers or workers that change the znodes
+// of the job's Key or ID. After that, the job is held and retried later.
 const maxConflicts = 5
 
-// stayers has the seq of the first row of one read that stays: for each lane, and for
-// each queue that is full. Later rows must not take its place.
+// stayers tracks which rows of one read must stay in the outbox, so that later
+// rows do not overtake them. lanes maps a lane (see laneOf) to the seq of its
+// first rejected row. full maps a queue's ID to the seq of the first row that
+// found the queue full.
 type stayers struct{ lanes, full map[int64]int64 }
 
 func (s stayers) refuse(r *row, err error) {
@@ -39,19 +43,21 @@ func (s stayers) refuse(r *row, err error) {
 	}
 }
 
-// behindFull reports whether an older row has found no room in r's queue.
+// behindFull reports whether an older row has already found r's queue full.
 func (s stayers) behindFull(r *row) bool {
 	first, ok := s.full[r.queueID]
 	return ok && first < r.seq
 }
 
-// holds reports whether r is behind a row of its lane that stays.
+// holds reports whether r must wait because an older row with the same queue
+// and order key is staying in the outbox.
 func (s stayers) holds(r *row) bool {
 	first, ok := s.lanes[r.lane.Int64]
 	return r.blocked || r.lane.Valid && ok && first < r.seq
 }
 
-// move enqueues and deletes the rows of one read, and holds those that must stay.
+// move processes the rows of one read in batches. It enqueues the jobs and
+// deletes their rows, and marks the rows that cannot be enqueued yet as held.
 func (r *relay) move(ctx context.Context, rows []*row) error {
 	stay := stayers{map[int64]int64{}, map[int64]int64{}}
 	for len(rows) > 0 {
@@ -70,11 +76,12 @@ func (r *relay) move(ctx context.Context, rows []*row) error {
 	return nil
 }
 
-// batchSize returns how many of the rows go into the next batch, at least one.
+// batchSize returns how many rows from the start of rows fit into one batch.
+// The result is at least one.
 func batchSize(rows []*row) int {
 	ops, bytes := 0, 0
 	for i, r := range rows {
-		n := 2 // the entry, and the check of MaxItems
+		n := 2 // operations to create the queue entry and to check MaxItems
 		if r.opt.Key != "" {
 			n++
 		}
@@ -90,8 +97,10 @@ func batchSize(rows []*row) int {
 	return len(rows)
 }
 
-// send moves those of the rows that can be moved, in order, and notes the refusals.
-// An error is one of the relay, and not of a row.
+// send enqueues, in order, all of the rows that can be enqueued. If the
+// ensemble rejects a row, send records that in the row and in stay, and
+// continues with the other rows. It returns an error only for a failure that
+// affects the whole relay, such as a lost session.
 func (r *relay) send(ctx context.Context, rows []*row, stay stayers) error {
 	for attempt := 1; ; attempt++ {
 		ready, cut, err := r.prepare(ctx, rows, stay)
@@ -109,7 +118,8 @@ func (r *relay) send(ctx context.Context, rows []*row, stay stayers) error {
 			if !errors.Is(refusal, zk.ErrTooLarge) && r.screen(ctx, ready, stay) {
 				continue
 			}
-			// They fail only together, by their size or by a conflict.
+			// The rows fail only in combination, because the transaction is too
+			// large or has a conflict, so send each half separately.
 			return r.split(ctx, rows, ready[len(ready)/2], stay)
 		case !isConflict(refusal) || attempt >= maxConflicts:
 			stay.refuse(ready[0], refusal)
@@ -117,7 +127,8 @@ func (r *relay) send(ctx context.Context, rows []*row, stay stayers) error {
 	}
 }
 
-// split sends the rows before cut, and then the others.
+// split sends the rows in two parts: first the rows before cut, and then cut
+// and the rows after it.
 func (r *relay) split(ctx context.Context, rows []*row, cut *row, stay stayers) error {
 	i := slices.Index(rows, cut)
 	if err := r.send(ctx, rows[:i], stay); err != nil {
@@ -126,14 +137,21 @@ func (r *relay) split(ctx context.Context, rows []*row, cut *row, stay stayers) 
 	return r.send(ctx, rows[i:], stay)
 }
 
-// prepare returns the rows that can go into one transaction, with their operations. Or
-// it returns a row to cut at, which has room in its queue only if an earlier one is refused.
+// prepare builds the zk operations for the rows, and returns the rows that are
+// ready to be enqueued in one transaction.
+//
+// If earlier rows of the batch would use up the last space in a row's queue,
+// prepare instead returns that row as cut. The row fits only if one of the
+// earlier rows is rejected, so the caller must split the batch there and send
+// the earlier rows first.
 func (r *relay) prepare(ctx context.Context, rows []*row, stay stayers) (ready []*row, cut *row, err error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || stay.holds(row) })
 	errs := r.buildOps(ctx, rows)
 	b := batch{names: map[uniqueName]bool{}, added: map[string]int{}, stored: map[string]int{}}
 	for i, row := range rows {
-		if stay.holds(row) || row.linesUp && len(row.ops) > 0 { // A duplicate needs no room.
+		// Skip a row that must wait behind other rows. A duplicate, which has
+		// no operations, need not wait for space in the queue.
+		if stay.holds(row) || row.linesUp && len(row.ops) > 0 {
 			continue
 		}
 		err := errs[i]
@@ -154,19 +172,26 @@ func (r *relay) prepare(ctx context.Context, rows []*row, stay stayers) (ready [
 	return ready, nil, nil
 }
 
-// batch has what the rows of a transaction will add, which the tree does not show yet.
+// batch tracks what the transaction under construction will add to the queues.
+// The tree does not show those jobs yet, but they matter for detecting
+// duplicates and for enforcing MaxItems.
 type batch struct {
-	names         map[uniqueName]bool
-	added, stored map[string]int // jobs by queue: in this batch, and in the tree
+	names map[uniqueName]bool
+
+	// added and stored map a queue's path to its number of jobs in this batch
+	// and in the tree, respectively.
+	added, stored map[string]int
 }
 
-// uniqueName is a key or an id in a queue.
+// uniqueName identifies a job's Key or ID within its queue.
 type uniqueName struct{ queue, key, id string }
 
 var errFull = errors.New("the queue is full")
 
-// admit adds a row to the batch, without operations if it is a duplicate. It refuses
-// a job for a full queue, which saves the write that would fail.
+// admit adds a row to the batch. If the job is a duplicate, admit clears the
+// row's operations, so that the row is deleted without enqueuing anything. If
+// the job's queue is full, admit returns errFull, which avoids a write that
+// would fail.
 func (r *relay) admit(ctx context.Context, b batch, row *row, stay stayers) error {
 	key, id := uniqueName{queue: row.queue, key: row.opt.Key}, uniqueName{queue: row.queue, id: row.opt.ID}
 	if len(row.ops) == 0 || row.opt.Key != "" && b.names[key] || row.opt.ID != "" && b.names[id] {
@@ -188,11 +213,15 @@ func (r *relay) admit(ctx context.Context, b batch, row *row, stay stayers) erro
 	return nil
 }
 
-// commit enqueues the rows and sets the marker in one transaction, and then deletes
-// them. With a refusal, nothing has changed.
+// commit enqueues the rows' jobs and records the rows in the marker znode, in
+// one zk transaction. It then deletes the rows from the table.
+//
+// If the ensemble rejects the transaction because of the jobs in it, commit
+// returns the reason as refusal, and nothing has changed. Any other failure is
+// returned as err.
 func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 	set := setOf(rows)
-	data, _ := json.Marshal(set) // numbers cannot fail
+	data, _ := json.Marshal(set) // encoding numbers cannot fail
 	data = fmt.Appendf(nil, "%-*s", r.markerSize, data)
 	ops := []zk.Op{zk.OpSet(r.marker, data, zk.AnyVersion)}
 	for _, row := range rows {
@@ -209,7 +238,9 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 		}
 		return nil, r.store.delete(ctx, set)
 	case byMarker && len(rows) > 1 && errors.Is(err, zk.ErrQuotaExceeded):
-		return zk.ErrTooLarge, nil // the quota keeps the marker from growing, so have the batch split
+		// A quota keeps the marker from growing enough to list all of these
+		// rows. Returning ErrTooLarge makes the caller split the batch.
+		return zk.ErrTooLarge, nil
 	case byMarker || !isRefusal(ctx, err):
 		return nil, err
 	case ok:
@@ -218,10 +249,15 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 	return err, nil
 }
 
-// screen finds the rows that the ensemble refuses even alone, and reports whether
-// there are any. A transaction names only its first failure, so each row gets one of
-// its own, which ends with a check that always fails. They run together and share
-// their syncs, so a flood of bad rows takes about as long as one of good rows.
+// screen is called after a batch was rejected. It finds the rows that the
+// ensemble would reject even on their own, records them in stay, and reports
+// whether there were any.
+//
+// A failed transaction reveals only its first failing operation, so screen
+// tests each row with a separate transaction. Each ends with a check that
+// always fails, so that nothing is applied. The transactions run concurrently
+// and share their disk syncs, so a large number of bad rows takes about as long
+// as the same number of good rows.
 func (r *relay) screen(ctx context.Context, rows []*row, stay stayers) (found bool) {
 	never := zk.OpCheckChildren(r.marker, zk.Less, 0)
 	errs := make([]error, len(rows))
@@ -245,7 +281,9 @@ func (r *relay) screen(ctx context.Context, rows []*row, stay stayers) (found bo
 	return found
 }
 
-// holdRest marks the rows of a batch that have not moved, and logs new refusals.
+// holdRest marks the rows of a batch that were not enqueued as held, by storing
+// the reason in their error column. It logs a warning if any of them were
+// rejected for the first time.
 func (r *relay) holdRest(ctx context.Context, rows []*row) error {
 	var changed, refused []*row
 	for _, row := range rows {
@@ -267,8 +305,9 @@ func (r *relay) holdRest(ctx context.Context, rows []*row) error {
 	return r.store.hold(ctx, changed)
 }
 
-// isRefusal reports whether err says that a job was not enqueued for a reason of its
-// own. All other errors are about the session or the ensemble.
+// isRefusal reports whether err means that a job was rejected for a reason
+// specific to that job, such as its size or its queue's ACL. It returns false
+// for problems with the session or the ensemble, and for an unknown outcome.
 func isRefusal(ctx context.Context, err error) bool {
 	switch zk.CodeOf(err) {
 	case zk.ErrRolledBack, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrThrottled, zk.ErrClusterMismatch,
@@ -278,7 +317,8 @@ func isRefusal(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !zk.MaybeApplied(err)
 }
 
-// isConflict reports whether the tree has changed since the operations were made.
+// isConflict reports whether err means that the tree changed between building a
+// job's operations and committing them, so that a retry may succeed.
 func isConflict(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || errors.Is(err, zk.ErrNodeExists)
 }

@@ -11,27 +11,46 @@ import (
 	"github.com/zk/zk"
 )
 
-// ErrStaleToken means that the database has seen a newer fencing token, so the
-// caller has lost its lock, leadership or job. Roll the transaction back.
+// ErrStaleToken is returned by [Fence.Check] if the database has already seen a
+// newer fencing token. It means that the caller has lost its lock, leadership
+// or job, and must roll back the transaction.
 var ErrStaleToken = errors.New("zksql: stale fencing token")
 
-// maxFenceName fits into an entry of PostgreSQL's index.
+// maxFenceName is the maximum length of a name in bytes. It is small enough for
+// the name to fit into an entry of a PostgreSQL index.
 const maxFenceName = 2048
 
-// Fence is a table with the newest fencing token for each name. Make one with
-// NewFence. It is safe for concurrent use.
+// Fence keeps a former holder of a lock from writing to a SQL database. It uses
+// a table that stores the highest fencing token seen for each name, such as a
+// lock's path. Create a Fence with [NewFence], and call [Fence.Check] at the
+// start of each transaction that the lock protects:
 //
-// Each name keeps its row. Delete one only when no former holder can still be running.
-// A restored database has forgotten the newer tokens, until their holders check again.
-// If the clocks were set back before a restore of the ensemble, or before a new one,
-// all checks fail: stop the old holders, and delete the rows.
+//	if err := fence.Check(ctx, tx, "/app/billing", h.Token()); err != nil {
+//		return err // and roll back tx
+//	}
+//
+// A Fence is safe for concurrent use.
+//
+// Rows are never deleted from the table automatically. Delete a name's row only
+// when no former holder can still be running.
+//
+// # After a restore
+//
+// A database that is restored from a backup has lost the tokens that were
+// stored since the backup. It does not reject older tokens until the current
+// holders have called Check again.
+//
+// If the clocks were set back before the ensemble was restored or replaced by a
+// new one, the ensemble's tokens are lower than the stored ones, and all checks
+// fail. In that case, stop the old holders and then delete the rows.
 type Fence struct {
 	table  table
 	upsert string
 }
 
-// NewFence returns the fence in a table. It does no I/O. The name and the error
-// are as for NewOutbox.
+// NewFence returns a Fence that keeps its tokens in the named table. It does no
+// I/O. The rules for the table's name and the possible error are the same as
+// for [NewOutbox].
 func NewFence(d Dialect, table string) (*Fence, error) {
 	t, err := newTable("new fence", d, table)
 	if err != nil {
@@ -43,11 +62,12 @@ ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE seen.token <= excl
 	return &Fence{t, upsert}, nil
 }
 
-// Schema returns the SQL that creates the table unless it exists, for a migration
-// tool.
+// Schema returns the SQL that creates the fence's table if it does not exist,
+// for use with a migration tool.
 func (f *Fence) Schema() string { return fenceSchema.script(f.table) }
 
-// EnsureSchema creates the table unless it exists, as Outbox.EnsureSchema does.
+// EnsureSchema creates the fence's table if it does not exist, in the same way
+// as [Outbox.EnsureSchema].
 func (f *Fence) EnsureSchema(ctx context.Context, db *sql.DB) error {
 	if f == nil {
 		return badArgument("ensure schema", "nil fence")
@@ -60,18 +80,25 @@ var fenceSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (
   token bigint NOT NULL
 )`}
 
-// Check returns ErrStaleToken if a transaction has committed with a higher token
-// for this name. Otherwise it stores token, and locks the name until tx ends. So
-// the transactions of one name commit in the order of their tokens. Call it before
-// tx reads or writes what the token protects.
+// Check verifies that token is not older than any token that was committed for
+// name. Call it before tx reads or writes the data that the token protects.
 //
-// Under REPEATABLE READ and SERIALIZABLE, a check that overlaps another gets
-// PostgreSQL's serialization failure. Repeat the transaction, which then gets
-// ErrStaleToken if its token is old.
+// If another transaction has committed with a higher token, Check returns
+// [ErrStaleToken]. Otherwise it stores token, and locks the name's row until tx
+// ends. The transactions that use one name therefore commit in the order of
+// their tokens.
 //
-// Use one name for one exclusive lock, one election, or one order key of one queue.
-// A name is 1 to 2,048 bytes of any kind. Other errors are zk.ErrBadArguments, also
-// for a token below 1, and the driver's.
+// Use a separate name for each exclusive lock, each election, and each order
+// key of each queue. A name may contain any bytes, and must be 1 to 2,048 bytes
+// long.
+//
+// At the isolation levels REPEATABLE READ and SERIALIZABLE, a check that
+// overlaps with another check of the same name fails with PostgreSQL's
+// serialization failure. Retry the transaction in that case. The retry gets
+// ErrStaleToken if its token is outdated.
+//
+// Check can also return the driver's errors, and [zk.ErrBadArguments] for an
+// invalid argument, such as a token below 1.
 func (f *Fence) Check(ctx context.Context, tx Tx, name string, token zk.Token) error {
 	if f == nil {
 		return badArgument("fence", "nil fence")

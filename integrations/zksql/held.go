@@ -11,25 +11,35 @@ import (
 	"github.com/zk/zk"
 )
 
-// Between two passes over a queue's held rows lies a cooldown of cooldownFactor times what the
-// last one has wasted, for each queue with such rows, and within these bounds.
+// After the relay has retried a queue's held rows, it pauses before it retries
+// them again, so that retries take only a small share of its time. The pause is
+// cooldownFactor times the time that the last pass spent on rows that still
+// could not be enqueued, multiplied by the number of queues with held rows. It
+// is kept between minCooldown and maxCooldown.
 const cooldownFactor, minCooldown, maxCooldown = 9, time.Second, time.Minute
 
-// heldQueue is the state of the retries for one queue. A pass goes over its held rows
-// in steps, oldest first. Where the queue is full it waits for room, and reads no further.
-// This state only says when a row is tried. The table and the tree say whether it moves.
+// heldQueue schedules the retries for one queue's held rows, which are the rows
+// that the relay could not enqueue when it first read them.
+//
+// A pass goes through the held rows, oldest first, in steps of one read each.
+// If a step finds the queue full, the pass waits at that row for space, and
+// does not read further.
+//
+// This state determines only when a row is retried. Whether the row can be
+// enqueued depends on the table and the tree alone.
 type heldQueue struct {
-	after  int64         // the last seq that the pass has left behind
-	full   bool          // the pass waits for room
-	wasted time.Duration // by this pass, on rows that have stayed
-	active time.Time     // when the queue last took a held row, or filled up
-	due    time.Time     // of the next step
-	again  time.Time     // of the next pass; zero until this one has ended or had to wait
+	after  int64         // the next step starts after the row with this seq
+	full   bool          // the pass is waiting for space in the queue
+	wasted time.Duration // time that this pass has spent on rows that remained held
+	active time.Time     // when the queue last accepted a held row, or became full
+	due    time.Time     // when the next step is due
+	again  time.Time     // when the next pass is due; zero until this pass ends or has to wait
 }
 
 func newHeldQueue() *heldQueue { return &heldQueue{after: math.MinInt64} }
 
-// retrySoon schedules a new row that only waits for its turn or for room.
+// retrySoon schedules an early retry for a row that has just been held, and
+// that is only waiting behind older rows or for space in its queue.
 func (r *relay) retrySoon(row *row) {
 	q := r.held[row.queueID]
 	if q == nil {
@@ -38,7 +48,7 @@ func (r *relay) retrySoon(row *row) {
 	}
 	q.after = min(q.after, row.seq-1)
 	now := time.Now()
-	if !row.linesUp { // The queue has just filled up.
+	if !row.linesUp { // this row has just found the queue full
 		q.active, q.full = now, false
 	}
 	if !q.full && q.due.After(now) {
@@ -46,7 +56,8 @@ func (r *relay) retrySoon(row *row) {
 	}
 }
 
-// retryHeld takes the step that has been due for longest, and reports whether there was one.
+// retryHeld runs one retry step for the queue whose step is most overdue. It
+// reports whether any step was due.
 func (r *relay) retryHeld(ctx context.Context) (bool, error) {
 	if err := r.listHeld(ctx); err != nil {
 		return false, err
@@ -64,7 +75,9 @@ func (r *relay) retryHeld(ctx context.Context) (bool, error) {
 	return true, r.step(ctx, firstID, first)
 }
 
-// listHeld finds the queues with held rows, of which a former leader can still add some.
+// listHeld refreshes r.held with the queues that have held rows in the table,
+// at most once every minCooldown. Listing them once would not be enough,
+// because a relay that has lost its leadership can still mark rows as held.
 func (r *relay) listHeld(ctx context.Context) error {
 	if time.Since(r.listed) < minCooldown {
 		return nil
@@ -84,7 +97,8 @@ func (r *relay) listHeld(ctx context.Context) error {
 	return nil
 }
 
-// step tries the next held rows of a queue.
+// step reads and retries the next held rows of a queue, and then schedules the
+// queue's next step.
 func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 	began := time.Now()
 	if !q.again.IsZero() && !began.Before(q.again) {
@@ -98,7 +112,7 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		return err
 	}
 	now := time.Now()
-	pause := pollInterval / 2 // until the next poll
+	pause := pollInterval / 2 // short enough to be over by the next poll
 	q.full = false
 	for _, row := range p.rows {
 		if row.moved {
@@ -106,11 +120,13 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		} else {
 			q.wasted += now.Sub(began) / time.Duration(len(p.rows))
 		}
-		// At these limits a job may never fit, so the pass waits only while others do.
+		// A job that is rejected by a quota or a full tree may never fit, so it
+		// must not block the pass permanently. The pass waits at such a job
+		// only if the queue has recently accepted other jobs.
 		noRoom := errors.Is(row.refusal, zk.ErrQuotaExceeded) || errors.Is(row.refusal, zk.ErrNoSpace)
 		if noRoom && now.Sub(q.active) < minCooldown {
 			q.full = true
-			pause = max(pause, cooldownFactor*now.Sub(began)) // each refusal was a write
+			pause = max(pause, cooldownFactor*now.Sub(began)) // back off, because each rejection has cost a write
 		}
 		q.full = q.full || errors.Is(row.refusal, errFull)
 		if !q.full {
@@ -125,7 +141,7 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		q.again = now.Add(min(max(cooldownFactor*q.wasted*time.Duration(len(r.held)), minCooldown), maxCooldown))
 	}
 	q.due = q.again
-	pause = max(pause, now.Sub(q.active)) // it grows while the queue takes nothing
+	pause = max(pause, now.Sub(q.active)) // wait longer the longer the queue accepts nothing
 	if q.full && pause < q.again.Sub(now) {
 		q.due = now.Add(pause)
 	}

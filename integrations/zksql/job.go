@@ -9,18 +9,20 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// maxQueues is how many queues a relay remembers.
+// maxQueues is the maximum number of recipes.Queue values that a relay caches.
 const maxQueues = 4096
 
-// queueName is all that a row says about its queue.
+// queueName holds the queue settings that are stored in a row. It is the key of
+// the relay's cache of queues.
 type queueName struct {
 	path     string
 	layout   recipes.Layout
 	maxItems int
 }
 
-// queue returns the queue of a row. It is kept, because a new one has to ask the
-// ensemble before its first order key.
+// queue returns a recipes.Queue for the row's queue. Queues are cached, because
+// a new Queue has to ask the ensemble whether it supports order keys before it
+// first uses one.
 func (r *relay) queue(row *row) *recipes.Queue[[]byte] {
 	name := queueName{row.queue, row.layout, row.maxItems}
 	if q := r.queues[name]; q != nil {
@@ -35,9 +37,12 @@ func (r *relay) queue(row *row) *recipes.Queue[[]byte] {
 	return r.queues[name]
 }
 
-// buildOps gives each row its operations, and returns its error. Rows share their
-// round trips. Those without a key and an id need none, once one row has prepared
-// their queue.
+// buildOps sets each row's ops to the zk operations that enqueue its job, and
+// returns one error, possibly nil, for each row.
+//
+// Building the operations can require reads from the ensemble, so those rows
+// are prepared concurrently. A row without a Key or ID needs no reads, except
+// that the first row of each queue may have to prepare the queue.
 func (r *relay) buildOps(ctx context.Context, rows []*row) []error {
 	errs := make([]error, len(rows))
 	prepared := map[*recipes.Queue[[]byte]]bool{}

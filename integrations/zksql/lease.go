@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// leaseSuffix follows the name of an outbox, to make that of its lease's table.
+// leaseSuffix is appended to the name of an outbox table to form the name of
+// the table that holds the relay's lease.
 const leaseSuffix = "_zk_relay"
 
 const createLease = `CREATE TABLE IF NOT EXISTS {lease} (
@@ -28,45 +29,58 @@ const createLease = `CREATE TABLE IF NOT EXISTS {lease} (
 const (
 	checkEvery = time.Second
 
-	// leaseTerm is how long a new relay waits for a renewal by another ensemble.
+	// leaseTerm is how long a new relay waits for another ensemble to renew the
+	// lease before the new relay takes the lease over.
 	leaseTerm = 3 * checkEvery
 
-	// maxRetakes is how often a leader takes the lease back before it reports a second relay.
-	// Once is normal: a former leader that was paused may write late.
+	// maxRetakes is how many times, during one leadership, a relay may have to
+	// take the lease back from another relay of its own ensemble before it logs
+	// an error. A single time is normal, because a former leader that was
+	// paused may write to the lease late.
 	maxRetakes = 2
 )
 
 var (
 	errLeaseLost = errors.New("a relay of another ensemble has taken it")
 
-	// errLeaseLater lets the relay go on, because committed jobs do not wait for a user's transaction.
+	// errLeaseLater means that the lease could not be written because SQLite is
+	// locked, but that no other ensemble has the lease. The relay continues and
+	// tries the write again later, so that committed jobs do not have to wait
+	// for a user's open transaction.
 	errLeaseLater = errors.New("no other ensemble has the lease, but the database is locked")
 )
 
-// lease keeps the relays of two ensembles from sharing a table (D65). Those of one
-// ensemble take it from each other at once, because their election decides. A relay
-// renews it only when asked, so an idle one writes nothing. Each call of Relay has one.
+// lease keeps the relays of two different ensembles from taking jobs from the
+// same outbox table (D65). A row in a second table names the ensemble and the
+// relay that hold the lease. Each call to Relay has its own lease value.
+//
+// Relays of the same ensemble take the lease from each other without waiting,
+// because their election already decides which of them runs. A relay of another
+// ensemble must first ask the holder for a renewal, and takes over only if none
+// comes. The holder renews only when asked, so an idle relay writes nothing.
 type lease struct {
-	relay int64 // names that call, and is not 0
+	relay int64 // a random, nonzero ID for this call to Relay
 
-	usable  bool      // The table is there, and this role may write it.
-	warned  bool      // The log says that it is not.
-	written bool      // The row may name this relay.
-	rival   bool      // Another ensemble has renewed it since this relay last did.
-	checked time.Time // It is zero until this leadership has the lease.
+	usable  bool      // the lease table exists, and this database role may write it
+	warned  bool      // the warning that the table is unusable has been logged
+	written bool      // the stored lease may name this relay
+	rival   bool      // another ensemble has renewed the lease since this relay last did
+	checked time.Time // when the lease was last verified; zero until this leadership has it
 
-	retakes  int       // how often this leadership has taken it back from its own ensemble
-	reported time.Time // when the log last said so
+	retakes  int       // how often this leadership took the lease back from its own ensemble
+	reported time.Time // when the error about a second relay was last logged
 }
 
-// leaseRow is the stored lease. It has no time, so no clocks need to agree.
+// leaseRow is the lease as it is stored in the database. It contains a count of
+// renewals instead of a timestamp, so the relays' clocks do not need to agree.
 type leaseRow struct {
 	ensemble        string
 	relay, renewals int64
 	asked           bool
 }
 
-// keep returns once this relay may take jobs. It looks again after checkEvery.
+// keep blocks until the lease allows this relay to take jobs. It queries the
+// database only if checkEvery has passed since the last successful check.
 func (l *lease) keep(ctx context.Context, db store, s *zk.Session) error {
 	if !l.usable || time.Since(l.checked) < checkEvery || s.ClusterID() == "" {
 		return nil
@@ -83,7 +97,10 @@ func (l *lease) keep(ctx context.Context, db store, s *zk.Session) error {
 	return db.failed("leasing", err)
 }
 
-// acquire renews the lease, or waits until no relay of another ensemble does.
+// acquire takes or renews the lease. If another ensemble holds the lease,
+// acquire asks for a renewal, and blocks for as long as that ensemble keeps
+// renewing. It returns errLeaseLost if another ensemble has taken the lease
+// during this leadership.
 func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 	var renewals int64
 	var changed, logged time.Time
@@ -98,13 +115,18 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 			renewals, changed = row.renewals, time.Now()
 		}
 		over := row.relay == 0 || row.asked && time.Since(changed) >= leaseTerm
-		if l.rival { // Its next relay may have to wait for a restart, or for a session to expire.
+		// The other ensemble is known to be active, so allow it more time. Its
+		// next relay may have to wait for a restart, or for a session to
+		// expire.
+		if l.rival {
 			over = time.Since(changed) >= leaseTerm+2*s.Timeout()
 		}
 		switch {
 		case ours && row.relay == l.relay && !row.asked:
 			return nil
-		case !ours && row.ensemble != "" && !l.checked.IsZero(): // The rows that we have read may be gone.
+		// Another ensemble has taken the lease from us, and may already have
+		// relayed the rows that we have read.
+		case !ours && row.ensemble != "" && !l.checked.IsZero():
 			l.rival = true
 			return errLeaseLost
 		case ours || over:
@@ -131,12 +153,17 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 		} else if !isBusy(err) || time.Since(unlocked) > db.timeout {
 			return err
 		}
-		recipes.Backoff{Max: checkEvery / 4}.Wait(ctx, attempt) // The next read reports ctx's end.
+		recipes.Backoff{Max: checkEvery / 4}.Wait(ctx, attempt) // if ctx is done, the next read reports it
 	}
 }
 
-// countRetake reports a relay that has this ensemble's id, but is not in its election. A copy
-// of an ensemble has the same id, and nothing tells which is the real one. So both go on.
+// countRetake is called after this relay has written the lease, with the
+// previous row in was. It logs an error if this relay repeatedly has to take
+// the lease back from a relay that has the same ensemble ID, but is evidently
+// not in the same election.
+//
+// This happens with a copy of an ensemble, because the copy has the same ID.
+// Nothing shows which ensemble is the real one, so both relays keep running.
 func (l *lease) countRetake(was leaseRow, db store, s *zk.Session) {
 	if l.checked.IsZero() {
 		l.retakes = 0
@@ -153,7 +180,8 @@ func (l *lease) countRetake(was leaseRow, db store, s *zk.Session) {
 	}
 }
 
-// renewLease replaces another ensemble's lease only if that is as we have read it.
+// renewLease takes or renews the lease. It overwrites another ensemble's lease
+// only if that lease has not been renewed since we read it.
 const renewLease = `INSERT INTO {lease} AS l (id, ensemble, relay, renewals, asked)
 SELECT 1, CAST($1 AS text), CAST($2 AS bigint), 1, 0 WHERE {fit} ON CONFLICT (id) DO UPDATE
 SET ensemble = excluded.ensemble, relay = excluded.relay, renewals = l.renewals + 1, asked = 0
@@ -168,7 +196,8 @@ func selectLease(tx txn) (r leaseRow, err error) {
 	return r, err
 }
 
-// release lets an ensemble that follows begin at once. If it fails, that waits for leaseTerm.
+// release gives up the lease, so that a relay of another ensemble can start
+// immediately. If the write fails, such a relay has to wait for leaseTerm.
 func (l *lease) release(ctx context.Context, db store) {
 	if l.written {
 		db.timeout = time.Second
@@ -176,9 +205,15 @@ func (l *lease) release(ctx context.Context, db store) {
 	}
 }
 
-// changeLease runs a statement for shortcut, if need be in a transaction. It may fail as
-// isBusy says. SQLite's own wait for a user's transaction would ignore ctx, and stop the
-// time of a synctest bubble.
+// changeLease runs a statement that changes the lease, and returns the number
+// of affected rows. The statement must contain the {fit} placeholder, because
+// changeLease first tries it through shortcut, and only then in a full
+// transaction.
+//
+// If the database is locked, changeLease may fail with an error that isBusy
+// recognizes. It turns off SQLite's busy timeout for the statement, because
+// SQLite's wait for a user's transaction would ignore ctx, and would keep the
+// fake clock of a synctest bubble from advancing.
 func (s store) changeLease(ctx context.Context, statement string, args ...any) (int64, error) {
 	if n, err := s.shortcut(ctx, writeLease, statement, args...); n > 0 || err != nil {
 		return n, err
@@ -198,8 +233,10 @@ func (s store) changeLease(ctx context.Context, statement string, args ...any) (
 	})
 }
 
-// lacksLease reports whether the relay cannot use the lease's table. One in another schema
-// of the search path belongs to another outbox.
+// lacksLease reports whether the lease table is missing, or cannot be used by
+// the relay's database role. Only the outbox's own schema is searched, because
+// a table with that name in another schema of the search path belongs to
+// another outbox.
 func lacksLease(tx txn) (bool, error) {
 	var can bool
 	err := tx.row(catalogs[tx.dialect].hasName, tx.name+leaseSuffix).Scan(&can)
@@ -210,16 +247,18 @@ AND has_table_privilege(t, 'UPDATE') AND NOT row_security_active(t) FROM to_regc
 	return !can, err
 }
 
-// addLeaseTable creates the lease's table if it can. An outbox works without one, and
-// its relay then warns.
+// addLeaseTable creates the lease table if possible. It ignores errors, because
+// an outbox also works without that table. The relay then logs a warning.
 func addLeaseTable(ctx context.Context, d database) {
 	if should, _ := transact(ctx, d, inspect, shouldAddLeaseTable); should {
 		transact(ctx, d, changeSchema, func(tx txn) (any, error) { return nil, tx.exec(createLease) })
 	}
 }
 
-// shouldAddLeaseTable reports whether the table is missing, and the outbox's owner would
-// create it beside the outbox.
+// shouldAddLeaseTable reports whether the lease table is missing and this
+// connection should create it. In PostgreSQL, that requires that the current
+// role owns the outbox table, and can create the lease table in the same
+// schema.
 func shouldAddLeaseTable(tx txn) (should bool, err error) {
 	var present bool
 	err = tx.row(catalogs[tx.dialect].hasName, tx.name+leaseSuffix).Scan(&present)

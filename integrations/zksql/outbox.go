@@ -15,22 +15,35 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Outbox is a table of jobs on their way to their queues. Enqueue adds them, and
-// Relay moves them. One outbox serves any number of queues. Make one with
-// NewOutbox. It is safe for concurrent use.
+// Outbox lets you enqueue jobs as part of a SQL transaction. [Enqueue] inserts
+// a job into the outbox's table, and once the transaction has committed,
+// [Outbox.Relay] moves the job to its queue in zk. One outbox can serve any
+// number of queues.
+//
+//	outbox, err := zksql.NewOutbox(zksql.PostgreSQL, "outbox")
+//	...
+//	err = outbox.EnsureSchema(ctx, db)
+//	...
+//	go outbox.Relay(ctx, db, m, "/app/outbox") // on every instance
+//
+// An Outbox is safe for concurrent use.
 type Outbox struct {
-	// MaxValueSize is the size of the largest encoded job that Enqueue accepts; 0
-	// means 1 MiB. If you change zk.Config.MaxValueSize, set this to the same before
-	// the first call.
+	// MaxValueSize is the size in bytes of the largest encoded job that Enqueue
+	// accepts. Zero means 1 MiB. If you change zk.Config.MaxValueSize, set this
+	// field to the same value before you first use the Outbox.
 	MaxValueSize int
 
 	table  table
 	insert string
 }
 
-// NewOutbox returns the outbox in a table. It does no I/O. The name has 1 to 50
-// of a-z, 0-9 and _, and does not begin with a digit. In PostgreSQL it may have a
-// schema, as in "app.outbox". Error: zk.ErrBadArguments.
+// NewOutbox returns an Outbox that stores its jobs in the named table. It does
+// no I/O.
+//
+// The table's name must consist of 1 to 50 characters from a-z, 0-9 and _, and
+// must not begin with a digit. In PostgreSQL it may be qualified with a schema,
+// as in "app.outbox". NewOutbox returns [zk.ErrBadArguments] if the name or the
+// dialect is invalid.
 func NewOutbox(d Dialect, table string) (*Outbox, error) {
 	t, err := newTable("new outbox", d, table)
 	if err != nil {
@@ -41,30 +54,42 @@ VALUES ({now}, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)`)
 	return &Outbox{table: t, insert: insert}, nil
 }
 
-// jobColumns are those that Enqueue writes and the relay reads.
+// jobColumns lists the columns that Enqueue writes and the relay reads.
 const jobColumns = `nonce, lane, queue_id, queue, layout, max_items, payload,
 dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 
-// Schema returns the SQL that creates the table, its indexes, and the table
-// NAME_zk_relay for the lease of [Outbox.Relay], for a migration tool.
-// Its only semicolons end its statements. It skips what has a name that is
-// taken, and two first runs can collide, so at a start call EnsureSchema instead.
+// Schema returns the SQL that creates the outbox's tables, for use with a
+// migration tool. The script creates the outbox table, its indexes, and the
+// table NAME_zk_relay, which holds the lease of [Outbox.Relay]. It contains
+// semicolons only at the ends of statements, so a tool can safely split it
+// there.
+//
+// To set up the tables when your program starts, call [Outbox.EnsureSchema]
+// instead. The script skips any table or index whose name is already taken, and
+// it can fail if two instances run it for the first time concurrently.
 func (o *Outbox) Schema() string {
 	return outboxSchema.script(o.table) + o.table.sql(createLease+";\n")
 }
 
-// EnsureSchema creates the table and those of its indexes that are missing. Any
-// number of instances can call it at every start. If all is there, it only reads
-// the catalog, and needs no privilege and no lock on the table. A view or a
-// foreign table counts as complete: the indexes behind it are up to you.
+// EnsureSchema creates the outbox table and its indexes if they are missing.
+// Any number of instances can call it each time they start. It also creates the
+// table for the relay's lease, if that is possible and the database role owns
+// the outbox table.
 //
-// It also adds the table of the relay's lease, if it can and its role owns the outbox.
+// If everything exists already, EnsureSchema only reads the catalog, and needs
+// no privilege or lock on the table. If the name refers to a view or a foreign
+// table, EnsureSchema considers it complete, and you are responsible for the
+// indexes of the underlying table.
 //
-// Indexes are missing if Schema ran while a renamed table still had their names.
-// To add an index to a table that is in use, it waits until ctx is done for a
-// moment without a long transaction, whatever lock_timeout, statement_timeout or
-// SQLite's busy timeout say. Producers then wait while the index is built.
-// Errors: zk.ErrBadArguments, ctx's and the driver's.
+// An existing table can lack its indexes, for example if the script from
+// [Outbox.Schema] ran while a renamed table still had indexes with the same
+// names. To add an index to a table that is in use, EnsureSchema waits for a
+// moment when no long transaction is using the table. Only ctx limits this
+// wait, regardless of lock_timeout, statement_timeout or SQLite's busy timeout.
+// Calls to Enqueue block while the index is being built.
+//
+// EnsureSchema can return [zk.ErrBadArguments], the context's error and the
+// driver's errors.
 func (o *Outbox) EnsureSchema(ctx context.Context, db *sql.DB) error {
 	if o == nil {
 		return badArgument("ensure schema", "nil outbox")
@@ -100,29 +125,49 @@ var outboxSchema = schema{create: `CREATE TABLE IF NOT EXISTS {table} (
 	{"lanes", "lane, seq", "error IS NOT NULL"},
 }}
 
-// curatorFrame is how many bytes Curator's layouts add to a job.
+// curatorFrame is the number of bytes that Curator's queue layouts add to each
+// job's payload.
 const curatorFrame = 10
 
-// Enqueue adds a job for q to the outbox, with one INSERT in tx. Once tx has
-// committed, a relay enqueues it as recipes.Queue.Enqueue would. Enqueue does not
-// talk to the ensemble, so it works without a quorum.
+// Enqueue adds a job for the queue q to the outbox, with one INSERT in tx.
+// After tx has committed, a relay adds the job to q as [recipes.Queue.Enqueue]
+// would. Enqueue itself does not contact the ensemble, so it works without a
+// quorum.
 //
-// It uses q's Path, Codec, Layout and MaxItems, but needs no Session. The relay's
-// session writes the job, with its own prefix and ACL. Delay counts from this call,
-// by the database's clock. A duplicate by Key or ID is dropped when it is relayed,
-// and Window begins then. So after an outage, jobs with one Key are duplicates even
-// if they were committed more than Window apart. Keys and ids may have any bytes.
+// Enqueue uses q's Path, Codec, Layout and MaxItems, and q does not need a
+// Session. The job is written to zk by the relay's session, so that session's
+// path prefix and ACL apply.
 //
-// If the jobs of a queue differ in MaxItems, the newest held job gives the limit for all
-// that are held. A new job joins them if either has a limit, so it can raise or remove
-// theirs. A duplicate cannot, because it is dropped at once. Jobs that are not held get
-// the limit of the newest that the relay reads with them, among at most 4,096 jobs or
-// 4 MiB. So a lower limit may not stop the older jobs of a large backlog.
+// Enqueue can return [zk.ErrBadArguments], [zk.ErrTooLarge] or an error from
+// the codec, all of which leave tx untouched. It can also return the driver's
+// errors.
 //
-// MaxItems is exact, but a batch can exceed a hard quota, as every transaction can.
+// # Delays and duplicates
 //
-// Errors: zk.ErrBadArguments, zk.ErrTooLarge and the codec's, which all leave tx
-// untouched; and the driver's.
+// The Delay option is measured from the call to Enqueue, using the database's
+// clock.
+//
+// The Key and ID options may contain any bytes. A job whose Key or ID is a
+// duplicate is dropped when it is relayed, and a Key's Window also starts only
+// then. After an outage, waiting jobs with the same Key therefore count as
+// duplicates even if they were committed more than Window apart.
+//
+// # Queue limits
+//
+// The relay enforces MaxItems exactly, and holds jobs in the outbox while their
+// queue is full. A hard quota is less exact: a batch of jobs can exceed it, as
+// any zk transaction can.
+//
+// Each job records the MaxItems with which it was enqueued. If the jobs of one
+// queue have different values, these rules apply:
+//
+//   - All held jobs of the queue use the limit of the newest held job.
+//   - A new job is held behind them if either it or they have a limit. It is
+//     then the newest held job, so it can raise or remove their limit. A
+//     duplicate cannot do so, because it is dropped immediately.
+//   - A job that is not held uses the limit of the queue's newest job in the
+//     same read by the relay. One read covers at most 4,096 jobs or 4 MiB, so
+//     lowering the limit may not affect the older jobs of a large backlog.
 func Enqueue[T any](
 	ctx context.Context, tx Tx, o *Outbox, q *recipes.Queue[T], item T, opt recipes.EnqueueOptions,
 ) error {
@@ -144,7 +189,7 @@ func Enqueue[T any](
 		why := fmt.Errorf("the job has %d bytes, and Outbox.MaxValueSize is %d", size, limit)
 		return &zk.Error{Op: "enqueue", Path: q.Path, Code: zk.ErrTooLarge, Err: why}
 	}
-	if payload == nil { // would be NULL
+	if payload == nil { // a nil slice would be stored as NULL
 		payload = []byte{}
 	}
 	if err := o.table.checkTx(ctx, "enqueue", tx); err != nil {
@@ -157,7 +202,9 @@ func Enqueue[T any](
 	return o.table.failed("adding a job to", err)
 }
 
-// laneOf names the jobs that must keep their order.
+// laneOf returns the lane of a job, which is a hash of its queue and order key.
+// The jobs in one lane must be enqueued in order. A job without an order key
+// has no lane, and laneOf returns NULL for it.
 func laneOf(queue, orderKey string) sql.NullInt64 {
 	if orderKey == "" {
 		return sql.NullInt64{}
@@ -165,8 +212,8 @@ func laneOf(queue, orderKey string) sql.NullInt64 {
 	return sql.NullInt64{Int64: hash(queue + "\x00" + orderKey), Valid: true}
 }
 
-// hash stands for a name that can be too long for an index. A collision would only
-// make jobs wait.
+// hash returns a 64-bit substitute for a name that may be too long to index. If
+// two names collide, the only effect is that some jobs wait unnecessarily.
 func hash(name string) int64 {
 	sum := sha256.Sum256([]byte(name))
 	return int64(binary.BigEndian.Uint64(sum[:]))

@@ -8,12 +8,15 @@ import (
 	"fmt"
 )
 
-// mayHavePolicies is a cheap test for whether acceptPolicies has anything to do.
+// mayHavePolicies is a cheap SQL condition that is true if row-level security
+// may apply to the outbox table. If it is false, acceptPolicies can be skipped.
 const mayHavePolicies = `(SELECT relkind = 'v' OR row_security_active(oid) FROM pg_class
 WHERE oid = to_regclass('{table}')) IS TRUE`
 
-// securedTables lists the tables whose policies apply to a read of ours, each with the
-// role that reads it. Behind a view that is its owner, unless it has security_invoker.
+// securedTables is a query that lists the tables whose row-level security
+// policies apply when we read the outbox, each with the role that reads the
+// table. For a table behind a view, that role is the view's owner, unless the
+// view has the security_invoker option.
 const securedTables = `WITH RECURSIVE reads (rel, reader) AS (
   SELECT CAST(to_regclass('{table}') AS oid), current_user
   UNION
@@ -28,9 +31,14 @@ SELECT rel, reader FROM reads JOIN pg_class c ON c.oid = rel JOIN pg_roles ON ro
 WHERE relrowsecurity AND NOT rolsuper AND NOT rolbypassrls
 AND (relforcerowsecurity OR NOT pg_has_role(reader, relowner, 'USAGE'))`
 
-// showsAllRows returns a condition that holds if the policies of rel show reader every
-// row. A policy that looks at a column, which is a VAR in its tree, counts as false. So
-// does a subquery that would run with the rights of another role.
+// showsAllRows is a query that builds the text of a SQL condition. The
+// condition is true if the policies of the table rel let the role reader see
+// every row.
+//
+// Two kinds of policy cannot be evaluated in this way, and are treated as
+// false: a policy that refers to a column, which appears as a VAR node in its
+// expression tree, and a policy with a subquery that would run with another
+// role's privileges.
 const showsAllRows = `SELECT
   '(' || coalesce(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false') || ') AND ' ||
   coalesce(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')
@@ -40,7 +48,8 @@ FROM pg_policy, concat('(',
 WHERE polrelid = rel AND polcmd IN ('*', 'r') AND polqual IS NOT NULL AND EXISTS (
   SELECT FROM unnest(polroles) id WHERE CASE id WHEN 0 THEN true ELSE pg_has_role(reader, id, 'USAGE') END)`
 
-// acceptPolicies lets a transaction work under row security, unless that could hide a row.
+// acceptPolicies enables row-level security for the transaction, and returns an
+// error if the policies could hide a row of the outbox from it.
 func acceptPolicies(tx txn) error {
 	var condition string
 	var all bool
@@ -49,10 +58,14 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil
 	}
-	if err == nil { // A prepared statement keeps the policies of the groups that its role was in.
+	// Discard cached plans, because a prepared statement keeps using the
+	// policies of the groups that its role belonged to when it was planned.
+	if err == nil {
 		err = tx.exec(`DISCARD PLANS`)
 	}
-	if err == nil { // The server has written this SQL, and would run it for each of our reads.
+	// Running this text as SQL is safe. The server has generated it from its
+	// own policies, and would evaluate it for each of our reads anyway.
+	if err == nil {
 		err = tx.conn.QueryRowContext(tx.ctx, `SELECT (`+condition+`) IS TRUE`).Scan(&all)
 	}
 	if err != nil {
@@ -65,12 +78,15 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 	return nil
 }
 
-// errStalePlans closes a connection. A statement that was prepared while rows were hidden
-// would go on hiding them after its role has got BYPASSRLS, or joined a group.
+// errStalePlans makes onPostgres discard the connection. A statement that was
+// prepared while row-level security was hiding rows would keep hiding them,
+// even after its role has been given BYPASSRLS or has joined a group.
 var errStalePlans = errors.New("row-level security has changed during the transaction")
 
-// recheckPolicies fails if row security has begun to hide rows during the transaction. The
-// statements before have locked the table, so no policy can have changed back.
+// recheckPolicies returns an error if row-level security has started to hide
+// rows since the transaction began. The transaction's earlier statements have
+// locked the table, so a policy that affected them cannot have been changed
+// back before this check.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil

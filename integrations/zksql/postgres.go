@@ -16,13 +16,15 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// maxConnections is how many connections a transaction tries. After a failover a
-// pool has broken ones, and ones to the former primary.
+// maxConnections is how many connections from the pool a transaction tries
+// before it gives up. Several may be needed, because after a database failover
+// the pool contains broken connections and connections to the former primary.
 const maxConnections = 8
 
 var errNotPrimary = errors.New("the server is a standby or read-only: connect to the primary")
 
-// onPostgres runs fn on the first connection that has what it needs.
+// onPostgres runs fn in a transaction on the first connection from the pool
+// that meets the requirements in need. It discards the connections that do not.
 func (d database) onPostgres(ctx context.Context, need access, fn func(txn) error) error {
 	for tried := 1; ; tried++ {
 		conn, err := d.pool.Conn(ctx)
@@ -34,14 +36,18 @@ func (d database) onPostgres(ctx context.Context, need access, fn func(txn) erro
 			conn.Close()
 			return err
 		}
-		conn.Raw(func(any) error { return driver.ErrBadConn }) // This closes it for good.
+		// Make database/sql close the connection instead of returning it to the
+		// pool.
+		conn.Raw(func(any) error { return driver.ErrBadConn })
 		if tried == maxConnections {
 			return err
 		}
 	}
 }
 
-// onConnection runs fn, unless it reports that the connection is not fit for that.
+// onConnection runs fn in a transaction on conn. It returns false for fit if
+// conn should be discarded, for example because it is broken, or leads to a
+// standby when need requires the primary.
 func (d database) onConnection(
 	ctx context.Context, conn *sql.Conn, need access, fn func(txn) error,
 ) (fit bool, err error) {
@@ -58,7 +64,9 @@ func (d database) onConnection(
 		return false, err
 	}
 	if need.primary && on.readOnly {
-		// A pool behind database/sql, such as pgx's, keeps a connection that we only close.
+		// Make the server end the connection. If another pool, such as pgx's,
+		// sits behind database/sql, merely closing the connection would return
+		// it to that pool.
 		tx.exec(`SELECT pg_terminate_backend(pg_backend_pid())`)
 		return false, errNotPrimary
 	}
@@ -85,8 +93,12 @@ func (d database) onConnection(
 	return !errors.Is(err, errStalePlans), err
 }
 
-// lockName locks the name of a table, which need not exist, in the schema that it is or
-// will be in. The shared lock excludes earlier releases, whose key has no schema.
+// lockName takes an advisory lock that serializes schema changes to one table,
+// which need not exist yet. The lock's key is derived from the table's name and
+// from the schema that the table is in, or will be created in.
+//
+// Earlier releases of zksql use a key without the schema. lockName also takes a
+// shared lock on that key, to exclude them.
 func lockName(tx txn) error {
 	err := tx.exec(fmt.Sprintf(`SELECT pg_advisory_xact_lock_shared(key), pg_advisory_xact_lock(key # CAST(coalesce(
   (SELECT relnamespace FROM pg_class WHERE oid = to_regclass('{table}')),
@@ -95,13 +107,21 @@ func lockName(tx txn) error {
 	if err != nil {
 		return err
 	}
-	// to_regclass sees the last holder's table only after a lock on a further relation.
+	// If the previous holder of the lock has created the table, to_regclass
+	// sees the new table only after this transaction has locked another
+	// relation. This query takes such a lock.
 	return tx.exec(`SELECT FROM pg_index LIMIT 0`)
 }
 
-// shortcut tries a statement of the relay in one round trip, where a transaction takes
-// four. The condition {fit} must keep it off the table if the connection does not have
-// what it needs. shortcut returns the number of its rows, or 0 if that takes a transaction.
+// shortcut tries to run one of the relay's statements in a single round trip,
+// instead of the four that a full transaction takes.
+//
+// A full transaction first checks that the connection meets need. Here the
+// statement must do that itself: shortcut replaces its {fit} placeholder with
+// the check, and the statement must not touch the table if {fit} is false.
+//
+// shortcut returns the number of rows that the statement returned or changed.
+// If the result is 0, the caller must fall back on a full transaction.
 func (d database) shortcut(ctx context.Context, need access, statement string, args ...any) (int64, error) {
 	if on := d.last.Load(); on == nil || !on.readCommitted || need.durable && on.standbys != "" {
 		return 0, nil
@@ -124,38 +144,48 @@ func (d database) shortcut(ctx context.Context, need access, statement string, a
 }
 
 const (
-	// giveWay ends a deadlock before PostgreSQL does, which could abort the user's side.
+	// giveWay sets a short lock timeout, so that in a deadlock the relay gives
+	// up before PostgreSQL's deadlock detection runs. PostgreSQL might
+	// otherwise abort the user's transaction instead of the relay's.
 	giveWay = `set_config('lock_timeout', '500ms', true)`
 
-	// flushCommit makes a commit wait for the disks of all servers that it waits for at all.
+	// flushCommit makes a commit wait until it is flushed to disk on the
+	// primary, and also on the synchronous standbys unless the user has turned
+	// off waiting for them.
 	flushCommit = `set_config('synchronous_commit', CASE WHEN ` + commitsLocally + ` THEN 'local' ELSE 'on' END, true)`
 
 	lazyCommit = `set_config('synchronous_commit', 'off', true)`
 )
 
-// settings returns an expression that configures one transaction. Nothing stays on
-// the connection, which the user's transactions share.
+// settings returns a SQL expression that applies the PostgreSQL settings for
+// need. The settings last only for the current transaction, because the user's
+// transactions share the same connections.
 func (d database) settings(need access) string {
 	var calls []string
 	set := func(name string, value any) {
 		calls = append(calls, fmt.Sprintf("set_config('%s', '%v', true)", name, value))
 	}
-	// Without it a policy causes an error, and hides no row. A write needs it, because
-	// its triggers may use other tables.
+	// For reads, turn row_security off, so that a policy causes an error
+	// instead of silently hiding rows. Writes need it on, because their
+	// triggers may use other tables that have policies.
 	set("row_security", need.writes)
 	if need.relay {
-		// The statistics and cached plans are usually of an empty outbox, and with
-		// those every read would sort a whole backlog.
+		// Force the planner to use the indexes. Its statistics and cached plans
+		// usually date from a time when the outbox was empty, and with those
+		// plans every read would sort the whole backlog.
 		for _, name := range [...]string{"enable_seqscan", "enable_sort", "enable_bitmapscan", "jit"} {
 			set(name, "off")
 		}
-		// The server takes its locks from a relay that is paused or cut off.
+		// These timeouts make the server release the locks of a relay that is
+		// paused or has lost its network connection.
 		set("statement_timeout", d.timeout.Milliseconds())
 		set("idle_in_transaction_session_timeout", d.timeout.Milliseconds())
 		calls = append(calls, giveWay)
 	}
 	if need.alone {
-		// Producers wait behind a request for a lock, so it is brief. ctx limits the rest.
+		// Wait only briefly for a table lock, because producers block behind a
+		// pending lock request. The rest of the schema change is limited by
+		// ctx, and not by a statement timeout.
 		set("lock_timeout", "100ms")
 		set("statement_timeout", 0)
 		set("idle_in_transaction_session_timeout", "10s")
@@ -169,24 +199,28 @@ func (d database) settings(need access) string {
 	return "concat(" + strings.Join(calls, ", ") + ")"
 }
 
-// server is the other end of a transaction.
+// server describes the PostgreSQL server and the settings that a transaction
+// has found on its connection.
 type server struct {
 	readOnly      bool
-	readCommitted bool   // That is the default isolation.
-	policies      bool   // Row security may apply to this role and table.
-	standbys      string // This is synchronous_standby_names, if that has an effect.
-	showsStandbys bool   // This role may call the functions of awaitStandbys.
-	started       int64  // It tells the servers behind a proxy apart.
+	readCommitted bool   // the default isolation level is READ COMMITTED
+	policies      bool   // row-level security may apply to this role and table
+	standbys      string // synchronous_standby_names, or "" if commits do not wait for standbys
+	showsStandbys bool   // this role may call the functions that awaitStandbys uses
+	started       int64  // the server's start time, which tells servers behind a proxy apart
 }
 
 const (
 	serverStart = `CAST(extract(epoch FROM pg_postmaster_start_time()) * 1000000 AS bigint)`
 
-	// isReadOnly asks for the default, because lib/pq overrules that in its BEGIN.
+	// isReadOnly is true on a standby or a read-only server. It checks
+	// default_transaction_read_only instead of the current transaction's mode,
+	// because lib/pq overrides the default in its BEGIN statement.
 	isReadOnly      = `(pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on')`
 	isReadCommitted = `current_setting('default_transaction_isolation') = 'read committed'`
 
-	// commitsLocally holds if the user has chosen to go on without the standbys.
+	// commitsLocally is true if the user has configured commits not to wait for
+	// the standbys.
 	commitsLocally  = `current_setting('synchronous_commit') IN ('off', 'local')`
 	awaitedStandbys = `CASE WHEN current_setting('max_wal_senders') = '0' OR ` + commitsLocally + `
 THEN '' ELSE current_setting('synchronous_standby_names') END`
@@ -198,8 +232,12 @@ AND has_function_privilege('pg_current_wal_flush_lsn()', 'EXECUTE'),
 ` + serverStart
 )
 
-// writeSomething makes a commit wait for the standbys, which an empty one does not. If
-// the role has lost this default privilege, only awaitStandbys is left.
+// writeSomething makes a harmless write, by creating and deleting a large
+// object. This forces the commit to wait for the synchronous standbys, which
+// the commit of a transaction without writes does not do.
+//
+// Roles may use large objects by default. If that privilege has been revoked,
+// writeSomething does nothing, and the relay relies on awaitStandbys alone.
 func writeSomething(tx txn) error {
 	var may bool
 	err := tx.row(`SELECT has_function_privilege('lo_create(oid)', 'EXECUTE')
@@ -210,7 +248,9 @@ AND has_function_privilege('lo_unlink(oid)', 'EXECUTE')`).Scan(&may)
 	return tx.exec(`SELECT lo_unlink(lo_create(0))`)
 }
 
-// missingGrant returns what awaitStandbys lacks to see what the standbys have, if anything.
+// missingGrant returns the privilege that the current role lacks for
+// awaitStandbys to see the standbys' progress. It returns "" if nothing is
+// missing, or if commits do not wait for standbys.
 func missingGrant(tx txn) (grant string, err error) {
 	if tx.on.standbys == "" {
 		return "", nil
@@ -223,18 +263,25 @@ func missingGrant(tx txn) (grant string, err error) {
 	return grant, err
 }
 
-// standbyCount finds the number in "2 (a, b)", "FIRST 2 (a, b)" and "ANY 2 (a, b)".
+// standbyCount extracts the number of required standbys from a value of
+// synchronous_standby_names such as "2 (a, b)", "FIRST 2 (a, b)" or "ANY 2 (a,
+// b)".
 var standbyCount = regexp.MustCompile(`^[^\d"]*(\d+)\s*\(`)
 
-// awaitStandbys waits until the synchronous standbys have all that is committed. A
-// COMMIT whose own wait is canceled succeeds, with a warning that database/sql
-// drops. A role without pg_read_all_stats sees only that a standby is connected,
-// and has to trust it. We ask the function behind pg_stat_replication, because a
-// host may filter or close that view.
+// awaitStandbys blocks until the synchronous standbys have flushed everything
+// that has been committed so far. A successful COMMIT does not prove this: if
+// its wait for the standbys is canceled, it still succeeds, with a warning that
+// database/sql discards.
+//
+// A role without pg_read_all_stats can see only that a standby is connected,
+// and has to assume that the standby is up to date.
+//
+// The query calls the function behind the pg_stat_replication view, because a
+// hosting provider may filter that view or deny access to it.
 func (s server) awaitStandbys(tx txn) error {
 	needed := 1
 	if count := standbyCount.FindStringSubmatch(s.standbys); count != nil {
-		needed, _ = strconv.Atoi(count[1]) // PostgreSQL has checked it.
+		needed, _ = strconv.Atoi(count[1]) // PostgreSQL has already validated the number
 	}
 	var goal sql.NullString
 	for attempt := 0; ; attempt++ {

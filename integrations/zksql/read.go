@@ -13,49 +13,59 @@ import (
 	"time"
 )
 
-// The limits of one read. A read of new rows passes the index entries of deleted
-// ones until they are vacuumed, so it takes many rows at a time. A read of held
-// rows is small, because new jobs wait while those are tried.
+// These constants limit one read from the outbox table. A read of new rows
+// takes many rows at a time, because every such read has to skip the index
+// entries of deleted rows until they are vacuumed. A read of held rows is
+// small, because new jobs have to wait while the held rows are retried.
 const (
 	newRows   = 4096
 	heldRows  = 256
 	readBytes = 4 << 20
 )
 
-// page is the result of one read. Its rows are in order, and from one snapshot.
+// page is the result of one read from the outbox table. Its rows are ordered by
+// seq, and come from one snapshot of the database.
 type page struct {
 	rows []*row
-	more bool // The read has reached a limit.
+	more bool // the read reached a limit, so there may be more rows
 }
 
-// selection says which rows to read.
+// selection describes which rows of the outbox table to read.
 type selection struct {
-	where  string // It includes the order.
-	args   []any
-	limit  int
-	passed int64 // The held rows up to this seq block their lanes.
+	where string // the WHERE condition, followed by the ORDER BY clause
+	args  []any
+	limit int
+
+	// Held rows with a seq up to passed are not part of this read, so they
+	// block the rows of this read that are in the same lane.
+	passed int64
 }
 
-// isIdle reports whether readNew can be skipped. If row security hides the rows,
-// heldQueues fails within a second.
+// isIdle is a cheap check that returns true if the table has no new rows, so
+// that readNew can be skipped. It does not notice if row-level security hides
+// the rows, but in that case heldQueues fails within a second.
 func (s store) isIdle(ctx context.Context) (bool, error) {
 	n, err := s.shortcut(ctx, readJobs,
 		`SELECT 1 WHERE CASE WHEN {fit} THEN NOT EXISTS (SELECT 1 FROM {table} WHERE error IS NULL) END`)
 	return n > 0, s.failed("polling", err)
 }
 
-// readNew returns the oldest rows that are not held. It has no cursor, because a
-// transaction can commit at any time after later ones.
+// readNew returns the oldest rows that are not held. It always reads from the
+// start of the table instead of keeping a cursor, because a row with a low seq
+// can be committed at any time after rows with a higher seq.
 func (s store) readNew(ctx context.Context) (page, error) {
 	which := selection{where: `error IS NULL ORDER BY seq`, limit: newRows, passed: math.MaxInt64}
 	p, err := transact(ctx, s.database, readJobs, which.read)
 	return p, s.failed("reading", err)
 }
 
-// readHeld returns the held rows of a queue that follow the one at after.
+// readHeld returns the oldest held rows of a queue whose seq is greater than
+// after.
 func (s store) readHeld(ctx context.Context, queueID, after int64) (page, error) {
 	next := `queue_id = $1 AND seq > $2`
-	if s.dialect == PostgreSQL { // with =, its planner could walk along the primary key
+	// With a plain "queue_id = $1", PostgreSQL's planner could scan the primary
+	// key instead of the index of held rows.
+	if s.dialect == PostgreSQL {
 		next = `(queue_id, seq) > ($1, $2) AND queue_id <= $1`
 	}
 	where := `error IS NOT NULL AND ` + next + ` ORDER BY queue_id, seq`
@@ -63,7 +73,8 @@ func (s store) readHeld(ctx context.Context, queueID, after int64) (page, error)
 	return p, s.failed("reading", err)
 }
 
-// heldQueues returns the ids of the queues that have held rows. It reads one row of each.
+// heldQueues returns the IDs of the queues that have held rows. The query reads
+// only one row for each queue.
 func (s store) heldQueues(ctx context.Context) ([]int64, error) {
 	ids, err := transact(ctx, s.database, readJobs, func(tx txn) ([]int64, error) {
 		return column[int64](tx, `WITH RECURSIVE held (id) AS (
@@ -78,7 +89,8 @@ func (s store) heldQueues(ctx context.Context) ([]int64, error) {
 
 const firstHeldQueue = `SELECT queue_id FROM {table} WHERE error IS NOT NULL ORDER BY queue_id LIMIT 1`
 
-// read first counts the rows that fit, so that it touches no other payload.
+// read returns the selected rows. It first counts how many rows fit within
+// readBytes, so that the database does not load the payloads of any other rows.
 func (s selection) read(tx txn) (p page, err error) {
 	n, more, err := s.count(tx)
 	if err != nil || n == 0 {
@@ -90,7 +102,7 @@ func (s selection) read(tx txn) (p page, err error) {
 	statement := fmt.Sprintf(`SELECT seq, {now} - added_ms, error, (%s) IS NOT NULL, %s
 FROM {table} WHERE %s LIMIT $%d`, firstHeldQueue, jobColumns, s.where, len(s.args)+1)
 	err = tx.each(statement, append(s.args, n), func(result *sql.Rows) error {
-		if bytes >= readBytes { // Larger rows have been committed since the count.
+		if bytes >= readBytes { // larger rows have been committed since they were counted
 			p.more = true
 			return errEnough
 		}
@@ -99,7 +111,9 @@ FROM {table} WHERE %s LIMIT $%d`, firstHeldQueue, jobColumns, s.where, len(s.arg
 		err := result.Scan(&r.seq, &age, &r.stored, &anyHeld,
 			&r.nonce, &r.lane, &r.queueID, &r.queue, &r.layout, &r.maxItems, &r.payload,
 			&r.opt.Key, &r.opt.ID, &r.opt.OrderKey, &r.opt.Window, &r.opt.Keep, &r.opt.Delay, &r.opt.Priority)
-		// Both times are rounded, so age can be a millisecond too high.
+		// Subtract the time that the job has spent in the outbox from its
+		// delay. Both timestamps are rounded, so age can be one millisecond too
+		// high.
 		r.opt.Delay = max(r.opt.Delay-time.Duration(max(age-1, 0))*time.Millisecond, 0)
 		bytes += len(r.payload)
 		limits[r.queueID] = r.maxItems
@@ -115,8 +129,9 @@ FROM {table} WHERE %s LIMIT $%d`, firstHeldQueue, jobColumns, s.where, len(s.arg
 	return p, err
 }
 
-// count returns how many rows fit into a read. Both databases know the length of a
-// payload without loading it.
+// count returns how many of the selected rows fit into one read, and whether a
+// limit was reached. It is cheap, because both PostgreSQL and SQLite know the
+// length of a payload without loading it.
 func (s selection) count(tx txn) (n int, more bool, err error) {
 	var size, bytes int
 	statement := fmt.Sprintf(`SELECT length(payload) FROM {table} WHERE %s LIMIT %d`, s.where, s.limit)
@@ -134,9 +149,13 @@ func (s selection) count(tx txn) (n int, more bool, err error) {
 	return n, n == s.limit || bytes >= readBytes, err
 }
 
-// compareWithHeld notes in the rows what the held rows of their lanes and queues
-// mean for them. With = for BETWEEN, the planner could look among all rows, whose
-// index has the order of seq too.
+// compareWithHeld looks up the held rows that share a lane or a queue with the
+// given rows, and sets each row's blocked, linesUp and maxItems fields
+// accordingly.
+//
+// The queries use BETWEEN instead of = to make the planner use the indexes of
+// held rows. With =, the planner could scan all rows by their primary key,
+// which is also ordered by seq.
 func (s selection) compareWithHeld(tx txn, rows []*row) error {
 	lanes, queues := map[int64]bool{}, map[int64]bool{}
 	for _, r := range rows {
@@ -165,13 +184,15 @@ WHERE queue_id BETWEEN k.id AND k.id AND error IS NOT NULL ORDER BY queue_id DES
 	return err
 }
 
-// lookUp runs a subquery with each of the ids as k.id, and returns what it finds.
+// lookUp runs subquery once for each of the IDs, in a single statement. The
+// subquery refers to the current ID as k.id. The result maps each ID to the
+// value that the subquery found, and omits the IDs for which it found nothing.
 func lookUp(tx txn, ids map[int64]bool, subquery string) (map[int64]int64, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
 	found := map[int64]int64{}
-	list, _ := json.Marshal(slices.Collect(maps.Keys(ids))) // numbers cannot fail
+	list, _ := json.Marshal(slices.Collect(maps.Keys(ids))) // encoding numbers cannot fail
 	statement := `SELECT k.id, (` + subquery + `) FROM (SELECT CAST(value AS bigint) AS id FROM {each}($1)) k`
 	err := tx.each(statement, []any{string(list)}, func(result *sql.Rows) error {
 		var id int64

@@ -16,59 +16,113 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// pollInterval leaves more than half of 100 ms for the two writes that start a job.
+// pollInterval is how often an idle relay checks the table for new jobs. A job
+// should start within 100 ms of its commit, and this interval leaves more than
+// half of that time for the two zk writes that enqueue and claim the job.
 const pollInterval = 40 * time.Millisecond
 
-// minMarker is the size of a new marker, which has room for any one row.
+// minMarker is the size in bytes to which a new marker znode is padded (see
+// relay.marker). It is enough to record a batch of any single row.
 const minMarker = 96
 
-// Relay moves committed jobs to their queues until ctx is done. Run it on every
-// instance, member or client. They elect one at dir, and the others make no
-// queries. All relays of one table must have the same dir, or they enqueue jobs twice.
-// Those of another table with that dir would wait. A used-up hard quota above dir can
-// keep a relay from starting or taking over. It then logs that and waits.
+// Relay moves committed jobs from the outbox to their queues, and blocks until
+// ctx is done. Run it on every instance, with either a member or a client as
+// src. The relays hold an election at the znode path dir. Only the elected
+// relay queries the database.
 //
-// A table serves one ensemble at a time. Its relay holds a lease in the table
-// NAME_zk_relay. A relay of another ensemble that finds it at work logs an error, and takes
-// no job until that ensemble has had no relay for two session timeouts and 3 s. One that
-// finds none at work begins at once, or after 3 s if the last relay has crashed.
-// Without that table, or SELECT, INSERT and UPDATE on it, Relay warns and takes no lease.
-// An ensemble that was started from copies of the volumes has the same ClusterID, so the
-// lease does not keep it out. Both relays then take jobs, and log an error once a minute.
+// Give each outbox table its own dir, and use that dir on every instance.
+// Relays that use different paths for one table enqueue jobs twice. If two
+// tables share a path, the relays of one table wait while the other table is
+// relayed. Avoid a hard quota above dir: once the quota is used up, it can keep
+// a relay from starting or taking over, in which case the relay logs the
+// problem and waits.
 //
-// db must reach the primary. Relay closes the connections to a standby or a read-only
-// server that it gets, and fails if row security could hide a job. Behind a view, the
-// policies for its owner count, unless it has security_invoker, and must have no subquery.
-// Relay runs a policy's condition itself before each read. So its role needs the rights
-// for that, and the result must not change at random. It cannot see a view's own
-// condition, or a foreign table's remote policies: those must hide no row. Under row
-// security it has the server plan the prepared statements of its connection again.
+// db must connect to the primary. If Relay gets a connection to a standby or a
+// read-only server, it closes that connection.
 //
-// One transaction enqueues a batch of up to 256 jobs and notes their rows in dir/batch.
-// The next relay deletes those rows first, so a crash enqueues nothing twice. That does
-// not hold if the database or the ensemble loses a commit, or if the znode is deleted.
-// A table that is created again or restored loses no job to an old marker.
+// # Errors
 //
-// Relay goes on only when PostgreSQL's synchronous standbys have the deletion, unless its
-// synchronous_commit is local or off. While they are away, "deleting from table" times
-// out. To see what they have, its role needs pg_read_all_stats and the default right to
-// call pg_stat_get_wal_senders and pg_current_wal_flush_lsn. Otherwise it warns, and
-// trusts its commits. A failover can then repeat batches if someone cancels those, or has
-// revoked lo_create or lo_unlink.
+// If a query fails, or takes longer than the session's timeout, Relay logs the
+// error and lets the next instance try. Relay returns only with one of these
+// errors:
 //
-// A job that the ensemble refuses stays in the table, and is logged and tried again
-// every second. With thousands of them the pause grows, up to a minute. Only later jobs
-// of its order key wait for it, and those of its queue if that has reached its MaxItems.
-// See Backlog.
+//   - The context's error.
+//   - [zk.ErrBadArguments] for an invalid argument.
+//   - [zk.ErrNoAuth] if an ACL keeps it from joining the election.
+//   - The error from src, if src can provide no more sessions, or
+//     [zk.ErrRolledBack] if src is fenced by a lock that has been lost.
+//
+// Some drivers ignore a canceled context, as lib/pq does when the server stops
+// responding. Relay abandons up to 16 such calls, whose connections remain in
+// use until TCP ends them.
 //
 // In SQLite, a process that is paused in the middle of a write blocks all other
-// writers, and so the next relay too.
+// writers, including the next relay.
 //
-// If a query fails, or takes longer than the session's timeout, Relay logs that and
-// lets the next instance try. It returns only ctx's error, zk.ErrBadArguments,
-// zk.ErrNoAuth if it may not campaign, or the error of a src that has no more
-// sessions. It leaves up to 16 calls behind in a driver that ignores its context,
-// as lib/pq does with a silent server. Their connections stay in use until TCP ends them.
+// # Rejected jobs
+//
+// If the ensemble rejects a job, the job stays in the table. Relay logs the
+// rejection, and retries the job every second. With thousands of rejected jobs,
+// the interval grows to at most a minute. [Outbox.Backlog] reports these jobs.
+//
+// A rejected job delays only later jobs with the same queue and order key. If
+// the queue has reached its MaxItems, the job delays all later jobs of that
+// queue.
+//
+// # Crashes and failovers
+//
+// Relay enqueues jobs in batches of up to 256. The zk transaction that enqueues
+// a batch also records the batch's rows in the znode dir/batch. A newly elected
+// relay first deletes those rows from the table, so a crash does not cause a
+// job to be enqueued twice. This guarantee does not hold if the database or the
+// ensemble loses a commit, or if the znode is deleted. If the table is
+// recreated or restored, an outdated record in the znode does not cause any job
+// to be lost.
+//
+// If PostgreSQL has synchronous standbys, Relay waits for them to confirm the
+// deletion of each batch before it continues, unless synchronous_commit is
+// local or off on its connection. While the standbys are unreachable, Relay
+// logs a timeout for "deleting from table".
+//
+// To see the standbys' progress, Relay's database role needs pg_read_all_stats,
+// and the default privilege to call pg_stat_get_wal_senders and
+// pg_current_wal_flush_lsn. If it lacks one, Relay logs a warning, and assumes
+// that a successful commit has reached the standbys. A failover can then repeat
+// batches if someone has canceled one of Relay's commits, or has revoked the
+// privilege to call lo_create or lo_unlink.
+//
+// # One ensemble for each table
+//
+// An outbox table serves one ensemble at a time. To enforce this, the elected
+// relay holds a lease in the table NAME_zk_relay, where NAME is the name of the
+// outbox table.
+//
+// If a relay finds that another ensemble is actively relaying, it logs an
+// error, and takes no jobs until the other ensemble has had no relay for two
+// session timeouts plus 3 s. If no other ensemble is relaying, the relay starts
+// immediately, or after 3 s if the other ensemble's last relay has crashed.
+//
+// The lease does not protect you in two cases:
+//
+//   - If the lease table is missing, or the database role lacks SELECT, INSERT
+//     or UPDATE on it, Relay logs a warning and runs without a lease.
+//   - An ensemble that was started from copies of your volumes has the same
+//     ClusterID as the original. The relays of both ensembles then take jobs,
+//     and log an error once a minute.
+//
+// # Row-level security
+//
+// Relay treats it as a failed query if PostgreSQL's row-level security could
+// hide a job. To check this, Relay evaluates the policies' conditions itself
+// before each read. Its database role therefore needs the privileges to
+// evaluate them, and their results must not change at random. Under row-level
+// security, Relay also makes the server replan the prepared statements of the
+// connection that it uses.
+//
+// If the outbox is a view without security_invoker, the policies that apply to
+// the view's owner are checked, and they must not contain a subquery. Relay
+// cannot check a view's own WHERE condition, or the remote policies of a
+// foreign table, so you must ensure that these hide no rows.
 func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
 	if o == nil {
 		return badArgument("relay", "nil outbox")
@@ -83,14 +137,16 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 	jobs := store{newDatabase(o.table, db)}
 	tableLease := &lease{relay: rand.Int64() | 1}
 	defer tableLease.release(ctx, jobs)
-	failures := 0 // since the last successful poll
+	failures := 0 // consecutive failures since the last successful poll
 	pause := func(ctx context.Context, s *zk.Session, err error) {
 		s.Logger().Warn("outbox relay failed; retrying", "table", o.table.name, "path", dir, "err", err)
 		recipes.Backoff{Base: 100 * time.Millisecond, Max: 2 * time.Second}.Wait(ctx, failures)
 		failures++
 	}
-	// Any error ends the leadership. Its guard then refuses a write that is still on
-	// its way, so the next leader finds the outcome in the marker.
+	// lead gives up the leadership after any error. A zk write that is still in
+	// flight is fenced by the leadership, so it cannot be applied afterwards.
+	// The next leader can therefore tell from the marker znode whether the last
+	// batch was enqueued.
 	lead := func(ctx context.Context, l *recipes.Leadership) error {
 		s := l.Fenced()
 		r := relay{store: jobs, s: s, lease: tableLease, marker: path.Join(dir, "batch"), held: map[int64]*heldQueue{}}
@@ -102,7 +158,9 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 		return nil
 	}
 	for {
-		err := election.Run(ctx, nil, lead) // a used-up byte quota would refuse a value
+		// Campaign without a value, because a byte quota that is used up would
+		// reject one.
+		err := election.Run(ctx, nil, lead)
 		if ctx.Err() != nil || errors.Is(err, zk.ErrBadArguments) || errors.Is(err, zk.ErrNoAuth) {
 			return err
 		}
@@ -110,32 +168,38 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 		if over != nil {
 			return over
 		}
-		if errors.Is(err, zk.ErrRolledBack) { // src is fenced, and its holder has lost
+		if errors.Is(err, zk.ErrRolledBack) { // src is fenced by a lock or leadership that has been lost
 			return err
 		}
 		pause(ctx, s, err)
 	}
 }
 
-// relay is the state of one leadership.
+// relay holds the state of the elected relay for the duration of one
+// leadership.
 type relay struct {
-	store  store
-	s      *zk.Session // fenced by the leadership
-	lease  *lease
-	marker string // the znode with the rowSet of the last batch
+	store store
+	s     *zk.Session // fenced by the leadership
+	lease *lease
 
-	// markerSize never falls, and shorter data is padded. A used-up quota refuses
-	// every change of size.
+	// marker is the path of the marker znode, which records the rows of the
+	// last enqueued batch as a rowSet.
+	marker string
+
+	// markerSize is the current size of the marker's data. Shorter data is
+	// padded to this size, so the marker never shrinks, because a quota that is
+	// used up rejects every write that changes a znode's size.
 	markerSize int
 
 	queues map[queueName]*recipes.Queue[[]byte]
 
-	held    map[int64]*heldQueue // by the queue's id
-	listed  time.Time            // when held was last compared with the table
-	checked time.Time            // when checkSetup last looked
+	held    map[int64]*heldQueue // retry schedules, by queue ID
+	listed  time.Time            // when listHeld last refreshed held from the table
+	checked time.Time            // when checkSetup last inspected the database
 }
 
-// run relays until something fails. It calls polled after each success.
+// run polls the table and relays jobs until an error occurs or ctx is done. It
+// calls polled after each successful poll.
 func (r *relay) run(ctx context.Context, polled func()) error {
 	if err := r.finishLastBatch(ctx); err != nil {
 		return err
@@ -169,7 +233,9 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 	}
 }
 
-// finishLastBatch deletes the rows that an earlier leader has enqueued.
+// finishLastBatch deletes the rows that are listed in the marker znode. The
+// previous leader has enqueued their jobs, but may have stopped before deleting
+// the rows. If the marker does not exist, finishLastBatch creates it.
 func (r *relay) finishLastBatch(ctx context.Context) error {
 	data, _, err := r.s.Get(ctx, r.marker, zk.Linearizable)
 	if errors.Is(err, zk.ErrNoNode) {
@@ -187,8 +253,11 @@ func (r *relay) finishLastBatch(ctx context.Context) error {
 	return r.store.delete(ctx, last)
 }
 
-// checkSetup warns once a minute of what the database lacks. The relay goes on, because
-// a small backlog moves without indexes, and commits are rarely canceled.
+// checkSetup checks, at most once a minute, whether the database lacks an
+// index, a privilege or the lease table, and logs a warning if so. The relay
+// keeps running regardless, because a small backlog does not need the indexes,
+// and the privilege to see the standbys matters only in the rare case that a
+// commit is canceled.
 func (r *relay) checkSetup(ctx context.Context) error {
 	if time.Since(r.checked) < time.Minute {
 		return nil
@@ -215,7 +284,8 @@ func (r *relay) checkSetup(ctx context.Context) error {
 	return nil
 }
 
-// gaps is what a relay lacks in its database.
+// gaps lists what the relay needs but does not find in the database: the table
+// or its indexes, a privilege, or a usable lease table.
 type gaps struct {
 	missing
 	grant string
@@ -233,8 +303,9 @@ func inspectSetup(tx txn) (lacks gaps, err error) {
 	return lacks, err
 }
 
-// moveNew moves or holds the oldest rows that have not been tried, and reports
-// whether there were any.
+// moveNew reads the oldest rows that the relay has not tried yet, and either
+// enqueues them or marks them as held. It reports whether there were any such
+// rows.
 func (r *relay) moveNew(ctx context.Context) (bool, error) {
 	if idle, err := r.store.isIdle(ctx); idle || err != nil {
 		return false, err

@@ -14,22 +14,26 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// schema defines a table.
+// schema defines a table by its CREATE TABLE statement and its indexes.
 type schema struct {
 	create  string
 	indexes []index
 }
 
-// index is a partial index. We know it by its columns, because a table that is
-// renamed takes the names of its indexes along.
+// index defines a partial index. An existing index is recognized by its columns
+// and not by its name, because a renamed table keeps its indexes' names, so the
+// expected name may belong to another table's index.
 type index struct{ suffix, columns, where string }
 
 func (i index) statement() string {
 	return fmt.Sprintf(`CREATE INDEX IF NOT EXISTS "{name}_%s" ON {table} (%s) WHERE %s`, i.suffix, i.columns, i.where)
 }
 
-// unlessNameIsTaken is statement for PostgreSQL, where IF NOT EXISTS locks the table
-// before it looks. The block spells its semicolons \073, because tools split at those.
+// unlessNameIsTaken returns a PostgreSQL statement that creates the index
+// unless its name is taken. It checks the name in a DO block, because CREATE
+// INDEX IF NOT EXISTS locks the table even if the index exists. Semicolons
+// inside the block are escaped as \073, because migration tools split scripts
+// at semicolons.
 func (i index) unlessNameIsTaken() string {
 	taken := strings.Replace(catalogs[PostgreSQL].hasName, "$1", "'{name}_"+i.suffix+"'", 1)
 	block := fmt.Sprintf("BEGIN IF NOT (%s) THEN\n  %s;\nEND IF; END", taken, i.statement())
@@ -50,7 +54,8 @@ func (s schema) script(t table) string {
 	return t.sql(script)
 }
 
-// catalogs has the queries for each dialect's catalog. None locks the table.
+// catalogs holds the queries that inspect the database's catalog, for each
+// dialect. None of the queries locks the table.
 var catalogs = map[Dialect]struct{ indexColumns, takesIndexes, hasName string }{
 	PostgreSQL: {
 		indexColumns: `SELECT string_agg(coalesce(attname, ''), ', ' ORDER BY n)
@@ -70,7 +75,7 @@ WHERE type IN ('table', 'view') AND lower(name) = '{name}'`,
 	},
 }
 
-// missing is what a database lacks of a schema.
+// missing lists the parts of a schema that do not exist in the database.
 type missing struct {
 	table   bool
 	indexes []index
@@ -100,20 +105,23 @@ func (s schema) ensure(ctx context.Context, pool *sql.DB, t table) error {
 		if err == nil && (lacks.table || len(lacks.indexes) > 0) {
 			_, err = transact(ctx, d, changeSchema, s.createMissing)
 		}
-		if !isBusy(err) { // After the end of ctx, transact returns its error.
+		if !isBusy(err) { // also ends the loop once ctx is done, because transact then returns ctx's error
 			return t.failed("setting up", err)
 		}
 		recipes.Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}.Wait(ctx, attempt)
 	}
 }
 
-// isBusy reports whether err says that someone else has a lock. The drivers of SQLite
-// have only its text in common.
+// isBusy reports whether err means that another connection holds a conflicting
+// lock. For SQLite it matches the error's text, because the drivers have no
+// error type in common.
 func isBusy(err error) bool {
 	return hasState(err, lockNotAvailable) || err != nil && strings.Contains(err.Error(), "database is locked")
 }
 
-// createMissing reads the catalog again, because another instance may have been first.
+// createMissing creates the table and the indexes that do not exist. It runs
+// under a lock and inspects the catalog again, because another instance may
+// have created them since the caller checked.
 func (s schema) createMissing(tx txn) (missing, error) {
 	lacks, err := s.findMissing(tx)
 	switch {
@@ -131,9 +139,13 @@ func (s schema) createMissing(tx txn) (missing, error) {
 	return lacks, err
 }
 
-// lockOutWriters takes the lock that CREATE INDEX needs. All producers wait behind a
-// request for it, so a pause follows one that fails. The savepoint keeps the lock on
-// the name until then, so that the other instances pause too.
+// lockOutWriters takes the table lock that CREATE INDEX needs. All producers
+// block while this lock request is waiting, so if the request times out,
+// lockOutWriters pauses for a second to let them run.
+//
+// The savepoint keeps the failed request from aborting the whole transaction,
+// which would release the advisory lock taken by lockName. Holding that lock
+// during the pause makes the other instances pause too.
 func lockOutWriters(tx txn) error {
 	if err := tx.exec(`SAVEPOINT named`); err != nil {
 		return err
@@ -148,7 +160,8 @@ func lockOutWriters(tx txn) error {
 	return err
 }
 
-// create gives the index the first name that is free.
+// create creates the index. If the usual name is taken, it appends the first
+// number that makes the name unique.
 func (i index) create(tx txn) error {
 	for n, plain := 2, i.suffix; ; n++ {
 		var taken bool

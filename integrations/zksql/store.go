@@ -13,26 +13,34 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// row is a job in the outbox.
+// row is a job that the relay has read from the outbox table, together with the
+// state of the attempt to enqueue it.
 type row struct {
 	seq, nonce int64
 	lane       sql.NullInt64
 	queueID    int64
 	queue      string
 	layout     recipes.Layout
-	maxItems   int // of the newest row of its queue: in its read, or if it is held, among those
-	payload    []byte
-	opt        recipes.EnqueueOptions // with the rest of the delay
-	stored     sql.NullString         // the column error
-	blocked    bool                   // by a held row that is not part of this read
-	linesUp    bool                   // behind the held rows of its queue, which get its room first
 
-	ops     []zk.Op // that enqueue it; none for a duplicate
+	// maxItems is the queue limit that applies to this job. For a new row, it
+	// comes from the queue's newest row in the same read. For a held row, it
+	// comes from the queue's newest held row.
+	maxItems int
+
+	payload []byte
+	opt     recipes.EnqueueOptions // Delay is the part of the delay that remains
+	stored  sql.NullString         // the error column; NULL unless the row is held
+	blocked bool                   // an older held row of the same lane is not part of this read
+	linesUp bool                   // must wait behind its queue's held rows, which get free space first
+
+	ops     []zk.Op // the operations that enqueue the job; empty for a duplicate
 	refusal error
 	moved   bool
 }
 
-// rowSet names some rows. The nonces decide, and the range lets an index find them.
+// rowSet identifies a set of rows in the outbox table. The rows' random nonces
+// determine which rows belong to the set. First and Last give the range of
+// their seq values, so that the database can find them through an index.
 type rowSet struct {
 	First  int64   `json:"first"`
 	Last   int64   `json:"last"`
@@ -47,8 +55,10 @@ func setOf(rows []*row) rowSet {
 	return set
 }
 
-// where returns a condition for the set, with the parameters from $1. It repeats
-// nonces to reach one of a few lengths, because drivers cache each statement.
+// where returns a WHERE clause that matches the set, and its arguments, which
+// are numbered from $1. The list of nonces is padded with repeats to one of a
+// few fixed lengths, because drivers cache a prepared statement for each
+// distinct query text.
 func (s rowSet) where() (condition string, args []any) {
 	padded := 1
 	for padded < len(s.Nonces) {
@@ -65,11 +75,13 @@ func (s rowSet) where() (condition string, args []any) {
 
 var errKept = errors.New("a trigger, a rule or a policy keeps the rows as they are")
 
-// store has the relay's statements.
+// store provides the SQL operations that the relay performs on the outbox
+// table.
 type store struct{ database }
 
-// delete returns nil only if the rows are gone for good. Otherwise they would be
-// enqueued again.
+// delete deletes the given rows. It returns nil only if the rows are durably
+// deleted, because a row that remained or came back would be enqueued a second
+// time.
 func (s store) delete(ctx context.Context, set rowSet) error {
 	if len(set.Nonces) == 0 {
 		return nil
@@ -85,7 +97,10 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 			left, err = deleteRest(tx, where, args)
 		}
 		if err == nil && deleted == 0 && tx.on.standbys != "" {
-			err = writeSomething(tx) // An earlier deletion can be visible before a standby has it.
+			// The rows were already deleted, but that deletion can be visible
+			// here before it has reached a standby. Write something, so that
+			// this commit waits for the standbys.
+			err = writeSomething(tx)
 		}
 		return left, err
 	})
@@ -95,13 +110,17 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 	return s.failed("deleting from", err)
 }
 
-// deleteRest follows a DELETE that has missed rows, and returns how many stay. They may be
-// gone, or row security may have hidden them for a moment, since roles change without a lock.
+// deleteRest is called after a DELETE has affected fewer rows than expected,
+// and returns how many of the rows still exist.
+//
+// The other rows may have been deleted earlier. However, row-level security may
+// also have hidden them briefly, because a change to a role does not need a
+// lock on the table. In PostgreSQL, deleteRest therefore repeats the DELETE.
 func deleteRest(tx txn, where string, args []any) (left int, err error) {
 	if tx.dialect == PostgreSQL {
 		err = recheckPolicies(tx)
 		if err == nil {
-			err = tx.exec(`DISCARD PLANS`) // A plan from that moment would go on hiding them.
+			err = tx.exec(`DISCARD PLANS`) // a plan made while the rows were hidden would keep hiding them
 		}
 		if err == nil {
 			_, err = tx.change(`DELETE FROM {table}`+where, args...)
@@ -116,7 +135,9 @@ func deleteRest(tx txn, where string, args []any) (left int, err error) {
 	return left, err
 }
 
-// hold stores why each of the rows stays, which takes it out of readNew for good.
+// hold marks the rows as held, by storing in each row's error column why the
+// row could not be enqueued. From then on, readNew never returns these rows,
+// and only readHeld does.
 func (s store) hold(ctx context.Context, rows []*row) error {
 	where, args := setOf(rows).where()
 	inSet := args
@@ -138,8 +159,9 @@ func (s store) hold(ctx context.Context, rows []*row) error {
 	return s.failed("updating", err)
 }
 
-// reason is the value of the column error for a row that stays. It is ASCII, so
-// that a database of any encoding takes it.
+// reason returns the value to store in the error column of a held row. It is
+// empty if the row only waits behind another row. Non-ASCII characters are
+// escaped, so that a database with any encoding accepts the text.
 func (r *row) reason() string {
 	if r.refusal == nil {
 		return ""

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 )
 
-// Dialect is a kind of database.
+// Dialect selects the database system for which SQL is generated.
 type Dialect int
 
 // The databases that this package supports.
@@ -22,14 +22,17 @@ const (
 	SQLite
 )
 
-// table is a valid name in a database of some dialect. The zero value is none.
+// table identifies a database table by its validated name and its SQL dialect.
+// The zero value is not a valid table.
 type table struct {
 	dialect      Dialect
 	schema, name string
 }
 
-// tableName leaves room for the suffixes of indexes in PostgreSQL's 63 bytes. It
-// has no capitals, so that a name means the same with and without quotes.
+// tableName matches a valid table name, with an optional schema. The length
+// limit leaves space for the suffixes of index names within PostgreSQL's limit
+// of 63 bytes. Uppercase letters are not allowed, so that a name means the same
+// whether or not it is quoted.
 var tableName = regexp.MustCompile(`^(?:([a-z_][a-z0-9_]{0,62})\.)?([a-z_][a-z0-9_]{0,49})$`)
 
 func newTable(op string, d Dialect, name string) (table, error) {
@@ -45,7 +48,8 @@ func newTable(op string, d Dialect, name string) (table, error) {
 	return table{d, parts[1], parts[2]}, nil
 }
 
-// sql fills in the words of a statement that depend on the table or its dialect.
+// sql expands the placeholders in statement, such as {table} and {now}, for
+// this table and its dialect.
 func (t table) sql(statement string) string {
 	quoted := `"` + t.name + `"`
 	if t.schema != "" {
@@ -56,15 +60,17 @@ func (t table) sql(statement string) string {
 		words = append(words, "{bytes}", "bytea", "{serial}", "bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY",
 			"{now}", "CAST(extract(epoch FROM clock_timestamp()) * 1000 AS bigint)",
 			"{each}", "json_array_elements_text")
-	} else { // there, $2 is a name and not a position
+		// SQLite treats $2 as a named parameter and not as a position, so $ is
+		// replaced with ?.
+	} else {
 		words = append(words, "{bytes}", "blob", "{serial}", "integer PRIMARY KEY AUTOINCREMENT", "$", "?",
 			"{now}", "CAST(round((julianday('now') - 2440587.5) * 86400000) AS bigint)", "{each}", "json_each")
 	}
 	return strings.NewReplacer(words...).Replace(statement)
 }
 
-// checkCall refuses the arguments that would make a call panic. handle is a Tx or
-// a *sql.DB.
+// checkCall returns zk.ErrBadArguments for arguments that would make a call
+// panic, such as a nil context. handle is a Tx or a *sql.DB.
 func (t table) checkCall(ctx context.Context, op string, handle any) error {
 	switch {
 	case t.name == "":
@@ -77,7 +83,8 @@ func (t table) checkCall(ctx context.Context, op string, handle any) error {
 	return nil
 }
 
-// failed wraps an error of the database, or returns nil.
+// failed wraps a database error with the table's name and a description of what
+// was being done. It returns nil if err is nil.
 func (t table) failed(doing string, err error) error {
 	if err == nil {
 		return nil
@@ -89,10 +96,11 @@ func badArgument(op, format string, args ...any) error {
 	return &zk.Error{Op: op, Code: zk.ErrBadArguments, Err: fmt.Errorf(format, args...)}
 }
 
-// These are error codes of PostgreSQL.
+// These are SQLSTATE error codes that PostgreSQL returns.
 const noTransaction, readOnlyTransaction, lockNotAvailable = "25P01", "25006", "55P03"
 
-// hasState reports whether err has such a code. Some drivers have it only in the text.
+// hasState reports whether err has the given SQLSTATE code. It falls back on
+// searching the error's text, because some drivers expose the code only there.
 func hasState(err error, code string) bool {
 	var coded interface{ SQLState() string }
 	if errors.As(err, &coded) {

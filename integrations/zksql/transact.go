@@ -11,17 +11,18 @@ import (
 	"time"
 )
 
-// access says what a transaction of this package needs. Each one also runs at an
-// isolation that cannot abort a user's transaction.
+// access describes the requirements of one of this package's own database
+// transactions. In addition, all of these transactions run at an isolation
+// level that cannot cause a user's transaction to abort.
 type access struct {
-	primary bool // It runs on a primary that accepts writes.
+	primary bool // must run on a primary that accepts writes
 	writes  bool
-	allRows bool // It fails if row security could hide a row.
-	relay   bool // It reads by indexes, and gives way to whoever has locked a row.
-	durable bool // It succeeds only if its commit survives a crash and a failover.
-	lazy    bool // Its commit waits for no disk and no standby.
-	alone   bool // It excludes the others of its kind, and may fail as isBusy says.
-	single  bool // It is one statement that checks its own connection. See shortcut.
+	allRows bool // fails if row-level security could hide a row
+	relay   bool // forces index scans, has a timeout, and waits only briefly for row locks
+	durable bool // succeeds only if the commit will survive a crash and a failover
+	lazy    bool // commits without waiting for the disk or for standbys
+	alone   bool // excludes other such transactions, and may fail with a busy error (see isBusy)
+	single  bool // is one statement that checks its own connection (see shortcut)
 }
 
 var (
@@ -36,30 +37,37 @@ var (
 )
 
 const (
-	// driverPatience is how long a driver may take to notice the end of a context.
+	// driverPatience is how long transact waits for the driver to return after
+	// the context is done, before it abandons the call.
 	driverPatience = 250 * time.Millisecond
 
-	// maxCalls bounds the goroutines and connections that hang in a driver.
+	// maxCalls limits how many transactions may be unfinished at once, and so
+	// how many goroutines and connections can be stuck in a driver that does
+	// not return.
 	maxCalls = 16
 )
 
-// database is the outbox's table, and the pool that reaches it. The pool's connections
-// may have any settings, and may lead to different servers.
+// database combines a table with the connection pool through which it is
+// reached. The code makes no assumptions about the pool's connections: they may
+// have any settings, and may lead to different servers.
 type database struct {
 	table
 	pool    *sql.DB
-	timeout time.Duration           // the limit on each transaction of a relay
-	calls   chan struct{}           // an element for each transaction that has not ended
-	last    *atomic.Pointer[server] // the server seen last, which tells whether a shortcut is worth a try
+	timeout time.Duration           // the time limit for each of the relay's transactions
+	calls   chan struct{}           // a semaphore with one element for each unfinished transaction
+	last    *atomic.Pointer[server] // the server last seen, from which shortcut decides whether to try
 }
 
 func newDatabase(t table, pool *sql.DB) database {
 	return database{table: t, pool: pool, calls: make(chan struct{}, maxCalls), last: new(atomic.Pointer[server])}
 }
 
-// transact runs fn in a transaction, and is the only way to the pool. It returns in
-// time even if the driver does not. fn then runs on, so it must share no variable
-// with its caller.
+// transact runs fn in a transaction that meets need. All use of the connection
+// pool goes through transact.
+//
+// transact returns soon after ctx is done, even if the driver ignores ctx. In
+// that case fn keeps running in the background, so fn must not share variables
+// with the caller of transact.
 func transact[T any](ctx context.Context, d database, need access, fn func(txn) (T, error)) (none T, _ error) {
 	if need.relay {
 		var cancel context.CancelFunc
@@ -87,7 +95,7 @@ func transact[T any](ctx context.Context, d database, need access, fn func(txn) 
 	}()
 	select {
 	case err := <-done:
-		if ctx.Err() == nil { // Otherwise the driver may have cut the commit short.
+		if ctx.Err() == nil { // if ctx is done, the driver may have interrupted the commit
 			return result, err
 		}
 	case <-ctx.Done():
@@ -99,8 +107,10 @@ func transact[T any](ctx context.Context, d database, need access, fn func(txn) 
 	return none, fmt.Errorf("waiting for the database: %w", ctx.Err())
 }
 
-// autocommit lets each statement commit by itself, unless it must be alone. In SQLite
-// a transaction would keep the only write lock while this process is paused.
+// autocommit runs fn without an enclosing transaction, so that each statement
+// commits by itself. This is the normal mode for SQLite, where an open
+// transaction would keep the database's only write lock if this process were
+// paused. Only if need.alone is set does autocommit wrap fn in a transaction.
 func (d database) autocommit(ctx context.Context, need access, fn func(txn) error) error {
 	conn, err := d.pool.Conn(ctx)
 	if err != nil {
@@ -124,10 +134,11 @@ func (d database) autocommit(ctx context.Context, need access, fn func(txn) erro
 	return err
 }
 
-// txn runs the statements of one call of transact, with the words of its table.
+// txn runs the statements of one call to transact. Its methods expand
+// placeholders such as {table} in each statement (see table.sql).
 type txn struct {
 	table
-	on   server // It is known only in a full transaction of PostgreSQL.
+	on   server // set only in a full PostgreSQL transaction
 	ctx  context.Context
 	conn interface {
 		Tx
@@ -141,7 +152,7 @@ func (tx txn) exec(statement string) error {
 	return err
 }
 
-// change returns how many rows a statement has changed.
+// change runs a statement, and returns the number of rows that it affected.
 func (tx txn) change(statement string, args ...any) (int64, error) {
 	result, err := tx.conn.ExecContext(tx.ctx, tx.sql(statement), args...)
 	if err != nil {
@@ -156,7 +167,8 @@ func (tx txn) row(statement string, args ...any) *sql.Row {
 
 var errEnough = errors.New("no more rows are needed")
 
-// each calls scan for each row of a statement, until that returns errEnough.
+// each runs a query, and calls scan for each row of the result. scan can return
+// errEnough to stop early without an error.
 func (tx txn) each(statement string, args []any, scan func(*sql.Rows) error) error {
 	rows, err := tx.conn.QueryContext(tx.ctx, tx.sql(statement), args...)
 	if err != nil {
@@ -175,7 +187,8 @@ func (tx txn) each(statement string, args []any, scan func(*sql.Rows) error) err
 	return rows.Err()
 }
 
-// column returns the values of a statement that has one column.
+// column runs a query that selects a single column, and returns the column's
+// values.
 func column[T any](tx txn, statement string) (values []T, err error) {
 	err = tx.each(statement, nil, func(rows *sql.Rows) error {
 		values = append(values, *new(T))

@@ -9,22 +9,31 @@ import (
 	"slices"
 )
 
-// Tx is your transaction. A *sql.Tx is one. For a pgx.Tx, embed it in a type whose
-// ExecContext calls Exec, and returns a driver.RowsAffected.
+// Tx is the SQL transaction that you pass to [Enqueue] and [Fence.Check].
+// *sql.Tx implements it. To use a pgx.Tx, embed it in a type with an
+// ExecContext method that calls Exec and returns the result as a
+// driver.RowsAffected.
 //
-// The pools and connections of database/sql, sqlx, bun and GORM are refused with
-// zk.ErrBadArguments. A connection passes once you have run BEGIN on it, and that
-// check costs up to two statements in each call.
+// The value must really be a transaction. Passing a pool or a connection of
+// database/sql, sqlx, bun or GORM fails with [zk.ErrBadArguments]. The
+// exception is a connection on which you have run BEGIN. It is accepted, but
+// detecting its transaction costs up to two extra statements in each call.
 //
-// Any other type is trusted, and gets one statement for each call. If it runs that
-// on a pool, the job is enqueued even if you roll back, and a fence protects nothing.
+// Any other type is assumed to be a transaction, and each call runs exactly one
+// statement on it. If your type runs that statement on a pool, a job is
+// enqueued even if you roll back, and a fence gives no protection.
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// poolsAndConnections are the types that commit each statement until BEGIN has run.
-// They go by name, because a wrapper of a transaction may embed one, and so have its
-// methods. A probe would break the wrappers that count statements or react to errors.
+// poolsAndConnections lists the types that commit each statement separately
+// unless BEGIN has been run on them. checkTx sends extra statements to these
+// types to find out whether they are in a transaction.
+//
+// The types are recognized by name and not by their methods, because a wrapper
+// around a transaction may embed one of them, and so have the same methods.
+// Sending the extra statements to every type would break wrappers that count
+// statements or react to errors.
 var poolsAndConnections = []string{
 	"database/sql.Conn",
 	"github.com/jmoiron/sqlx.DB", "github.com/jmoiron/sqlx.Conn",
@@ -32,7 +41,8 @@ var poolsAndConnections = []string{
 	"gorm.io/gorm.PreparedStmtDB",
 }
 
-// checkTx refuses a Tx that is known to commit each statement by itself.
+// checkTx returns zk.ErrBadArguments if tx is known not to be a transaction,
+// meaning that it would commit each statement separately.
 func (t table) checkTx(ctx context.Context, op string, tx Tx) error {
 	refused, err := t.autocommits(ctx, tx)
 	if refused {
@@ -53,12 +63,14 @@ func (t table) autocommits(ctx context.Context, tx Tx) (bool, error) {
 		return false, nil
 	}
 	if t.dialect == SQLite {
-		// SQLite refuses this only inside a transaction. An error with another
-		// cause comes again at the write.
+		// SQLite rejects this statement inside a transaction, and accepts it
+		// outside one. If it fails for some other reason, the caller's write
+		// will report the same error.
 		_, err := tx.ExecContext(ctx, `PRAGMA temp.synchronous = OFF`)
 		return err == nil, nil
 	}
-	// PostgreSQL refuses this only outside a transaction. It needs no privilege.
+	// PostgreSQL rejects SAVEPOINT only outside a transaction, and the
+	// statement needs no privilege.
 	_, err := tx.ExecContext(ctx, `SAVEPOINT zksql`)
 	if err == nil {
 		_, err = tx.ExecContext(ctx, `RELEASE zksql`)

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sqltest tests zksql with a real PostgreSQL, which it starts, and with
-// SQLite. It is a module of its own, so that the root module requires no driver.
+// Package sqltest tests zksql against SQLite and against a real PostgreSQL
+// server, which the tests start themselves. It is a separate module, so that
+// the root module does not depend on a database driver.
 //
-// With -tags libsqlite3 it links the system's SQLite, and need not compile one.
+// Build the tests with -tags libsqlite3 to link the system's SQLite library
+// instead of compiling SQLite from source.
 package sqltest

@@ -9,21 +9,28 @@ import (
 	"github.com/caddyserver/certmagic"
 )
 
-// The functions of CertMagic that need more from Load than its arguments say.
-// Their contexts have no mark, so only the stack shows them. If CertMagic renames
-// the first, the build fails. If it renames the second, or loads from elsewhere,
-// the calls become ordinary ones, and a test fails.
+// Load behaves differently when it is called by one of these two CertMagic
+// functions. Nothing in Load's arguments or context identifies the caller, so
+// Load looks for these names on the call stack.
+//
+// If a later CertMagic renames the first function, this package no longer
+// compiles. If it renames the second, or calls Load from somewhere else, Load
+// treats those calls like any other, and a test of this package fails.
 var (
-	// renewalCheck holds the cache's lock, so every handshake may wait for it.
+	// renewalCheck is CertMagic's periodic check for certificates to renew. It
+	// calls Load while holding the certificate cache's lock, so a slow Load can
+	// block every TLS handshake.
 	renewalCheck = runtime.FuncForPC(reflect.ValueOf((*certmagic.Cache).RenewManagedCertificates).Pointer()).Name()
 
-	// siteLoader loads a site's key, certificate and metadata, in this order.
+	// siteLoader is the CertMagic function that loads a site's private key,
+	// certificate and metadata, in this order, with one call to Load each.
 	siteLoader = "github.com/caddyserver/certmagic.(*Config).loadCertResource"
 )
 
-// calledBy reports whether a function is among the nearest callers.
+// calledBy reports whether the named function is among the 32 innermost frames
+// of the call stack.
 func calledBy(function string) bool {
-	var callers [32]uintptr // enough for a few wrappers around the storage
+	var callers [32]uintptr // deep enough for a few wrappers around the Storage
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
 	for {
 		frame, more := frames.Next()

@@ -16,23 +16,28 @@ import (
 )
 
 const (
-	// handshakePatience is how long a handshake waits for what it can do without.
+	// handshakePatience limits how long a TLS handshake waits for a storage
+	// call whose result it can do without.
 	handshakePatience = 2 * time.Second
 
-	// probeInterval is the time between the handshakes that wait during an outage.
+	// probeInterval is how often, during an outage, one handshake is allowed to
+	// wait for the ensemble, to find out whether the outage is over.
 	probeInterval = 10 * time.Second
 )
 
 var errNoAnswer = fmt.Errorf("zkcertmagic: %w: handshakes must not wait for a quorum", zk.ErrUnavailable)
 
-// outage remembers that the ensemble does not answer, so that only one handshake
-// in a while waits to find out whether it is back.
+// outage is a circuit breaker that keeps TLS handshakes fast while the ensemble
+// does not answer. After one storage call has timed out, the calls made for
+// later handshakes fail immediately, except for one call every probeInterval,
+// which tests whether the ensemble is back.
 type outage struct {
 	mu        sync.Mutex // guards the field below
-	nextProbe time.Time  // zero while the ensemble answers
+	nextProbe time.Time  // when a call may next try the ensemble; zero if there is no outage
 }
 
-// bound calls fn, and during a TLS handshake is limit.
+// bound calls fn. If ctx belongs to a TLS handshake, the call goes through
+// o.limit, so that the handshake does not block waiting for a quorum.
 func (o *outage) bound(ctx context.Context, fn func(context.Context) error) error {
 	if ctx == nil || ctx.Value(certmagic.ClientHelloInfoCtxKey) == nil {
 		return fn(ctx)
@@ -40,7 +45,9 @@ func (o *outage) bound(ctx context.Context, fn func(context.Context) error) erro
 	return o.limit(ctx, fn)
 }
 
-// limit calls fn, but returns errNoAnswer instead of waiting for a quorum.
+// limit calls fn with a timeout of handshakePatience, and returns errNoAnswer
+// if fn times out. During a known outage, limit returns errNoAnswer without
+// calling fn, unless a probe is due.
 func (o *outage) limit(ctx context.Context, fn func(context.Context) error) error {
 	if !o.admit() {
 		return errNoAnswer
@@ -60,15 +67,19 @@ func (o *outage) limit(ctx context.Context, fn func(context.Context) error) erro
 	return err
 }
 
-// end notes that a quorum has answered. Otherwise Exists would go on claiming
-// certificates that Load does not find, and CertMagic would not obtain them.
+// end records that the ensemble has answered, which ends the outage.
+//
+// Ordinary reads call end too, because Exists reports true for every key during
+// an outage. If the outage did not end, Exists would keep reporting
+// certificates that Load cannot find, and CertMagic would not obtain them.
 func (o *outage) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.nextProbe = time.Time{}
 }
 
-// admit reports whether a handshake should ask the ensemble.
+// admit reports whether a call may try to reach the ensemble. During an outage,
+// it admits one call every probeInterval.
 func (o *outage) admit() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -81,7 +92,9 @@ func (o *outage) admit() bool {
 	return true
 }
 
-// boundStaple is bound if key is an OCSP staple, which CertMagic can fetch again.
+// boundStaple calls fn through o.bound if key names an OCSP staple, and
+// directly otherwise. A handshake need not wait for a stored staple, because
+// CertMagic can fetch the staple again.
 func (o *outage) boundStaple(ctx context.Context, key string, fn func(context.Context) error) error {
 	if strings.HasPrefix(key, "ocsp/") {
 		return o.bound(ctx, fn)

@@ -14,51 +14,65 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// issuing and a domain are the name of the lock that CertMagic takes to obtain or
-// renew a certificate.
+// issuing is the prefix of the lock that CertMagic takes to obtain or renew a
+// certificate. The rest of the lock's name is the domain.
 const issuing = "issue_cert_"
 
-// Lock waits for a lock. If its holder dies, it is free when that session expires.
-// If the holder of a certificate's lock loses it, its writes to that certificate
-// fail with recipes.ErrLost. So its private key cannot end up beside the
-// certificate of the next holder.
+// Lock blocks until this instance holds the named lock, or ctx is done. If the
+// holder dies, the lock becomes available when the holder's session expires.
+//
+// An instance can lose a lock while holding it, for example during a network
+// partition. If it loses the lock of a certificate, its writes to that
+// certificate fail with [recipes.ErrLost]. Its private key therefore cannot end
+// up stored with the certificate of the next holder.
 func (s *Storage) Lock(ctx context.Context, name string) error {
 	return s.locks.Lock(ctx, lockKey(name))
 }
 
-// TryLock is Lock without waiting for a holder.
+// TryLock is like [Storage.Lock], but returns false instead of waiting if the
+// lock is already held.
 func (s *Storage) TryLock(ctx context.Context, name string) (bool, error) {
 	return s.locks.TryLock(ctx, lockKey(name))
 }
 
-// RenewLockLease waits for a lock again if it was lost. CertMagic calls it before
-// each background attempt, and then checks whether another instance has done the
-// work. The duration is ignored: a lock lasts as long as its session's lease.
+// RenewLockLease acquires the named lock again if this instance has lost it,
+// and blocks until it has done so. CertMagic calls RenewLockLease before each
+// background attempt to get a certificate, and then checks whether another
+// instance has already done the work.
+//
+// The duration is ignored, because a lock stays valid for as long as the lease
+// of its zk session.
 func (s *Storage) RenewLockLease(ctx context.Context, name string, _ time.Duration) error {
 	_, err := s.locks.Relock(ctx, lockKey(name))
 	return err
 }
 
-// Unlock releases a lock, even if ctx is canceled. It waits for at most the
-// session's timeout, and the release then continues in the background. The error
-// for a name that is not locked is recipes.ErrReleased.
+// Unlock releases the named lock, even if ctx is canceled. It waits for at most
+// the session's timeout, after which the release continues in the background.
+// It returns [recipes.ErrReleased] if this Storage has not locked the name.
 func (s *Storage) Unlock(_ context.Context, name string) error {
 	return s.locks.Unlock(lockKey(name))
 }
 
-// lockKey spells the domain in a lock's name as the directory of its certificate
-// does, so that write finds the lock.
+// lockKey converts the name of a CertMagic lock to a key of s.locks. In the
+// name of a certificate's lock, it normalizes the domain in the same way as
+// CertMagic does for the certificate's directory. This lets Storage.write
+// derive the lock from the storage key that is being written.
 func lockKey(name string) string {
 	domain, ok := strings.CutPrefix(name, issuing)
 	if !ok {
 		return name
 	}
-	domain, _ = idna.ToASCII(domain) // CertMagic obtains nothing for a name that fails
+	// The error can be ignored, because CertMagic obtains no certificate for a
+	// domain that cannot be converted.
+	domain, _ = idna.ToASCII(domain)
 	return issuing + certmagic.StorageKeys.Safe(domain)
 }
 
-// write is do for a write to key. If key is in certificates/ISSUER/SITE and this
-// process has taken the lock of that site, the write is fenced by it.
+// write runs fn, which writes to key. If key is in the directory
+// certificates/ISSUER/SITE and this process has taken that site's lock, fn gets
+// a session that is fenced by the lock, so that the write fails if the lock has
+// been lost. Otherwise write is the same as s.do.
 func (s *Storage) write(ctx context.Context, key string, fn func(*zk.Session) error) error {
 	if held, locked := s.lockOf(key); locked {
 		return fn(held.Fenced())

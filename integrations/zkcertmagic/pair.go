@@ -15,21 +15,28 @@ import (
 	"github.com/zk/zk"
 )
 
-// The suffixes of a site's private key and certificate. CertMagic stores them in
-// this order, and no instance can start while they do not fit each other.
+// These suffixes end the storage keys of a site's private key and certificate.
+// CertMagic stores the private key first and the certificate second. No
+// instance can start while the two stored values do not match, so the code in
+// this file combines the two writes into one transaction.
 const (
 	keySuffix  = ".key"
 	certSuffix = ".crt"
 )
 
-// newKey is a private key that waits for its certificate.
+// newKey is a private key that is kept in memory until CertMagic stores the
+// matching certificate.
 type newKey struct {
-	pem    []byte
-	failed atomic.Bool // storing both has failed, so CertMagic will delete the key
+	pem []byte
+
+	// failed is set if the transaction that stores the key and its certificate
+	// has failed. CertMagic then calls Delete for the key.
+	failed atomic.Bool
 }
 
-// storePrivateKey holds a key back if it does not fit the stored certificate.
-// stem is its name without the suffix.
+// storePrivateKey stores a site's private key. If the key does not match the
+// certificate that is currently stored, the key is only kept in s.newKeys, and
+// storeCertificate writes it later. stem is the storage key without keySuffix.
 func (s *Storage) storePrivateKey(ctx context.Context, stem string, value []byte) error {
 	cert, err := s.Load(ctx, stem+certSuffix)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -43,8 +50,12 @@ func (s *Storage) storePrivateKey(ctx context.Context, stem string, value []byte
 	return s.store(ctx, stem+keySuffix, value)
 }
 
-// replacesPair reports whether another certificate must follow privateKey. If a
-// wrapper has encrypted both, only the site's lock shows that this is a renewal.
+// replacesPair reports whether privateKey belongs to a new certificate that
+// CertMagic has yet to store, and not to the stored certificate cert.
+//
+// If a wrapper around the Storage has encrypted the values, they cannot be
+// compared. In that case replacesPair assumes a renewal if this process has
+// taken the site's lock.
 func (s *Storage) replacesPair(stem string, cert, privateKey []byte) bool {
 	if block, _ := pem.Decode(cert); block == nil {
 		_, locked := s.lockOf(stem)
@@ -54,8 +65,9 @@ func (s *Storage) replacesPair(stem string, cert, privateKey []byte) bool {
 	return err != nil
 }
 
-// storeCertificate writes a certificate, and the key that waits for it in the
-// same transaction.
+// storeCertificate stores a site's certificate. If storePrivateKey has kept a
+// new private key for the site in memory, the key and the certificate are
+// written in one transaction.
 func (s *Storage) storeCertificate(ctx context.Context, stem string, value []byte) error {
 	waiting, ok := s.newKeys.Load(stem + keySuffix)
 	if !ok {
@@ -70,15 +82,17 @@ func (s *Storage) storeCertificate(ctx context.Context, stem string, value []byt
 	return nil
 }
 
-// takeBack forgets a private key whose certificate could not be stored, and
-// reports whether there was one. The stored key fits the stored certificate, so
-// it must stay.
+// takeBack discards an in-memory private key whose certificate could not be
+// stored, and reports whether there was such a key. CertMagic calls Delete to
+// undo its write of the new key. That call must not delete the key that is in
+// the tree, which is still the old one and matches the stored certificate.
 func (s *Storage) takeBack(key string) bool {
 	waiting, ok := s.newKeys.Load(key)
 	return ok && waiting.(*newKey).failed.Load() && s.newKeys.CompareAndDelete(key, waiting)
 }
 
-// storePair creates or replaces both in one transaction.
+// storePair creates or replaces a site's private key and certificate in one
+// transaction.
 func (s *Storage) storePair(ctx context.Context, stem string, privateKey, cert []byte) error {
 	for {
 		putKey, err := s.putOps(ctx, stem+keySuffix, privateKey)
@@ -99,8 +113,9 @@ func (s *Storage) storePair(ctx context.Context, stem string, privateKey, cert [
 	}
 }
 
-// putOps returns the operations that store a value, unless its znode comes or goes
-// first.
+// putOps returns the operations that create or update the znode of key,
+// depending on whether the znode exists now. The operations fail if someone
+// else creates or deletes the znode before they are committed.
 func (s *Storage) putOps(ctx context.Context, key string, value []byte) ([]zk.Op, error) {
 	at := keyPath(key)
 	_, err := s.Load(ctx, key)

@@ -9,12 +9,15 @@ import (
 	"strings"
 )
 
-// metaSuffix is the suffix of a site's metadata.
+// metaSuffix ends the storage key of a site's metadata.
 const metaSuffix = ".json"
 
-// loadSitePart is Load for siteLoader. The certificate and the metadata are read
-// together with the private key, and wait in memory for the next two calls. So a
-// renewal between those calls cannot give CertMagic a pair that does not fit.
+// loadSitePart implements Load when CertMagic is loading a site (see
+// siteLoader). CertMagic asks for the private key, the certificate and the
+// metadata in three separate calls, so a renewal between the calls could give
+// it a key and a certificate that do not match. To prevent this, loadSitePart
+// reads all three values in the first call, and answers the next two calls from
+// memory.
 func (s *Storage) loadSitePart(ctx context.Context, key string) ([]byte, error) {
 	if stem, ok := strings.CutSuffix(key, keySuffix); ok {
 		return s.loadSite(ctx, stem)
@@ -26,7 +29,9 @@ func (s *Storage) loadSitePart(ctx context.Context, key string) ([]byte, error) 
 	return value, err
 }
 
-// loadSite returns a site's private key, and puts what belongs to it into readAhead.
+// loadSite returns a site's private key, and saves the matching certificate and
+// metadata in s.readAhead. It reads the private key both before and after the
+// other two values, and starts over if the key has changed in between.
 func (s *Storage) loadSite(ctx context.Context, stem string) ([]byte, error) {
 	for {
 		_, before, err := s.get(ctx, stem+keySuffix)
@@ -37,7 +42,7 @@ func (s *Storage) loadSite(ctx context.Context, stem string) ([]byte, error) {
 		for _, key := range [...]string{stem + certSuffix, stem + metaSuffix} {
 			value, _, err := s.get(ctx, key)
 			if errors.Is(err, fs.ErrNotExist) {
-				break // so will CertMagic
+				break // CertMagic also stops at the first missing value
 			}
 			if err != nil {
 				return nil, err

@@ -1,23 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkcertmagic stores the certificates, accounts and locks of
-// github.com/caddyserver/certmagic in zk, so that instances share them.
+// Package zkcertmagic is a storage backend for
+// github.com/caddyserver/certmagic. It keeps CertMagic's certificates, accounts
+// and locks in zk, so that all instances of a service share them. Give every
+// instance the same identity, and set the storage:
 //
 //	auth := []zk.Auth{{Scheme: "digest", Cred: []byte("certs:" + password)}}
 //	m, err := zk.Open(ctx, zk.Config{Auth: auth})
 //	...
 //	certmagic.Default.Storage = zkcertmagic.New(m, "/app/certs")
 //
-// An ACL closes private keys to other sessions. It does not encrypt them: they
-// are in the memory and Dir of every member, and in every backup. zkctl's backups and
-// exports have them if it has the identity. A deleted key stays in older logs,
-// snapshots and backups. To change the password, add the new identity everywhere, run
-// "zkctl setAcl -R", and then remove the old one.
+// If an instance dies while it holds one of CertMagic's locks, another instance
+// takes over when the dead instance's session expires. An instance that has
+// lost a certificate's lock cannot store that certificate.
 //
-// If the instance that holds a lock dies, another takes over when its session
-// expires. A holder that has lost its lock cannot store its certificate.
+// The package is a separate module, so that programs that do not use it do not
+// depend on CertMagic.
 //
-// It is a module of its own, so that other programs do not depend on CertMagic.
+// # Protecting private keys
+//
+// An ACL keeps sessions with other identities from reading the private keys,
+// but the keys are not encrypted. They are in every member's memory and data
+// directory, and in every backup. Backups and exports made with zkctl contain
+// the keys if zkctl was given the identity. A deleted key remains in older
+// logs, snapshots and backups.
+//
+// To change the password, add the new identity to every instance, run "zkctl
+// setAcl -R" to update the stored ACLs, and then remove the old identity.
 package zkcertmagic
 
 import (
@@ -37,25 +46,46 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Storage is a certmagic.Storage. It is safe for concurrent use, and has nothing
-// to close.
+// Storage implements certmagic.Storage on top of zk. Create one with [New]. It
+// is safe for concurrent use, and does not need to be closed.
 //
-// Layout: PATH/key-KEY, with the key escaped as by url.PathEscape, so that any
-// key is valid up to the length of a path. PATH/locks is a recipes.KeyedLock.
-// These znodes, and PATH unless it exists already, get zk.CreatorACL.
+// Reads are linearizable. If the session expires during a call, the call
+// continues on the next session.
 //
-// Reads are linearizable. A call waits for a quorum until its context is
-// canceled, and continues on the next session after an expiry. Only a TLS
-// handshake waits for at most 2 s, in Exists and for an OCSP staple. So do the
-// loads of CertMagic's periodic check for renewals, which can block handshakes.
+// # Without a quorum
+//
+// While the ensemble has no quorum, a call normally blocks until its context is
+// done. So that TLS handshakes are not blocked, these calls wait for at most
+// 2 s:
+//
+//   - Exists, when it is called during a handshake.
+//   - Calls that load, store or delete an OCSP staple during a handshake.
+//   - Load, when it is called by CertMagic's periodic check for renewals, which
+//     can block handshakes while it runs.
+//
+// # Znodes
+//
+// With PATH as the path given to New, each value is stored in the znode
+// PATH/key-KEY. KEY is CertMagic's key, escaped with url.PathEscape, so any key
+// is valid as long as the resulting path is not too long. The locks are a
+// [recipes.KeyedLock] at PATH/locks.
+//
+// All of these znodes get [zk.CreatorACL]. So does PATH itself, unless it
+// already exists.
 type Storage struct {
 	tree  *recipes.Tree
 	locks *recipes.KeyedLock
 	path  string
 
-	newKeys   sync.Map // *newKey by key; at most one for each site
-	readAhead sync.Map // []byte by key; at most two for each site
-	outage    outage
+	// newKeys maps a storage key to a *newKey, which is a private key that has
+	// not been written yet. It has at most one entry for each site.
+	newKeys sync.Map
+
+	// readAhead maps a storage key to a []byte value that loadSite has read in
+	// advance. It has at most two entries for each site.
+	readAhead sync.Map
+
+	outage outage
 }
 
 var _ interface {
@@ -64,23 +94,28 @@ var _ interface {
 	certmagic.LockLeaseRenewer
 } = (*Storage)(nil)
 
-// New returns the storage at path, which nothing else should use. The sessions of
-// all instances need a common identity, from zk.Config.Auth or
-// wire.ClientConfig.Auth. Without any, calls fail with zk.ErrInvalidACL or
-// zk.ErrNoAuth. With another one, they fail with zk.ErrNoAuth.
+// New returns a Storage that keeps its data below path. Nothing else should use
+// that path.
+//
+// The sessions of all instances must have an identity in common, which you set
+// in zk.Config.Auth or wire.ClientConfig.Auth. If a session has no identity,
+// calls fail with [zk.ErrInvalidACL] or [zk.ErrNoAuth]. If it has a different
+// identity, they fail with [zk.ErrNoAuth].
 func New(src zk.SessionSource, path string) *Storage {
 	tree := recipes.NewTree(src, path).WithACL(zk.CreatorACL()...)
 	return &Storage{tree: tree, locks: recipes.NewKeyedLock(tree, "/locks"), path: path}
 }
 
-// String names the storage in CertMagic's logs.
+// String returns the name under which the storage appears in CertMagic's logs.
 func (s *Storage) String() string { return "zk:" + s.path }
 
-// Store writes a value of at most zk.Config.MaxValueSize bytes.
+// Store writes a value, which may have at most zk.Config.MaxValueSize bytes.
 //
-// A site's private key that does not fit its stored certificate stays in memory
-// until the site's next certificate is stored. One transaction then writes both,
-// so a renewal that is interrupted leaves the old pair.
+// During a renewal, CertMagic stores a site's new private key before the new
+// certificate. If a private key does not match the site's stored certificate,
+// Store therefore only keeps it in memory. When the site's next certificate is
+// stored, one transaction writes both, so an interrupted renewal leaves the old
+// key and certificate in place.
 func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 	_, ofSite := siteOf(key)
 	if stem, ok := strings.CutSuffix(key, keySuffix); ok && ofSite {
@@ -95,7 +130,9 @@ func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 func (s *Storage) store(ctx context.Context, key string, value []byte) error {
 	return s.write(ctx, key, func(session *zk.Session) error {
 		at := keyPath(key)
-		protect := zk.OpSetACL(at, zk.CreatorACL(), zk.AnyVersion) // someone else may have made the znode
+		// Set the ACL along with the value, because someone else may have
+		// created the znode with a different ACL.
+		protect := zk.OpSetACL(at, zk.CreatorACL(), zk.AnyVersion)
 		for {
 			_, err := session.Txn(ctx, zk.OpSet(at, value, zk.AnyVersion), protect)
 			if errors.Is(err, zk.ErrNoNode) {
@@ -108,10 +145,12 @@ func (s *Storage) store(ctx context.Context, key string, value []byte) error {
 	})
 }
 
-// Load returns a value. The error for a missing key matches fs.ErrNotExist.
+// Load returns the value of key. If the key does not exist, the error matches
+// fs.ErrNotExist.
 //
-// When CertMagic loads a site, it gets the certificate that was stored beside the
-// private key that it has just loaded, even if a renewal has replaced both since.
+// CertMagic loads a site's private key and certificate with separate calls. In
+// that case Load returns the certificate that was stored with the private key
+// it has just returned, even if a renewal has replaced both between the calls.
 func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
 	load := func(ctx context.Context) (err error) {
 		if calledBy(siteLoader) {
@@ -140,7 +179,8 @@ func (s *Storage) get(ctx context.Context, key string) (value []byte, st zk.Stat
 	return value, st, err
 }
 
-// Delete deletes a key and those below it, one by one. They need not exist.
+// Delete deletes key and all keys below it, one at a time. It is not an error
+// if they do not exist.
 func (s *Storage) Delete(ctx context.Context, key string) error {
 	if s.takeBack(key) {
 		return nil
@@ -164,9 +204,12 @@ func (s *Storage) deleteAll(ctx context.Context, key string) error {
 	return nil
 }
 
-// Exists reports whether Stat succeeds. During a TLS handshake it is also true if
-// the ensemble does not answer, so that CertMagic serves the certificate that it
-// has, and does not wait for a new one.
+// Exists reports whether key exists, meaning that [Storage.Stat] succeeds for
+// it.
+//
+// During a TLS handshake, Exists also returns true if the ensemble does not
+// answer. CertMagic then serves the certificate that it already has, instead of
+// waiting for a new one.
 func (s *Storage) Exists(ctx context.Context, key string) bool {
 	err := s.outage.bound(ctx, func(ctx context.Context) error {
 		_, err := s.Stat(ctx, key)
@@ -175,8 +218,9 @@ func (s *Storage) Exists(ctx context.Context, key string) bool {
 	return err == nil || errors.Is(err, errNoAnswer)
 }
 
-// Stat describes a key, or a directory, which exists while it has keys. The error
-// for neither matches fs.ErrNotExist.
+// Stat returns information about a key or a directory. A directory exists as
+// long as it contains keys. If there is no such key or directory, the error
+// matches fs.ErrNotExist.
 func (s *Storage) Stat(ctx context.Context, key string) (certmagic.KeyInfo, error) {
 	var st zk.Stat
 	var found bool
@@ -191,8 +235,9 @@ func (s *Storage) Stat(ctx context.Context, key string) (certmagic.KeyInfo, erro
 	return certmagic.KeyInfo{Key: key, Modified: st.Mtime, Size: int64(st.DataLength), IsTerminal: found}, err
 }
 
-// List returns the keys and directories in dir, sorted. "" is the top. If there
-// are none, the error matches fs.ErrNotExist.
+// List returns the keys and directories in dir, in sorted order. An empty dir
+// means the top level. If dir contains nothing, the error matches
+// fs.ErrNotExist.
 func (s *Storage) List(ctx context.Context, dir string, recursive bool) ([]string, error) {
 	below, err := s.below(ctx, dir)
 	if err == nil && len(below) == 0 {
@@ -212,7 +257,9 @@ func (s *Storage) List(ctx context.Context, dir string, recursive bool) ([]strin
 	return slices.Compact(list), err
 }
 
-// below returns the keys at any depth in dir. Their znodes are neighbours.
+// below returns all keys in dir, at any depth. The znodes of all keys are
+// siblings, and the names of those in dir share a prefix, so they form one
+// contiguous range of the sorted children.
 func (s *Storage) below(ctx context.Context, dir string) (keys []string, err error) {
 	prefix := keyName(prefixOf(dir))
 	err = s.do(ctx, func(session *zk.Session) error {
@@ -235,7 +282,8 @@ func (s *Storage) below(ctx context.Context, dir string) (keys []string, err err
 	return keys, err
 }
 
-// do calls fn, which is idempotent, and again if its session expires.
+// do calls fn with the current session. If that session expires, do calls fn
+// again with the next session, so fn must be idempotent.
 func (s *Storage) do(ctx context.Context, fn func(*zk.Session) error) error {
 	err := recipes.Again(ctx, func(ctx context.Context) error {
 		session, err := s.tree.Session(ctx)

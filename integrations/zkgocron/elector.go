@@ -1,21 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkgocron lets one of several schedulers of
-// github.com/go-co-op/gocron/v2 run the jobs. It does not import gocron.
+// Package zkgocron provides leader election for github.com/go-co-op/gocron/v2.
+// Every instance of a service runs a gocron scheduler, and only the elected
+// instance runs the jobs. The package does not import gocron.
 //
 //	elector, err := zkgocron.Start(ctx, m, "/app/scheduler")
 //	...
 //	defer elector.Close()
 //	scheduler, err := gocron.NewScheduler(gocron.WithDistributedElector(elector))
 //
-// gocron stores nothing about past runs. So it skips the runs that are due while
-// there is no leader, and a new leader whose clock is late can repeat the last
-// one. There is no gocron.Locker here, because with it every run can repeat when
-// clocks differ. Use recipes.Cron for a job that must run once per tick.
+// # Skipped and repeated runs
 //
-// A DurationJob or DurationRandomJob counts from each scheduler's own start, so a
-// rollout may repeat it, and frequent restarts keep it from running. A CronJob has
-// the same times everywhere.
+// gocron keeps no record of past runs. It therefore skips the runs that are due
+// while there is no leader, and a new leader whose clock is behind can repeat
+// the last run. For a job that must run once per scheduled time, use
+// [recipes.Cron] instead.
+//
+// Prefer gocron's CronJob, which is due at the same times on every instance. A
+// DurationJob or DurationRandomJob measures its interval from the start of each
+// scheduler, so a rollout may repeat the job, and frequent restarts keep it
+// from running at all.
+//
+// The package does not implement gocron.Locker, because with a Locker every run
+// can be repeated if the instances' clocks differ.
 package zkgocron
 
 import (
@@ -30,29 +37,36 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// ErrNotLeader means that this instance must not run jobs now.
+// ErrNotLeader is returned by [Elector.IsLeader] when this instance is not the
+// leader, and therefore must not run jobs.
 var ErrNotLeader = errors.New("zkgocron: not the leader")
 
-// Elector is a gocron.Elector, and a candidate in a recipes.Election. It is safe
-// for concurrent use.
+// Elector implements gocron.Elector by taking part in a [recipes.Election].
+// Create one with [Start]. It is safe for concurrent use.
 type Elector struct {
-	leadership atomic.Pointer[recipes.Leadership] // the latest; nil before the first
+	leadership atomic.Pointer[recipes.Leadership] // the most recent leadership; nil until first elected
 	stop       context.CancelFunc
 	stopped    chan struct{}
 }
 
-// Start campaigns at path until Close, and again after a session has expired. It
-// returns once this instance leads or waits behind a leader, so that a job which
-// starts immediately is not skipped by all. ctx bounds only Start. Errors: those
-// of recipes.Election.Run, which waits while a limit refuses the campaign. Later
-// errors are logged, and the campaign continues.
+// Start joins the election at path, and returns an Elector for this instance.
+// The instance remains a candidate until Close is called, and rejoins the
+// election after its session has expired. ctx limits only the call to Start.
+//
+// Start blocks until either this instance is the leader, or it is a candidate
+// and another instance is the leader. Otherwise a job that is due immediately
+// could be skipped by every instance. Start also keeps waiting while a limit,
+// such as a quota, prevents the instance from becoming a candidate.
+//
+// Start can return the errors of [recipes.Election.Run]. Errors that occur
+// after Start has returned are logged, and the Elector tries again.
 func Start(ctx context.Context, src zk.SessionSource, path string) (*Elector, error) {
 	candidates := recipes.NewCache(src, path)
 	defer candidates.Close()
 	if err := candidates.Start(ctx); err != nil {
 		return nil, err
 	}
-	host, _ := os.Hostname() // only for operators
+	host, _ := os.Hostname() // only informs operators, so an error is harmless
 	election, name := recipes.NewElection(src, path), host+" "+rand.Text()
 
 	life, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -74,7 +88,8 @@ func Start(ctx context.Context, src zk.SessionSource, path string) (*Elector, er
 	return e, nil
 }
 
-// awaitOtherLeader returns nil when name is a candidate, and another one leads.
+// awaitOtherLeader blocks until the candidate with the given name has joined
+// the election and a different candidate is the leader.
 func awaitOtherLeader(ctx context.Context, candidates *recipes.Cache, election *recipes.Election, name string) error {
 	for change, err := range candidates.Changes(ctx) {
 		if err != nil {
@@ -92,11 +107,14 @@ func awaitOtherLeader(ctx context.Context, candidates *recipes.Cache, election *
 	return nil
 }
 
-// errElected ends the wait of Start.
+// errElected is the cause with which campaign cancels the wait in Start when
+// this instance has become the leader.
 var errElected = errors.New("elected")
 
-// campaign runs until ctx is canceled or the source has no more sessions. It
-// calls report with errElected, and with each failure.
+// campaign takes part in the election, and retries after failures, until ctx is
+// canceled or the session source can provide no more sessions. It calls report
+// with errElected whenever this instance becomes the leader, and with the error
+// of each failed attempt.
 func (e *Elector) campaign(ctx context.Context, election *recipes.Election, name string, report func(error)) {
 	for attempt := 0; ; attempt++ {
 		err := election.Run(ctx, []byte(name), func(ctx context.Context, l *recipes.Leadership) error {
@@ -115,9 +133,12 @@ func (e *Elector) campaign(ctx context.Context, election *recipes.Election, name
 	}
 }
 
-// IsLeader returns nil while this instance leads, and otherwise ErrNotLeader. It
-// takes no I/O. A leader that is partitioned or paused learns of the loss from
-// its own clock, before another one is elected.
+// IsLeader returns nil if this instance is currently the leader, and
+// [ErrNotLeader] otherwise. It does no I/O.
+//
+// A leader that is cut off from the ensemble, or whose process was paused,
+// detects from its own clock that its leadership has run out. IsLeader
+// therefore returns ErrNotLeader before another instance is elected.
 func (e *Elector) IsLeader(context.Context) error {
 	if l := e.leadership.Load(); l != nil && l.Valid() {
 		return nil
@@ -125,9 +146,12 @@ func (e *Elector) IsLeader(context.Context) error {
 	return ErrNotLeader
 }
 
-// Close leaves the election, so that another instance takes over at once. Shut
-// the scheduler down first, or its running jobs may overlap with those of the
-// next leader. Close waits for at most the session's timeout, and is idempotent.
+// Close leaves the election, so that another instance can take over
+// immediately. Shut down the scheduler before calling Close. Otherwise the jobs
+// that it is still running may overlap with the jobs of the next leader.
+//
+// Close blocks for at most the session's timeout. It is safe to call more than
+// once.
 func (e *Elector) Close() {
 	e.stop()
 	<-e.stopped

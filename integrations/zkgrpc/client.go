@@ -13,18 +13,24 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// NewClient is grpc.NewClient for a service in r. Calls go to its enabled
-// instances in turn, and fail with codes.Unavailable while there is none.
-// That includes the moment after the session of the only server has expired.
+// NewClient is like grpc.NewClient, but connects to a service that is
+// registered in r. Calls are balanced round-robin over the service's enabled
+// instances. While there is no such instance, calls fail with
+// codes.Unavailable. This also happens briefly if the service has only one
+// server and that server's session expires.
 //
-// Without a quorum, the addresses that were known last stay in use. On a client of
-// the ensemble, a connection learns addresses only while it is in use, so an idle
-// one may then have old ones or none.
+// opts must include the transport credentials. With TLS, the servers'
+// certificates must be valid for the name in service. If opts contains a
+// default service config, it replaces the config that NewClient sets, so it
+// should select round_robin or another balancer.
 //
-// opts must include the credentials. TLS expects service as the name in the
-// servers' certificates. A default service config in opts replaces ours, so it
-// should name round_robin or another balancer. Errors: zk.ErrBadArguments for an
-// invalid name, and gRPC's.
+// While the ensemble has no quorum, the connection keeps using the last known
+// addresses. If r uses a client of the ensemble instead of a member, the
+// connection learns of addresses only while it is in use. A connection that was
+// idle may then have outdated addresses, or none.
+//
+// NewClient returns [zk.ErrBadArguments] if service is not a valid name, and
+// otherwise the errors of grpc.NewClient.
 func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 	if err := checkService(service); err != nil {
 		return nil, err
@@ -32,21 +38,29 @@ func NewClient[T any](r *recipes.Registry[T], service string, opts ...grpc.DialO
 	return grpc.NewClient(scheme+":///"+url.PathEscape(service), DialOptions(r, opts...)...)
 }
 
-// DialOptions returns opts together with the options of NewClient. Give them and a
-// target such as "zk:///search" to a library that makes the connection itself.
+// DialOptions returns opts combined with the options that [NewClient] adds. Use
+// it with a library that creates the gRPC connection itself: pass the library
+// these options and a target such as "zk:///search", where "search" is the name
+// of the service.
 func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.DialOption {
 	all := append([]grpc.DialOption{
 		grpc.WithResolvers(&builder[T]{registry: r, explained: true}),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
-		grpc.WithIdleTimeout(0), // an idle connection hears of no change, and may then find no quorum
+		// Disable gRPC's idle mode. An idle connection stops watching the
+		// registry, and there may be no quorum when it next needs the
+		// addresses.
+		grpc.WithIdleTimeout(0),
 	}, opts...)
 	return append(all, grpc.WithChainUnaryInterceptor(explainUnary), grpc.WithChainStreamInterceptor(explainStream))
 }
 
-// noAddress is what round_robin says once it has lost its last address. It then
-// ignores the resolver's error. A resolver has no clean way out: an endpoint
-// without addresses makes other balancers panic, and a service config that names
-// another balancer replaces the program's for good.
+// noAddress is the message with which gRPC's round_robin balancer fails calls
+// after it has lost its last address. The balancer ignores the resolver's more
+// helpful error at that point, so our interceptors replace the message.
+//
+// The resolver cannot solve this cleanly by itself. Reporting an endpoint
+// without addresses makes other balancers panic, and reporting a service config
+// that selects another balancer permanently replaces the program's own config.
 const noAddress = "no children to pick from"
 
 func explainUnary(
@@ -64,7 +78,8 @@ func explainStream(
 	return stream, explain(cc, err)
 }
 
-// explain replaces noAddress by an error that names the service and the cause.
+// explain replaces round_robin's noAddress error with one that names the
+// service and says that it has no instance. It returns other errors unchanged.
 func explain(cc *grpc.ClientConn, err error) error {
 	if s := status.Convert(err); s.Code() != codes.Unavailable || s.Message() != noAddress {
 		return err

@@ -1,17 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkgrpc connects gRPC's clients and servers through a
-// [recipes.Registry], on a member and on a client of the ensemble.
+// Package zkgrpc provides service discovery for gRPC. Servers register
+// themselves in a [recipes.Registry], and gRPC clients find them there. The
+// registry may use either a member or a client of the ensemble.
 //
-// A server is registered until it stops:
+// [Serve] runs a server, and keeps it registered until it stops:
 //
 //	err := zkgrpc.Serve(ctx, server, ln, services, "search", "10.0.0.7:9000", struct{}{})
 //
-// A client balances its calls over the servers that are registered:
+// [NewClient] returns a connection that balances calls over the registered
+// servers:
 //
 //	conn, err := zkgrpc.NewClient(services, "search", grpc.WithTransportCredentials(creds))
 //
-// A [Port] carries the members' own traffic over such a server.
+// In addition, a [Port] lets zk's members talk to each other through your gRPC
+// server, so that they need no TCP port of their own.
 //
-// It is a module of its own, so that other programs do not depend on gRPC.
+// The package is a separate module, so that programs that do not use it do not
+// depend on gRPC.
 package zkgrpc

@@ -23,8 +23,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The protocol between ports: one stream of google.protobuf.BytesValue for each
-// connection. The server accepts it with an empty message.
+// These constants define the protocol between two Ports. Each connection
+// between members is one bidirectional stream of google.protobuf.BytesValue
+// messages. The server signals that it has accepted a stream by sending an
+// empty message.
 const (
 	serviceName = "zk.Members"
 	streamName  = "Connect"
@@ -32,60 +34,86 @@ const (
 	tokenHeader = "zk-token"
 )
 
-// errNotListening is the answer that a dialer takes for a refused connection.
+// errNotListening is what the server answers if no member is listening on its
+// Port. The dialing side treats it like a refused TCP connection.
 var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 
-// Port carries the connections between members over the gRPC server that a service
-// already has. Give it to zk.Config.Secret, with the server's address as Config.Addr:
+// Port tunnels the connections between members through a gRPC server that your
+// service already runs, so that zk needs no TCP port of its own. Set
+// zk.Config.Secret to the Port, and zk.Config.Addr to the server's address:
 //
 //	port := zkgrpc.NewPort(server, secret, grpc.WithTransportCredentials(creds))
 //	m, err := zk.Open(ctx, zk.Config{Addr: "0.0.0.0:9000", Secret: port, Discover: discover.Names("app:9000")})
 //	go server.Serve(ln) // once your own services are registered
 //
-// Each member needs an address that leads to it alone. Each connection is a
-// long-lived stream of the method /zk.Members/Connect, which the server's
-// interceptors must let pass. A stream needs a token that is derived from the secret.
-// Members then speak TLS 1.3 inside it, as they do on a port of their own. So neither
-// a caller nor a proxy can read their traffic, join or vote.
+// Each member needs an address that reaches only that member, and not, for
+// example, a load balancer. Each connection between members is a long-lived
+// stream of the method /zk.Members/Connect, so the server's interceptors must
+// allow that method.
 //
-// GracefulStop waits for the member's streams. They last for 2 s, so that calls under way
-// can still write, and for as long as the member needs them. The member hands over its
-// vote meanwhile, as Member.Shutdown would, which takes at most 30 s. It then waits for
-// its workers that are stopping, and for those of other members that need it for a quorum.
+// The methods of a Port are safe for concurrent use.
 //
-// After that the member dials the connections that the others need to reach it. Its
-// requests may wait a few seconds for that. Two members whose servers have both stopped
-// cannot reach each other. So if all instances stop, longer calls find no quorum: give
-// them deadlines, or call Member.Shutdown or Server.Stop after a while.
+// # Security
 //
-// Its methods are safe for concurrent use.
+// To open a stream, a caller must present a token that is derived from the
+// secret. Inside the stream, members use TLS 1.3, as they do on a port of their
+// own. Neither the server's other callers nor a proxy can therefore read the
+// members' traffic, join the ensemble or vote.
+//
+// # Stopping the server
+//
+// The server's GracefulStop waits for the member's streams to end. The Port
+// keeps them open for at least 2 s, so that gRPC calls in progress can still
+// write to zk. It also keeps them open until the member has completed these
+// steps:
+//
+//  1. The member hands over its vote, as Member.Shutdown would. This takes at
+//     most 30 s.
+//  2. It waits for its own workers that are stopping, and for the stopping
+//     workers of other members that need this member for a quorum.
+//
+// Once the streams have ended, other members can no longer dial this member, so
+// this member dials the connections that they need to reach it. Its requests
+// may be delayed by a few seconds until it has done so.
+//
+// Two members whose servers have both stopped cannot reach each other. If all
+// instances stop together, gRPC calls that outlive the streams therefore find
+// no quorum. Give such calls deadlines, or call Member.Shutdown or Server.Stop
+// after a while.
 type Port struct {
 	secret  transport.Secret
 	options []grpc.DialOption
 
-	// serving returns a context that ends when the streams must end, because the server stops.
+	// serving returns a context that is canceled when the members' streams must
+	// end because the gRPC server is stopping.
 	serving func() context.Context
 
 	mu       sync.Mutex            // guards the fields below
-	member   *listener             // nil before Listen
-	windDown func(context.Context) // of that member; nil before OnStop
+	member   *listener             // the current member's listener; nil before Listen
+	windDown func(context.Context) // set by OnStop for the current member, or nil
 }
 
-// LogValue hides the secret from log/slog.
+// LogValue implements slog.LogValuer, so that logging a Port does not reveal
+// its secret.
 func (p *Port) LogValue() slog.Value { return slog.StringValue("REDACTED") }
 
-// NewPort registers a service with server, so call it once, and before server.Serve.
-// options say how to dial the other members' servers, and must have credentials.
+// NewPort returns a Port that uses server. It registers a gRPC service with the
+// server, so call it only once for each server, and before server.Serve.
+//
+// options are used to dial the other members' servers, and must include
+// transport credentials.
 func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialOption) *Port {
 	p := &Port{secret: secret, options: slices.Clone(options)}
-	// A server shows that it stops only by closing its listeners, so it gets one more.
-	// That waits for the first stream, because no service can be registered after a Serve.
+	// The only sign that a grpc.Server is stopping is that it closes its
+	// listeners, so give the server an extra listener that never gets a
+	// connection. This is put off until the first stream arrives, because the
+	// program cannot register any more services once Serve has been called.
 	p.serving = sync.OnceValue(func() context.Context {
 		l := newListener(serviceName)
 		ctx, end := context.WithCancel(context.Background())
 		go func() {
 			defer end()
-			server.Serve(l) // It returns when the server has stopped.
+			server.Serve(l) // returns when the server has stopped
 		}()
 		context.AfterFunc(l.life, func() {
 			defer end()
@@ -102,10 +130,12 @@ func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialO
 	return p
 }
 
-// Check returns an error that matches transport.ErrConfig if the secret could be
-// guessed, or if gRPC refuses the options.
+// Check validates the Port's configuration. It returns an error that matches
+// [transport.ErrConfig] if the secret is easy to guess, or if gRPC rejects the
+// dial options.
 func (p *Port) Check() error {
-	client, err := grpc.NewClient("passthrough:///localhost", p.options...) // it does not connect yet
+	// NewClient validates the options without connecting.
+	client, err := grpc.NewClient("passthrough:///localhost", p.options...)
 	if err != nil {
 		return fmt.Errorf("%w: %w", transport.ErrConfig, err)
 	}
@@ -113,10 +143,13 @@ func (p *Port) Check() error {
 	return p.secret.Check()
 }
 
-// Listen returns the transport of the member id; zk.Open calls it. It opens no socket:
-// addr is the "host:port" at which other members reach the server, with 0.0.0.0 for
-// this host's address. A Port serves one member at a time. Errors match
-// transport.ErrConfig.
+// Listen returns the transport for the member with the given ID. It is called
+// by zk.Open, and opens no socket. addr is the "host:port" at which other
+// members reach the gRPC server. The host 0.0.0.0 stands for this machine's
+// address.
+//
+// A Port can be used by only one member at a time. All errors that Listen
+// returns match [transport.ErrConfig].
 func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if err := p.Check(); err != nil {
 		return nil, err
@@ -125,7 +158,7 @@ func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, fmt.Errorf("%w: %q is not the host:port of a gRPC server", transport.ErrConfig, addr)
 	}
-	if host == "" { // as for a port of its own
+	if host == "" { // the same default as for a member with its own TCP port
 		addr = net.JoinHostPort("127.0.0.1", port)
 	}
 	p.mu.Lock()
@@ -141,15 +174,21 @@ func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	return t, err
 }
 
-// OnStop sets a function that the Port calls once the server has begun to stop; zk.Open
-// sets it. The streams last until it returns. Its context ends if the server stops first.
+// OnStop sets a function that the Port calls when the gRPC server has begun to
+// stop. zk.Open calls OnStop, so programs normally do not need to.
+//
+// The Port keeps the members' streams open until windDown returns. If the
+// server finishes stopping before then, the context of windDown is canceled.
 func (p *Port) OnStop(windDown func(context.Context)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.windDown = windDown
 }
 
-// drain returns when the calls under way have had their time, and the member needs no more streams.
+// drain is called when the gRPC server begins to stop, and blocks for as long
+// as the members' streams must stay open. It waits for the member's windDown
+// function, and for at least drainTime, so that gRPC calls in progress can
+// still use zk.
 func (p *Port) drain(ctx context.Context) {
 	drained := time.After(drainTime)
 	p.mu.Lock()
@@ -164,7 +203,9 @@ func (p *Port) drain(ctx context.Context) {
 	}
 }
 
-// accept hands a stream to the member, and returns when the connection has ended.
+// accept is the gRPC handler for a stream from another member. It checks the
+// caller's token, passes the stream to the local member as a net.Conn, and
+// returns when that connection has ended.
 func (p *Port) accept(_ any, s grpc.ServerStream) error {
 	if !p.admits(metadata.ValueFromIncomingContext(s.Context(), tokenHeader)) {
 		return status.Error(codes.PermissionDenied, "zk: wrong secret")
@@ -184,20 +225,22 @@ func (p *Port) accept(_ any, s grpc.ServerStream) error {
 	c := newConn(s)
 	select {
 	case l.conns <- c:
-		go c.receive() // it ends once this handler has returned
+		go c.receive() // returns once this handler has returned
 		c.run(ctx, c.send)
 	case <-ctx.Done():
 	}
 	if broken := c.broken.Load(); broken != nil {
-		return broken.cause // the dialer would take nil for a clean end
+		return broken.cause // returning nil would look like a clean close to the dialer
 	}
 	return nil
 }
 
-// tokens returns one for each of the secrets. A token does not reveal its secret.
+// tokens returns an authentication token for each of the secrets in p.secret. A
+// token is an HMAC, so it does not reveal its secret.
 func (p *Port) tokens() (list []string) {
 	for field := range strings.FieldsSeq(string(p.secret)) {
-		// A secret with a byte order mark is valid without it too.
+		// A secret that begins with a byte order mark is also valid without the
+		// mark, so derive a token for both forms.
 		for _, secret := range slices.Compact([]string{strings.TrimPrefix(field, "\ufeff"), field}) {
 			mac := hmac.New(sha256.New, []byte(secret))
 			mac.Write([]byte(methodName))
@@ -207,8 +250,10 @@ func (p *Port) tokens() (list []string) {
 	return list
 }
 
-// admits keeps callers away from the members' handshakes, whose number is limited.
-// One right token is enough, so that a secret can be replaced without downtime.
+// admits reports whether a caller has presented a valid token. The check keeps
+// unauthorized callers from starting the members' TLS handshake, because the
+// number of such handshakes is limited. One valid token is enough, so that a
+// secret can be rotated without downtime.
 func (p *Port) admits(shown []string) bool {
 	for _, want := range p.tokens() {
 		if slices.ContainsFunc(shown, func(token string) bool { return hmac.Equal([]byte(token), []byte(want)) }) {

@@ -17,35 +17,41 @@ import (
 )
 
 const (
-	// maxMessage has room for a record of TLS, and is far below gRPC's limit of 4 MB.
+	// maxMessage is the most bytes that one gRPC message carries. It is large
+	// enough for a full TLS record, and far below gRPC's limit of 4 MB.
 	maxMessage = 17 << 10
 
-	// linger is how long a closed connection may take to deliver its last bytes.
+	// linger is how long a stream stays open after its connection was closed,
+	// so that the last bytes can be delivered.
 	linger = 5 * time.Second
 )
 
 type message = wrapperspb.BytesValue
 
-// stream is either end of a gRPC stream.
+// stream has the methods that the client and server ends of a gRPC stream have
+// in common.
 type stream interface {
 	Context() context.Context
 	SendMsg(m any) error
 	RecvMsg(m any) error
 }
 
-// conn is a stream behind a pipe. The pipe has deadlines and closes at once, which
-// earlier releases of zk need.
+// conn adapts a gRPC stream to net.Conn. The member uses one end of a net.Pipe,
+// and two goroutines copy between the other end and the stream. Unlike the
+// stream, the pipe supports deadlines and closes immediately, and earlier
+// releases of zk depend on both.
 type conn struct {
 	net.Conn          // the member's end of the pipe
-	far      net.Conn // the stream's end
+	far      net.Conn // the end that is copied to and from the stream
 	stream   stream
 	closed   chan struct{}
-	once     sync.Once                   // Close
-	broken   atomic.Pointer[streamError] // set before the pipe closes, unless the stream has ended well
+	once     sync.Once                   // closes the closed channel
+	broken   atomic.Pointer[streamError] // set before the pipe is closed, if the stream has failed
 }
 
-// streamError is what gRPC has said about the end of a stream. It also matches io.EOF,
-// by which a member knows that its peer may have crashed.
+// streamError wraps the error with which a gRPC stream has ended. It also
+// matches io.EOF, because io.EOF is how a member recognizes that its peer may
+// have crashed.
 type streamError struct{ cause error }
 
 func (e *streamError) Error() string   { return "zkgrpc: " + e.cause.Error() }
@@ -56,7 +62,7 @@ func newConn(s stream) *conn {
 	return &conn{Conn: near, far: far, stream: s, closed: make(chan struct{})}
 }
 
-// send copies from the pipe until that is closed.
+// send copies from the pipe to the stream until the pipe is closed.
 func (c *conn) send() {
 	buf := make([]byte, maxMessage)
 	for {
@@ -64,12 +70,13 @@ func (c *conn) send() {
 		if err != nil {
 			return
 		}
-		// An error ends the stream, which receive reports after the bytes that have arrived.
+		// The error can be ignored here. It ends the stream, and receive
+		// reports it after delivering the bytes that have already arrived.
 		c.stream.SendMsg(&message{Value: bytes.Clone(buf[:n])})
 	}
 }
 
-// receive copies to the pipe until the stream ends.
+// receive copies from the stream to the pipe until the stream ends.
 func (c *conn) receive() {
 	defer c.far.Close()
 	for {
@@ -80,12 +87,14 @@ func (c *conn) receive() {
 			}
 			return
 		}
-		c.far.Write(m.Value) // after Close the bytes are dropped
+		c.far.Write(m.Value) // fails after Close, which discards the bytes
 	}
 }
 
-// run waits for last, which is send or receive: whichever ends last at this end. It
-// gives up when ctx ends, or some time after Close. The caller then ends the stream.
+// run calls last and waits for it to return. last is the copy loop that
+// finishes last on this side of the stream: c.send on the server, and c.receive
+// on the client. run stops waiting when ctx is done, or when the linger time
+// has passed since Close. The caller must then end the stream.
 func (c *conn) run(ctx context.Context, last func()) {
 	defer c.far.Close()
 	ctx, done := context.WithCancel(ctx)
@@ -113,7 +122,8 @@ func (c *conn) Write(p []byte) (int, error) {
 	return n, c.explain(err)
 }
 
-// explain replaces an error of the pipe with that of the stream, if it has one.
+// explain returns the stream's error in place of err, an error from the pipe,
+// if the stream has failed.
 func (c *conn) explain(err error) error {
 	if broken := c.broken.Load(); err != nil && broken != nil {
 		return broken
@@ -133,13 +143,15 @@ func (c *conn) RemoteAddr() net.Addr {
 	return c.Conn.RemoteAddr()
 }
 
-// listener hands streams to a member. Close ends them, and those that it has dialled.
+// listener is the net.Listener through which a member accepts incoming streams
+// as connections. Closing it ends both the member's incoming streams and the
+// streams that the member has dialed.
 type listener struct {
 	addr  address
 	conns chan net.Conn
 	life  context.Context
 	end   context.CancelFunc
-	mu    sync.Mutex // keeps spawn from overlapping with end
+	mu    sync.Mutex // keeps spawn from starting a goroutine while Close calls end
 	work  sync.WaitGroup
 }
 
@@ -151,7 +163,8 @@ func newListener(addr string) *listener {
 
 func (l *listener) isOpen() bool { return l != nil && l.life.Err() == nil }
 
-// spawn runs fn on a goroutine that Close waits for, unless l is closed.
+// spawn runs fn on a new goroutine, which Close waits for. If l is already
+// closed, spawn returns false and does not run fn.
 func (l *listener) spawn(fn func()) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -16,20 +16,30 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// window is fixed, because gRPC would otherwise measure the link with a ping after each response.
+// window is the size of gRPC's flow control windows. The size is fixed, because
+// gRPC would otherwise send a ping after each response to estimate the link's
+// bandwidth.
 const window = 1 << 20
 
-// dialer opens the connections of one member.
+// dialer opens one member's outgoing connections.
 type dialer struct {
 	port   *Port
 	member *listener
-	tcp    *transport.Transport // dials with the members' socket options, and at known addresses without DNS
+
+	// tcp dials the underlying TCP connections. It applies the members' socket
+	// options, and can reach a known address without DNS.
+	tcp *transport.Transport
 }
 
-// dial gives each connection a client of its own. A shared one would back off after a
-// failure, keep a dead socket, and put heartbeats behind a snapshot.
+// dial opens a connection to the member at addr, as a gRPC stream.
+//
+// Each connection gets its own grpc.ClientConn. A shared ClientConn would back
+// off after a failure, would keep using a dead socket, and would make
+// heartbeats wait behind the transfer of a snapshot.
 func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
-	var refused atomic.Bool // gRPC passes on only the text of an error
+	// Record a refused connection here, because gRPC passes on only the text of
+	// a dial error.
+	var refused atomic.Bool
 	overTCP := grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 		c, err := d.tcp.Dial(ctx, addr)
 		refused.Store(errors.Is(err, syscall.ECONNREFUSED))

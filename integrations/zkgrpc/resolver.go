@@ -19,22 +19,33 @@ import (
 
 const scheme = "zk"
 
-// resumePatience is how long a connection that was idle waits for the registry
-// before it uses the addresses that it had. They may be old, so not at once.
+// resumePatience is how long a gRPC connection that is leaving idle mode waits
+// for the registry before it falls back on the addresses that it had before. It
+// does not use those addresses immediately, because they may be outdated.
 const resumePatience = time.Second
 
-// Resolver resolves targets such as "zk:///search" to the enabled instances of
-// that service in r. With TLS it uses an instance's TLS port if it has one.
+// Resolver returns a gRPC resolver that resolves a target such as
+// "zk:///search" to the enabled instances of that service in r. If the
+// connection uses TLS, the resolver picks an instance's TLS port if the
+// instance has one.
 //
-// Prefer NewClient or DialOptions, which include it. With it alone, gRPC's default
-// balancer uses one random instance for each connection. And after the loss of the
-// last one, the dialer gets a "unix:" address that names the service and the cause,
-// because no other error reaches the callers of round_robin.
+// Prefer [NewClient] or [DialOptions], which include this resolver. Using the
+// resolver alone has two drawbacks:
 //
-// Each connection has a watch and two goroutines until it is closed or idle. It
-// follows the service across sessions, unless r was made with a *zk.Session. If
-// the registry does not answer within a second after an idle time, the connection
-// uses the addresses that were known last.
+//   - gRPC's default balancer sends all calls of a connection to one random
+//     instance.
+//   - When the service loses its last instance, the connection's dialer is
+//     given a dummy "unix:" address, whose text names the service and the
+//     cause. The resulting dial error is the only way to report the cause to
+//     callers through the round_robin balancer.
+//
+// The resolver keeps following the service after a session has expired, unless
+// r was created with a *zk.Session. When a connection leaves gRPC's idle mode
+// and the registry does not answer within a second, the connection uses the
+// last known addresses.
+//
+// Each connection costs one watch and two goroutines until it is closed or
+// becomes idle.
 func Resolver[T any](r *recipes.Registry[T]) resolver.Builder { return &builder[T]{registry: r} }
 
 func checkService(name string) error {
@@ -48,11 +59,13 @@ func noInstance(service string) error {
 	return fmt.Errorf("service %s: %w", service, recipes.ErrNoInstance)
 }
 
-// builder outlives its watchers, which gRPC closes when a connection is idle.
+// builder implements resolver.Builder. gRPC closes a connection's resolver (a
+// watcher) when the connection becomes idle, and builds a new one later, so the
+// builder keeps the state that must survive an idle period.
 type builder[T any] struct {
 	registry  *recipes.Registry[T]
-	known     sync.Map // the last []recipes.Instance[T] of each service
-	explained bool     // The interceptors of DialOptions say why there is no address.
+	known     sync.Map // maps a service's name to its last known []recipes.Instance[T]
+	explained bool     // true if the interceptors of DialOptions explain why there is no address
 }
 
 func (*builder[T]) Scheme() string { return scheme }
@@ -69,7 +82,7 @@ func (b *builder[T]) Build(
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &watcher[T]{builder: b, service: target.Endpoint(), cc: cc, cancel: cancel}
 	creds := opts.DialCreds
-	if opts.CredsBundle != nil { // gRPC refuses a connection that has both.
+	if opts.CredsBundle != nil { // gRPC rejects a connection that has both kinds of credentials
 		creds = opts.CredsBundle.TransportCredentials()
 	}
 	w.tls = creds != nil && creds.Info().SecurityProtocol == "tls"
@@ -78,7 +91,8 @@ func (b *builder[T]) Build(
 	return w, nil
 }
 
-// watcher tells one connection of a service's addresses.
+// watcher implements resolver.Resolver. It watches one service in the registry,
+// and passes the service's addresses to one gRPC connection.
 type watcher[T any] struct {
 	*builder[T]
 	service string
@@ -88,10 +102,11 @@ type watcher[T any] struct {
 	running sync.WaitGroup
 
 	mu       sync.Mutex // guards the field below, and orders the updates of cc
-	resolved bool       // cc has had addresses
+	resolved bool       // cc has been given at least one address
 }
 
-// ResolveNow has nothing to do, because the watch reports every change.
+// ResolveNow does nothing, because the watch on the registry already reports
+// every change.
 func (*watcher[T]) ResolveNow(resolver.ResolveNowOptions) {}
 
 func (w *watcher[T]) Close() {
@@ -99,7 +114,8 @@ func (w *watcher[T]) Close() {
 	w.running.Wait()
 }
 
-// resume falls back on what an earlier watcher knew, if the watch is slow to begin.
+// resume waits for resumePatience. If the connection still has no addresses by
+// then, resume gives it the addresses that an earlier watcher last saw.
 func (w *watcher[T]) resume(ctx context.Context) {
 	select {
 	case <-time.After(resumePatience):
@@ -113,7 +129,9 @@ func (w *watcher[T]) resume(ctx context.Context) {
 	}
 }
 
-// run watches again after a failed read. gRPC keeps its addresses meanwhile.
+// run watches the service until ctx is done. If the watch fails, run starts it
+// again after a backoff, and gRPC keeps using its current addresses in the
+// meantime.
 func (w *watcher[T]) run(ctx context.Context) {
 	pause := recipes.Backoff{Base: 100 * time.Millisecond, Max: 30 * time.Second}
 	for attempt := 0; ctx.Err() == nil; attempt++ {
@@ -138,21 +156,27 @@ func (w *watcher[T]) learn(instances []recipes.Instance[T]) {
 	w.update(instances)
 }
 
-// warn logs a znode that is no instance. As a resolver's error it would fail
-// calls that the other instances can take.
+// warn logs that a znode of the service cannot be decoded as an instance. The
+// problem is not reported to gRPC as a resolver error, because that would fail
+// calls that the valid instances can serve.
 func (w *watcher[T]) warn(ctx context.Context, err error) {
 	if s, gone := w.registry.Session.Session(ctx); gone == nil {
 		s.Logger().Warn("gRPC resolver skips a znode that is no instance", "err", err)
 	}
 }
 
-// registeredKey names the attribute that tells registrations at one address
-// apart. So gRPC dials a restarted server at once, and not after its backoff.
+// registeredKey is the key of an address attribute that holds the time at which
+// the instance registered. The attribute makes gRPC treat a server that has
+// restarted on the same address as a new server, so that gRPC dials it
+// immediately instead of waiting for its reconnect backoff.
 type registeredKey struct{}
 
-// update gives gRPC the addresses of instances. The caller holds mu.
+// update passes the addresses of the given instances to gRPC. The caller must
+// hold w.mu.
 func (w *watcher[T]) update(instances []recipes.Instance[T]) {
-	newest := map[string]int64{} // a crashed server is listed beside its successor until it expires
+	// Keep only the newest registration for each address. A server that has
+	// crashed and restarted is listed twice until its old session expires.
+	newest := map[string]int64{}
 	for _, in := range instances {
 		if addr, ok := in.DialAddr(w.tls); ok {
 			newest[addr] = max(newest[addr], in.Registered.UnixMilli())
@@ -163,21 +187,28 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 		state.Addresses = append(state.Addresses,
 			resolver.Address{Addr: addr, Attributes: attributes.New(registeredKey{}, registered)})
 	}
-	// gRPC's default balancer takes the first address. In one order, all callers would load the same server.
+	// Shuffle the addresses, because gRPC's default balancer picks the first
+	// one. If all callers saw the same order, they would all use the same
+	// server.
 	rand.Shuffle(len(state.Addresses), func(i, j int) {
 		state.Addresses[i], state.Addresses[j] = state.Addresses[j], state.Addresses[i]
 	})
 	if len(newest) == 0 && !w.explained {
-		// round_robin reports only the errors of its endpoints. No socket has this name,
-		// so the dial fails at once, and its error quotes it. A TCP address would go to
-		// the proxy in HTTPS_PROXY.
+		// The round_robin balancer shows callers only the errors of its
+		// endpoints, so report the missing instances through a dummy endpoint
+		// whose address is the error text. No Unix socket has this name, so the
+		// dial fails immediately with an error that quotes the text. A dummy
+		// TCP address would be sent to the proxy in HTTPS_PROXY instead.
 		nowhere := resolver.Address{Addr: "unix:" + noInstance(w.service).Error()}
 		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{nowhere}}}
 	}
-	// An empty first state would replace the error below with a vaguer one.
+	// Do not send gRPC an empty list as its first update, because callers would
+	// then get a vaguer error than the one that is reported below.
 	w.resolved = w.resolved || len(newest) > 0
 	if w.resolved {
-		w.cc.UpdateState(state) // an error asks us to poll, which a watch need not
+		// The error is ignored. It only asks the resolver to poll again, which
+		// is unnecessary with a watch.
+		w.cc.UpdateState(state)
 	}
 	if len(newest) == 0 {
 		w.cc.ReportError(noInstance(w.service))

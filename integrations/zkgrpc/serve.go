@@ -14,27 +14,44 @@ import (
 	"google.golang.org/grpc"
 )
 
-// drainTime is how long a server keeps taking calls after it has deregistered. A
-// caller that has not heard of that yet may not know its successor either.
+// drainTime is how long a server keeps accepting calls after it has
+// deregistered. A caller that has not yet seen the deregistration may not know
+// about the server's replacement either, and would have nowhere to send its
+// calls.
 const drainTime = 2 * time.Second
 
-// Serve runs server on ln, and keeps it registered as an instance of service,
-// also after a session's expiry. addr is the "host:port" that clients dial. The
-// server answers at once, even while the registration waits for a quorum. If a full
-// tree, a quota or a session's limit refuses the registration, Serve logs that, waits
-// and tries again.
+// Serve runs server on ln, and keeps it registered in r as an instance of
+// service, registering it again if the session expires. addr is the "host:port"
+// that clients should dial.
 //
-// When ctx is done, Serve deregisters the instance, serves for 2 s more, and then
-// stops the server gracefully. So clients move to other instances without a failed
-// call. One that hears even later fails only if all the servers that it knows are gone.
+// The server starts answering calls immediately, even if the registration has
+// to wait for a quorum. If the registration is rejected because the tree is
+// full, or because of a quota or a session's limit, Serve logs a warning and
+// retries with a backoff.
 //
-// Serve waits for the calls under way; server.Stop ends them, and the 2 s. It also
-// deregisters and returns if the server stops for another reason. ln is closed in
-// any case.
+// # Stopping
 //
-// It returns nil after a clean stop. Errors: the server's, the others of
-// recipes.Registry.Offer, zk.ErrBadArguments for a wildcard address, and that of
-// the deregistration, which gives up after 10 s without a quorum.
+// When ctx is done, Serve deregisters the instance, keeps serving for another
+// 2 s, and then stops the server gracefully. This gives clients time to move to
+// other instances without a failed call. For a client that takes longer to
+// learn of the change, calls fail only if all the servers that it knows are
+// gone.
+//
+// Serve waits for the calls in progress to finish. Calling server.Stop ends
+// those calls, and also cuts the 2 s short. If the server stops for any other
+// reason, Serve also deregisters the instance and returns. Serve always closes
+// ln.
+//
+// # Errors
+//
+// Serve returns nil after a clean stop. Otherwise it can return:
+//
+//   - The error of server.Serve.
+//   - [zk.ErrBadArguments] if addr is a wildcard address.
+//   - An error of [recipes.Registry.Offer], other than the rejections that
+//     Serve retries.
+//   - The error of the deregistration, which gives up after 10 s without a
+//     quorum.
 func Serve[T any](
 	ctx context.Context, server *grpc.Server, ln net.Listener, r *recipes.Registry[T], service, addr string, payload T,
 ) error {
@@ -49,7 +66,7 @@ func Serve[T any](
 		defer close(stopped)
 		err := server.Serve(ln)
 		if errors.Is(err, grpc.ErrServerStopped) && serving.Err() != nil {
-			err = nil // we have stopped it before it began
+			err = nil // the GracefulStop below ran before server.Serve had started
 		}
 		stop()
 		served <- err
@@ -70,7 +87,8 @@ func Serve[T any](
 	return errors.Join(<-served, err)
 }
 
-// offer is Registry.Offer that waits while a limit refuses it.
+// offer calls r.Offer, and retries with a backoff for as long as the
+// registration is rejected by a full tree, a quota or a session's limit.
 func offer[T any](
 	ctx context.Context, r *recipes.Registry[T], service, addr string, payload T,
 ) (*recipes.Registration[T], error) {

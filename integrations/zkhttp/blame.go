@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// refusals are in the errors of net/http for a request that no instance could
-// take. It has no types for them.
+// refusals lists fragments of the error messages with which net/http rejects a
+// malformed request, which would fail on every instance. The errors must be
+// matched by their text, because net/http has no types for them.
 var refusals = []string{
 	"net/http: invalid header",
 	"net/http: invalid trailer",
@@ -27,7 +28,8 @@ var refusals = []string{
 	"invalid Trailer key",
 }
 
-// malformed reports whether err is the fault of the request itself.
+// malformed reports whether err was caused by the request itself, and not by
+// the instance that it was sent to.
 func malformed(err error) bool {
 	text := err.Error()
 	return slices.ContainsFunc(refusals, func(refusal string) bool { return strings.Contains(text, refusal) })
@@ -44,34 +46,41 @@ func abandoned(req *http.Request) bool {
 }
 
 const (
-	// hungAfter is how long an instance must have kept its callers waiting, without
-	// any response, before a request that they abandon counts against it.
+	// hungAfter is how long an instance must have kept callers waiting, without
+	// sending any response, before a request that times out or is canceled
+	// counts as a failure of that instance.
 	hungAfter = 250 * time.Millisecond
 
-	// stalledAfter is how long an instance may take no more of an upload. It is longer
-	// than hungAfter, because the caller may still be waiting gladly.
+	// stalledAfter is how long an instance may stop reading a streamed request
+	// body before the upload counts as stalled. It is longer than hungAfter,
+	// because the caller has not given up, and may be content to wait.
 	stalledAfter = time.Second
 
-	// forgetAfter is how long the silence of an unused address is remembered.
+	// forgetAfter is how long silences keeps its record of an address that is
+	// no longer used.
 	forgetAfter = 10 * time.Minute
 )
 
-// silences tell an instance that hangs from a caller that is impatient. The error
-// does not: behind a proxy, a caller's timeout is a cancellation like any other.
+// silences tracks how long each instance has kept callers waiting since its
+// last response, in order to tell a hung instance from an impatient caller. The
+// request's error cannot tell them apart, because in a reverse proxy a caller's
+// timeout looks like any other cancellation.
 type silences struct {
 	mu     sync.Mutex // guards the fields below
 	byAddr map[string]silence
 	swept  time.Time
 }
 
-// silence is what has happened since an instance's last response.
+// silence records when one instance last responded, and how long it has kept
+// callers waiting since then.
 type silence struct {
 	answered time.Time
-	waited   time.Duration // by abandoned requests; those that overlap count once
-	until    time.Time     // the end of what is counted
+	waited   time.Duration // total wait of abandoned requests; overlapping waits count once
+	until    time.Time     // the time up to which waits have been counted
 }
 
-// answered notes a response from addr.
+// answered records a response from addr, which resets the time that addr has
+// kept callers waiting.
 func (s *silences) answered(addr string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,13 +88,15 @@ func (s *silences) answered(addr string) {
 	s.set(addr, silence{answered: now, until: now})
 }
 
-// hangs notes that a request which has waited for addr since began was abandoned,
-// or has stalled. It reports whether the instance is to blame.
+// hangs records that a request that had been waiting for addr since began was
+// abandoned by its caller, or that its upload has stalled. It reports whether
+// the instance should be considered hung, which is the case once such waits add
+// up to hungAfter with no response in between.
 func (s *silences) hangs(addr string, began time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, of := time.Now(), s.byAddr[addr]
-	if of.answered.After(began) { // only this request is slow
+	if of.answered.After(began) { // the instance has answered another request in the meantime
 		return false
 	}
 	of.waited += min(now.Sub(began), now.Sub(of.until))
@@ -94,7 +105,8 @@ func (s *silences) hangs(addr string, began time.Time) bool {
 	return of.waited >= hungAfter
 }
 
-// set also forgets the addresses that are no longer used. The caller holds mu.
+// set stores the record for addr, and occasionally deletes the records of
+// addresses that are no longer used. The caller must hold s.mu.
 func (s *silences) set(addr string, to silence) {
 	if s.byAddr == nil {
 		s.byAddr = map[string]silence{}

@@ -10,15 +10,16 @@ import (
 	"time"
 )
 
-// bodySource gives each attempt the body of a request. The caller's Body is
-// closed once, however many attempts there are.
+// bodySource supplies a request's body to each attempt to send the request. It
+// ensures that the caller's Body is closed exactly once, however many attempts
+// there are.
 type bodySource struct {
 	req   *http.Request
-	given bool  // an attempt has had the Body
-	loan  *loan // the last attempt's, if the request has a Body and no GetBody
+	given bool  // req.Body has been handed to an attempt
+	loan  *loan // the last attempt's body, if req has a Body but no GetBody
 }
 
-// next returns the body for an attempt.
+// next returns the body to use for the next attempt.
 func (b *bodySource) next() (io.ReadCloser, error) {
 	again := b.given
 	b.given = true
@@ -33,7 +34,9 @@ func (b *bodySource) next() (io.ReadCloser, error) {
 	return b.req.Body, nil
 }
 
-// rewind reports whether another attempt can have the whole body.
+// rewind prepares for another attempt, and reports whether the complete body
+// can be sent again. It cannot if the request has no GetBody and the last
+// attempt has begun to read the body.
 func (b *bodySource) rewind() bool {
 	if b.loan == nil {
 		return true
@@ -42,14 +45,19 @@ func (b *bodySource) rewind() bool {
 	return !b.given
 }
 
-// failed reports whether the last attempt could not read the body.
+// failed reports whether reading the caller's body failed during the last
+// attempt.
 func (b *bodySource) failed() bool { return b.loan != nil && b.loan.failed.Load() }
 
-// watch calls stalled when the next attempt has taken a part of a
-// streamed body and then no more for stalledAfter. A proxy does not notice that its
-// caller has gone while some of the body is unread, so such an attempt may never end.
-// stalled reports whether it has blamed the instance, and is then not called again.
-// stop reports the same.
+// watch detects a stalled upload in the attempt that is about to start. If the
+// attempt reads part of a streamed body (one without GetBody) and then reads no
+// more for stalledAfter, watch calls stalled. Such an attempt might otherwise
+// never end, because a reverse proxy does not notice that its caller has
+// disconnected while part of the body is unread.
+//
+// stalled returns true if it has recorded a failure of the instance, and is not
+// called again after that. The returned stop function ends the watch, and
+// reports whether stalled has returned true.
 func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 	l := b.loan
 	if l == nil {
@@ -63,7 +71,7 @@ func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 			blamed = stalled()
 		}
 	})
-	l.stall.Stop() // until the first Read
+	l.stall.Stop() // the first Read starts the timer
 	return func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -73,9 +81,14 @@ func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 	}
 }
 
-// waitingSince returns since when an attempt has waited for its instance, and not
-// for the caller's body. The wait for a "100 Continue" is added, because a proxy
-// notices that its caller has gone only afterwards, when it reads the body.
+// waitingSince returns the time since which an attempt has been waiting for the
+// instance. began is the start of the attempt. Time spent waiting for the
+// caller to supply the body is not the instance's fault, so the wait is
+// normally measured from the last Read of the body.
+//
+// An earlier wait for "100 Continue" is added to the result. A reverse proxy
+// notices that its caller has disconnected only after that wait, when it reads
+// the body, so the wait would otherwise never be counted.
 func (b *bodySource) waitingSince(began time.Time) time.Time {
 	if b.loan == nil {
 		return began
@@ -95,7 +108,9 @@ func (b *bodySource) waitingSince(began time.Time) time.Time {
 	return since
 }
 
-// release leaves the Body to the attempt that has it, or closes it.
+// release is called when there will be no more attempts. If an attempt has the
+// caller's Body, that attempt becomes responsible for closing it. Otherwise
+// release closes the Body.
 func (b *bodySource) release() {
 	if !b.given && b.req.Body != nil {
 		b.req.Body.Close()
@@ -104,9 +119,12 @@ func (b *bodySource) release() {
 	}
 }
 
-// loan is a body that can be taken back until its first Read. A proxy's requests
-// have no GetBody, and a RoundTripper closes the body even if it cannot dial. It
-// may also read or close it after RoundTrip has returned.
+// loan wraps a request body that is lent to one attempt. Until the attempt
+// first reads from it, the body can be taken back and given to another attempt.
+//
+// The wrapper is needed because a reverse proxy's requests have no GetBody, and
+// a RoundTripper closes the body even if it fails to dial. A RoundTripper may
+// also read or close the body after RoundTrip has returned.
 type loan struct {
 	body   io.ReadCloser
 	failed atomic.Bool
@@ -116,10 +134,12 @@ type loan struct {
 	reading               bool
 	firstRead             time.Time   // when the first Read began
 	lastRead              time.Time   // when the last Read returned
-	stall                 *time.Timer // runs between two Reads; nil once the attempt has ended
+	stall                 *time.Timer // runs between Reads to detect a stall; nil once the attempt has ended
 }
 
-// settle decides whether the attempt keeps the body. The first call wins.
+// settle decides whether the attempt keeps the body or has to give it back, and
+// returns the decision. Only the first call decides, and later calls return the
+// same result.
 func (l *loan) settle(keep bool) (kept bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkhttp sends HTTP requests to the instances of a service in a
-// [recipes.Registry]. Its Transport serves an [http.Client] and an
-// [net/http/httputil.ReverseProxy], on a member and on a client of the ensemble:
+// Package zkhttp balances HTTP requests over the instances of a service that is
+// registered in a [recipes.Registry]. The registry may use either a member or a
+// client of the ensemble.
+//
+// Use a [Transport] in an [http.Client] or an [net/http/httputil.ReverseProxy],
+// and put the service's name in the URL as the host:
 //
 //	search := zkhttp.NewTransport(services, "search")
 //	defer search.Close()

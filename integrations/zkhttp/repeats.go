@@ -11,41 +11,57 @@ import (
 	"sync/atomic"
 )
 
-// maxKeptSends is how many connections to one instance may break on a request before its last try.
+// maxKeptSends is how many times a request may be sent to one instance over
+// keep-alive connections that then break. After that, the request gets one last
+// try on that instance.
 const maxKeptSends = 2
 
 var errKeepsBreaking = errors.New("one connection after the other broke before the response")
 
-// repeatLimiter keeps net/http from repeating a request on one kept connection after the
-// other. After maxKeptSends it closes idle ones unused: to give up instead would fail a
-// request whose connections are only stale. One that is new or was just freed is the last try.
+// repeatLimiter limits net/http's own retries. When a reused keep-alive
+// connection breaks, net/http sends an idempotent request again on the next
+// connection, and could go through its whole pool in this way.
+//
+// After maxKeptSends sends, repeatLimiter closes each idle connection that
+// net/http picks, before the request is written to it. Giving up instead would
+// fail a request whose connections are merely stale. The last try is made on a
+// connection that is new, or that has only just become available.
 type repeatLimiter struct{ base http.RoundTripper }
 
 func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
-	// Only a context ends the repeats on connections that net/http takes for reused.
+	// Canceling the context is the only way to stop net/http from retrying on
+	// connections that it considers reused.
 	ctx, cancel := context.WithCancelCause(req.Context())
 	var sends atomic.Int32
 	var spent, returned atomic.Bool
 	resp, err := l.base.RoundTrip(req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		WroteHeaderField: func(key string, _ []string) {
-			if key == "Host" { // HTTP/2 has none, and other requests share its connection
+			// Count only HTTP/1 sends. HTTP/2 writes no Host header, and its
+			// connection is shared with other requests.
+			if key == "Host" {
 				sends.Add(1)
 			}
 		},
-		GotFirstResponseByte: func() { // a Base that retries has lost no connection
+		// A response has arrived, so start counting again. If a custom Base now
+		// retries, the reason is not a broken connection.
+		GotFirstResponseByte: func() {
 			sends.Store(0)
 			spent.Store(false)
 		},
 		GotConn: func(got httptrace.GotConnInfo) {
 			switch {
-			case returned.Load(): // this is another request, made with the response's context
+			case returned.Load(): // a different request, made with the response's context
 			case spent.Load():
 				cancel(errKeepsBreaking)
 				got.Conn.Close()
 			case !got.Reused || sends.Load() < maxKeptSends:
 			case got.WasIdle:
 				got.Conn.Close()
-			default: // It has overtaken a dial. If it were closed, that dial would overtake the next, and so on.
+			// This connection became available before the request's own dial
+			// had finished, so use it for the last try. If it were closed,
+			// net/http would dial again, the earlier dial would finish first
+			// and be closed in turn, and so on.
+			default:
 				spent.Store(true)
 			}
 		},
@@ -60,15 +76,17 @@ func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
 		resp.Request = resp.Request.WithContext(responseContext{req.Context(), values})
 	}
 	if resp.Body == nil || resp.Body == http.NoBody || resp.StatusCode == http.StatusSwitchingProtocols {
-		cancel(nil) // net/http has finished, or handed the connection over
+		cancel(nil) // net/http has finished with the request, or has handed over the connection
 	} else {
-		resp.Body = &cancelingBody{resp.Body, cancel} // a pointer, because callers may compare bodies
+		resp.Body = &cancelingBody{resp.Body, cancel} // a pointer, because callers may compare bodies with ==
 	}
 	return resp, nil
 }
 
-// responseContext ends with the caller's context and not with the body, because a proxy's
-// ModifyResponse uses it afterwards. It also has the values that a Base has added.
+// responseContext is the context of a response's Request. It is canceled with
+// the caller's context, and not when the response body is finished, because a
+// reverse proxy's ModifyResponse may still use it after that. It also carries
+// the values that a custom Base has added to the request's context.
 type responseContext struct {
 	context.Context
 	values context.Context
@@ -81,7 +99,9 @@ func (c responseContext) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// cancelingBody frees the context of its request, also if it is read to its end and never closed.
+// cancelingBody is a response body that cancels its request's context, to free
+// the context's resources. It does so when it is closed, and also when a Read
+// reaches the end or fails, in case the caller never closes it.
 type cancelingBody struct {
 	io.ReadCloser
 	cancel context.CancelCauseFunc

@@ -14,41 +14,66 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// maxSends bounds the instances that get one request, since it may be what has
-// made them fail.
+// maxSends is the most instances to which one request is sent. There is a limit
+// because the request itself may be what makes the instances fail.
 const maxSends = 3
 
 var errHung = errors.New("no response")
 
 // Transport is an http.RoundTripper that balances requests over the instances
-// of one service. Make it with NewTransport, and set its fields before the first
-// request. It is safe for concurrent use.
+// of one service. Create it with [NewTransport], and set its fields before the
+// first request. It is safe for concurrent use.
 //
-// If an instance cannot be dialed, the request goes to the next one. If it fails
-// later, without a response, it is sent again only if that is safe by the rules
-// of net/http: its method is GET, HEAD, OPTIONS or TRACE, or it has an
-// Idempotency-Key header, and it has no body or a GetBody. It is sent to at most
-// three instances. net/http repeats it if a kept connection breaks, so each may get
-// it three times, or with a body once on each idle connection. A response is returned
-// whatever its status. A key helps only if your instances share the keys that they
-// have seen.
+// # Retries
 //
-// An instance that keeps failing is tried last for a while, by the rule of
-// recipes.Provider.NoteResult. Every response is a success. A request that times
-// out or is canceled is a failure only if the instance has kept its callers
-// waiting for 250 ms without any response. So is a streamed body of which it takes
-// no more for 1 s without any response, but that request goes on. A malformed request
-// is none, nor is a caller's slow or broken upload. A wait for "100 Continue" counts.
+// If an instance cannot be dialed, the request is sent to the next instance. If
+// an instance responds, the response is returned, whatever its status code.
 //
-// Without a quorum, the instances that were known last stay in use, also after the
-// session has expired. On a client, a Transport that was never used has none.
+// If a request fails after the dial but without a response, the instance may
+// have processed it. The request is then sent to another instance only if
+// net/http's rules consider that safe, which requires both of these:
+//
+//   - The method is GET, HEAD, OPTIONS or TRACE, or the request has an
+//     Idempotency-Key header. Such a key helps only if your instances share the
+//     keys that they have seen.
+//   - The request has no body, or has a GetBody function.
+//
+// A request is sent to at most three instances. In addition, net/http itself
+// repeats the request if a keep-alive connection breaks. Each instance may
+// therefore receive a request without a body three times, and a request with a
+// body once on each idle connection.
+//
+// # Failing instances
+//
+// An instance that keeps failing is tried last for a while.
+// [recipes.Provider.NoteResult] describes how many failures that takes. For
+// this purpose, the Transport classifies requests as follows:
+//
+//   - Every response is a success, whatever its status code.
+//   - A failed dial or a broken connection is a failure.
+//   - A request that times out or is canceled is a failure only if the instance
+//     has kept its callers waiting for 250 ms without sending any response.
+//     This includes time spent waiting for "100 Continue".
+//   - A request with a streamed body is a failure if the instance stops reading
+//     the body for 1 s without sending any response. The request itself
+//     continues.
+//   - A malformed request is not a failure of the instance, and neither is a
+//     slow or broken upload by the caller.
+//
+// # Without a quorum
+//
+// While the ensemble has no quorum, the Transport keeps using the last known
+// instances, even after the session has expired. If the registry uses a client
+// of the ensemble, a Transport that has never been used does not know any
+// instances yet.
 type Transport[T any] struct {
-	// Provider picks the instances. Replace it for a strategy other than
-	// recipes.RoundRobin.
+	// Provider picks the instance for each request. Replace it to use a
+	// strategy other than recipes.RoundRobin.
 	Provider *recipes.Provider[T]
 
-	// Base sends the requests. If it is nil, instances are dialed without a proxy,
-	// for at most 5 s each, and other hosts are left to http.DefaultTransport.
+	// Base is the RoundTripper that sends the requests. If Base is nil,
+	// instances are dialed directly, without a proxy and with a timeout of 5 s
+	// each, and requests for other hosts are sent with http.DefaultTransport.
 	Base http.RoundTripper
 
 	service  string
@@ -56,8 +81,10 @@ type Transport[T any] struct {
 	silences *silences
 }
 
-// NewTransport returns a transport for the URLs whose host is service, without
-// a port. It sends other requests, such as redirects to other hosts, unchanged.
+// NewTransport returns a Transport for the given service in r. The Transport
+// balances the requests whose URL has the service's name as its host, without a
+// port. It sends all other requests, such as redirects to other hosts,
+// unchanged.
 func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
 	direct := &http.Transport{
 		DialContext:           (&net.Dialer{Timeout: 5 * time.Second}).DialContext,
@@ -70,12 +97,18 @@ func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
 	return &Transport[T]{Provider: r.Provider(service, nil), service: service, direct: direct, silences: &silences{}}
 }
 
-// RoundTrip implements http.RoundTripper. The Host header stays the request's,
-// and the response's Request has the URL of the instance. For https it uses the
-// instance's TLS port if it has one. It skips an instance without an address or a
-// port, and then tries it last. So if some have only a TLS port, use one Transport
-// for each scheme. Errors: that of the last instance that was tried, or those of
-// recipes.Provider.Picks, such as recipes.ErrNoInstance.
+// RoundTrip implements http.RoundTripper. It replaces the host in the URL with
+// an instance's address, but keeps the request's Host header. The Request field
+// of the response has the instance's URL.
+//
+// For https, RoundTrip uses an instance's TLS port if the instance has one. If
+// an instance lacks an address or a usable port, RoundTrip skips it, and the
+// Transport tries it last in later requests. If some instances have only a TLS
+// port, you should therefore use separate Transports for http and https.
+//
+// If the request fails, RoundTrip returns the error from the last instance that
+// it tried, or an error of [recipes.Provider.Picks], such as
+// [recipes.ErrNoInstance].
 func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.URL == nil || req.URL.Host != t.service {
 		return t.baseOr(http.DefaultTransport).RoundTrip(req)
@@ -87,7 +120,10 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	for in, err := range t.Provider.Picks(req.Context()) {
 		addr, ok := in.DialAddr(req.URL.Scheme == "https")
 		if err == nil && !ok {
-			t.Provider.NoteError(in) // Its turns would otherwise skew those of the others.
+			// Report the unusable instance, so that the Provider stops picking
+			// it. Otherwise its share of the requests would be spread unevenly
+			// over the other instances.
+			t.Provider.NoteError(in)
 			continue
 		}
 		out := addressedTo(addr, req)
@@ -132,7 +168,9 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	return nil, failure
 }
 
-// blameIfHung counts a wait for the instance at addr, and reports whether that was a failure.
+// blameIfHung records that a request has been waiting for the instance at addr
+// since the given time. If the instance now counts as hung, blameIfHung reports
+// a failure to the Provider and returns true.
 func (t *Transport[T]) blameIfHung(in recipes.Instance[T], addr string, since time.Time) bool {
 	hung := t.silences.hangs(addr, since)
 	if hung {
@@ -141,24 +179,29 @@ func (t *Transport[T]) blameIfHung(in recipes.Instance[T], addr string, since ti
 	return hung
 }
 
-// send makes one attempt. If that fails, sent says whether the instance may have
-// got the request.
+// send makes one attempt to send req. If the attempt fails, sent reports
+// whether the instance may have received the request.
 func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ error) {
-	// net/http closes the connection if it finds a request malformed while writing
-	// it. It may then return the error of its reader, which would blame the instance.
+	// If net/http finds out that a request is malformed while writing it,
+	// net/http closes the connection, and may return the resulting read error.
+	// That error would be blamed on the instance, so capture the original error
+	// here.
 	var refusal atomic.Pointer[error]
 	trace := &httptrace.ClientTrace{WroteRequest: func(wrote httptrace.WroteRequestInfo) {
 		if wrote.Err != nil && malformed(wrote.Err) {
 			refusal.Store(new(wrote.Err))
 		}
 	}}
-	// When a kept connection fails, net/http dials again for a repeatable request.
-	// The error of that dial hides that the instance has had it.
+	// If a keep-alive connection breaks, net/http dials again for an idempotent
+	// request. If that dial fails, the dial error suggests that nothing was
+	// sent, so record separately whether the request has been written.
 	var written atomic.Bool
 	base := t.baseOr(t.direct)
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
-		if req.Body == nil || req.Body == http.NoBody { // net/http gives up if it cannot write a body
+		// Limit the retries only for requests without a body, because net/http
+		// gives up if it cannot write a body.
+		if req.Body == nil || req.Body == http.NoBody {
 			base = repeatLimiter{base}
 		}
 	}
@@ -177,7 +220,8 @@ func (t *Transport[T]) baseOr(fallback http.RoundTripper) http.RoundTripper {
 	return fallback
 }
 
-// addressedTo returns a copy of req for an instance.
+// addressedTo returns a shallow copy of req whose URL points to addr, and whose
+// Host header is unchanged.
 func addressedTo(addr string, req *http.Request) *http.Request {
 	out, url := *req, *req.URL
 	if out.Host == "" {
@@ -187,7 +231,8 @@ func addressedTo(addr string, req *http.Request) *http.Request {
 	return &out
 }
 
-// repeatable reports whether req does no harm if two instances handle it.
+// repeatable reports whether req is idempotent, judging by its method and
+// headers, so that it is safe for two instances to handle it.
 func repeatable(req *http.Request) bool {
 	switch req.Method {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
@@ -198,8 +243,9 @@ func repeatable(req *http.Request) bool {
 	return key || oldKey
 }
 
-// Close closes the Provider, and the idle connections unless they are Base's.
-// Later requests for the service fail with zk.ErrClosed. It is idempotent.
+// Close closes the Provider and the Transport's own idle connections, but not
+// the connections of Base. Later requests for the service fail with
+// zk.ErrClosed. It is safe to call Close more than once.
 func (t *Transport[T]) Close() {
 	t.Provider.Close()
 	t.direct.CloseIdleConnections()

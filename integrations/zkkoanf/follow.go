@@ -14,17 +14,20 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// follower copies a provider's znodes from the tree.
+// follower keeps an up-to-date copy of the znodes that hold a Provider's
+// configuration, using a recipes.Cache.
 type follower struct {
 	mapping
 	src    zk.SessionSource
 	log    *slog.Logger
 	last   []zk.Znode // the last complete copy
-	warned []string   // the directories of the last warning
+	warned []string   // the directories that the last warning was about
 }
 
-// errOutdated means that a cache has left out a znode which the session may read
-// by now. A member of an earlier release does not tell it of that.
+// errOutdated means that the cache lacks a znode that an ACL used to hide from
+// the session, but that the session may read now. A member that runs an earlier
+// release does not notify the cache of such an ACL change, so the follower has
+// to start a new cache.
 var errOutdated = errors.New("an ACL has changed")
 
 func (f *follower) newCache() *recipes.Cache {
@@ -35,7 +38,8 @@ func (f *follower) newCache() *recipes.Cache {
 	return cache
 }
 
-// start makes the first copy, and returns the cache that it is from.
+// start makes the first copy of the znodes in f.last. It returns the running
+// cache from which the copy was made.
 func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 	for {
 		cache := f.newCache()
@@ -53,8 +57,13 @@ func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 	}
 }
 
-// run follows cache, which it closes. It publishes each copy, and each error
-// that matches zk.ErrNoAuth. It waits at a limit of the session, and returns any other.
+// run keeps the copy up to date, and calls publish with each new copy. It takes
+// ownership of cache.
+//
+// After some errors, run waits and then continues with a new cache:
+// zk.ErrNoAuth, which it also passes to publish, zk.ErrThrottled, which means
+// that the session has reached a limit, and errOutdated. Any other error makes
+// run return.
 func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([]zk.Znode, error)) error {
 	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second}
 	attempt := 0
@@ -80,7 +89,8 @@ func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([
 	}
 }
 
-// follow calls copied after each complete copy, until there is an error.
+// follow updates f.last and calls copied each time cache is refreshed, until an
+// error occurs.
 func (f *follower) follow(ctx context.Context, cache *recipes.Cache, copied func()) error {
 	if err := cache.Start(ctx); err != nil {
 		return err
@@ -97,8 +107,12 @@ func (f *follower) follow(ctx context.Context, cache *recipes.Cache, copied func
 	return nil
 }
 
-// read sets last. A cache shows a closed znode below its root as missing.
-// Such znodes are left out, unless that leaves no value.
+// read copies the contents of cache to f.last.
+//
+// The cache omits znodes below its root that the session may not read. If the
+// cache has other values, read leaves those znodes out and logs a warning. If
+// it has no value at all, read checks whether an ACL is the reason, and returns
+// an error if so.
 func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
 	if err := cache.Err(); errors.Is(err, zk.ErrNoAuth) {
 		return err
@@ -123,7 +137,8 @@ func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
 	return nil
 }
 
-// incomplete returns the paths of the znodes that have more children than now shows.
+// incomplete returns the paths of the znodes in now that have children which
+// are missing from now.
 func (f *follower) incomplete(now []zk.Znode) (parents []string) {
 	if f.document {
 		return nil
@@ -142,8 +157,12 @@ func (f *follower) incomplete(now []zk.Znode) (parents []string) {
 	return parents
 }
 
-// explain asks why the root, or children of parents, are missing from now, which is
-// the copy at zxid. It returns nil if they did not exist then.
+// explain finds out why znodes are missing from now, which is the cache's copy
+// as of zxid. It checks the root and the children of parents, and returns:
+//
+//   - nil if the missing znodes did not exist at zxid.
+//   - The read's error, such as zk.ErrNoAuth, if one of them cannot be read.
+//   - errOutdated if one of them existed at zxid and is readable now.
 func (f *follower) explain(ctx context.Context, now []zk.Znode, parents []string, zxid zk.Zxid) error {
 	tree := recipes.NewTree(f.src, "/")
 	suspects := []string{f.root}

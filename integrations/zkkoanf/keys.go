@@ -18,16 +18,22 @@ var (
 	errSameKey = errors.New("another znode has this key, or one above or below it: koanf's delimiter is like a slash")
 )
 
-// mapping says which znodes hold a provider's configuration, and what their keys are.
+// mapping describes which znodes hold a Provider's configuration, and how their
+// paths map to koanf keys.
 type mapping struct {
 	root     string
-	document bool   // made by Znode
-	delim    string // koanf's; unused for a document
+	document bool   // the root holds one document (see Znode)
+	delim    string // koanf's key delimiter; unused for a document
 }
 
-// isDirectory reports whether a znode is no key. A directory stays one when it has
-// lost its last child. A znode that was created without data may get children next,
-// and as an empty string it would replace all defaults below it.
+// isDirectory reports whether z only groups other znodes, and so does not
+// become a koanf key. A znode without data is a directory in these cases:
+//
+//   - It is the root.
+//   - It has children, or used to have some.
+//   - Its data has never been set. Such a znode may be about to get children,
+//     and treating it as an empty string would override all of the program's
+//     defaults below that key.
 func (m mapping) isDirectory(z zk.Znode) bool {
 	if m.document || z.Data != "" {
 		return false
@@ -35,8 +41,13 @@ func (m mapping) isDirectory(z zk.Znode) bool {
 	return z.Path == m.root || z.Stat.NumChildren > 0 || z.Stat.Cversion != 0 || z.Stat.Version == 0
 }
 
-// nest turns the znodes that have values into nested maps. koanf wants no
-// delimiter in their keys, and would pick one of two spellings by chance.
+// nest converts the znodes that have values into the nested maps that koanf
+// expects.
+//
+// The map keys must not contain koanf's delimiter, so a name that contains it
+// is split like a path. Two znodes such as db/host and db.host then have the
+// same key. nest reports this as an error, because koanf would pick one of the
+// two values at random.
 func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 	config := map[string]any{}
 	for _, z := range values {
@@ -51,14 +62,19 @@ func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 	return config, nil
 }
 
-// byteOrderMark is what some editors put before a text.
+// byteOrderMark is the Unicode byte order mark, which some editors put at the
+// start of a text file.
 const byteOrderMark = "\ufeff"
 
-// maxNumber is the length of the longest float64. More digits are a key or an id.
+// maxNumber is the length of the longest float64 in text form. A longer string
+// of digits is assumed to be a secret key or an ID, and not a number.
 const maxNumber = 24
 
-// typed returns a number, a bool or a duration without what echo or an editor has added,
-// because koanf reads "8080\n" as 0. Other text stays whole: it may be a key that is in use.
+// typed removes the trailing newline and the byte order mark that echo or an
+// editor may have added to data, if the rest is a number, a bool or a duration.
+// Without this, koanf would read "8080\n" as 0. Any other text is returned
+// unchanged, because it may be a secret key that is already in use with those
+// bytes.
 func typed(data string) string {
 	line := strings.TrimPrefix(data, byteOrderMark)
 	if rest, ended := strings.CutSuffix(line, "\n"); ended {
@@ -77,19 +93,26 @@ func isNumberOrBool(text string) bool {
 	return len(text) <= maxNumber && (noInt == nil || noFloat == nil || noBool == nil)
 }
 
-// days matches the unit that koanf adds to those of package time, with its number.
+// days matches a number of days in a duration, such as "30d". koanf accepts
+// this unit in addition to the units of package time.
 var days = regexp.MustCompile(`(\d+\.?\d*|\.\d+)d`)
 
-// isDuration converts days as koanf does, because too many are no duration: "1234567d" is an id.
+// isDuration reports whether koanf can parse text as a duration. It converts
+// days to hours as koanf does, instead of only checking the syntax, because too
+// many days overflow a duration. For example, "1234567d" is an ID and not a
+// duration.
 func isDuration(text string) bool {
 	_, err := time.ParseDuration(days.ReplaceAllStringFunc(text, func(match string) string {
-		n, _ := strconv.ParseFloat(strings.TrimSuffix(match, "d"), 64) // an infinity is no duration either
+		// The error can be ignored. On overflow n is infinite, which
+		// ParseDuration rejects.
+		n, _ := strconv.ParseFloat(strings.TrimSuffix(match, "d"), 64)
 		return strconv.FormatFloat(24*n, 'f', 9, 64) + "h"
 	}))
 	return err == nil
 }
 
-// put stores a value in nested maps, and reports whether its place was free.
+// put stores value in the nested maps of config, at the slash-separated path.
+// It returns false if the path conflicts with a value that is already stored.
 func put(config map[string]any, path, value string) bool {
 	name, rest, nested := strings.Cut(path, "/")
 	_, taken := config[name]

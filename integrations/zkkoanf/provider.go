@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package zkkoanf provides configuration from a znode or a subtree to
-// github.com/knadh/koanf/v2. It does not import koanf.
+// Package zkkoanf lets github.com/knadh/koanf/v2 load configuration from zk,
+// and watch it for changes. The package does not import koanf.
+//
+// [Subtree] turns each leaf znode below a path into a koanf key:
 //
 //	config, err := zkkoanf.Subtree(ctx, m, "/app/config")
 //	...
 //	defer config.Close()
 //	err = k.Load(config, nil)
+//
+// Use [Znode] instead if a single znode holds a whole document, such as JSON.
 package zkkoanf
 
 import (
@@ -22,58 +26,75 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Provider is a koanf.Provider. It keeps a copy of its znodes in a recipes.Cache,
-// which continues on the next session after an expiry. So a read takes no I/O,
-// works without a quorum, and is a moment behind the tree. It is safe for
-// concurrent use.
+// Provider implements koanf.Provider. Create one with [Znode] or [Subtree]. It
+// is safe for concurrent use.
 //
-// If an ACL closes the root to the session, or closes znodes below it and no value is
-// left to read, reads fail with zk.ErrNoAuth until that is over. The provider may
-// notice only with its next session that a znode below the root was closed.
+// A Provider keeps a local copy of its znodes in a [recipes.Cache], and keeps
+// updating the copy after a session has expired. Reads therefore do no I/O and
+// work without a quorum, but may lag slightly behind the tree.
+//
+// # Access control
+//
+// Reads fail with [zk.ErrNoAuth] for as long as an ACL keeps the session from
+// reading the Provider's root znode. They also fail if ACLs hide znodes below
+// the root and no readable value remains. If the session loses access to a
+// znode below the root, the Provider may not notice until its next session.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger
 	life    context.Context // canceled by Close
 	stop    context.CancelFunc
-	running sync.WaitGroup // the follower and the watches
+	running sync.WaitGroup // the goroutines of the follower and of each Watch
 
 	mu     sync.Mutex // guards the fields below, and orders Watch and Close
 	now    state
-	loaded int // the version of the last read, or of the start
+	loaded int // now.version at the last read, or at the start
 }
 
-// state is the configuration at one moment.
+// state is one version of the configuration.
 type state struct {
 	values   []zk.Znode
-	denied   error         // why values must not be used
-	ended    error         // why no state follows
-	version  int           // how often values or denied have changed
-	replaced chan struct{} // closed when there is a state with news
+	denied   error         // if not nil, access was denied and values must not be used
+	ended    error         // if not nil, why the Provider has stopped following the tree
+	version  int           // incremented when values change, or access is lost or regained
+	replaced chan struct{} // closed when version changes or ended is set
 }
 
-// Znode returns a provider of the document in one znode. Load it with a parser.
-// It returns once it has read the znode, which need not exist yet. ctx bounds
-// only that. Errors: those of recipes.Cache.Start, and zk.ErrNoAuth.
+// Znode returns a Provider for a document, such as JSON or YAML, that is stored
+// in the znode at path. Pass the Provider to koanf's Load together with a
+// parser.
+//
+// Znode blocks until it has read the znode, or has found that the znode does
+// not exist yet. ctx limits only this first read. Znode can return
+// [zk.ErrNoAuth] and the errors of [recipes.Cache.Start].
 func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
 	return start(ctx, src, mapping{root: path, document: true})
 }
 
-// Subtree is like Znode for the znodes below path. Load it without a parser, into a
-// koanf whose delimiter is ".". Each leaf is a string: PATH/db/host is the key
-// "db.host", and so is PATH/db.host. A znode that was created without data is no key
-// until it is set. A missing path is an empty configuration. Beside a readable key, a
-// znode that the session may not read is left out with all below it, and a warning is
-// logged.
+// Subtree is like [Znode], but returns a Provider that turns each leaf znode
+// below path into a key with a string value. Load it without a parser, into a
+// Koanf whose delimiter is ".". These rules apply:
 //
-// A number, a bool or a duration loses its line end and its byte order mark, so "8080\n" is
-// 8080. All other data stays whole.
+//   - The znodes PATH/db/host and PATH/db.host both map to the key "db.host".
+//   - A znode that was created without data does not become a key until its
+//     data is set.
+//   - If path does not exist, the configuration is empty.
+//   - If the session may not read a znode, that znode and everything below it
+//     are left out and a warning is logged, provided that at least one key is
+//     readable.
+//   - If a value is a number, a bool or a duration, its trailing newline and
+//     byte order mark are removed, so that "8080\n" is read as 8080. All other
+//     values are left unchanged.
 func Subtree(ctx context.Context, src zk.SessionSource, path string) (*Provider, error) {
 	return SubtreeDelim(ctx, src, path, ".")
 }
 
-// SubtreeDelim is Subtree for a koanf with another delimiter. With "/" it splits no
-// name, which suits names such as "example.com". Errors: those of Znode, and
-// zk.ErrBadArguments if delim is empty.
+// SubtreeDelim is like [Subtree], for a Koanf whose delimiter is delim. With
+// the delimiter "/", a znode's name is never split into nested keys, which is
+// useful for names such as "example.com".
+//
+// SubtreeDelim returns [zk.ErrBadArguments] if delim is empty, and can also
+// return the errors of [Znode].
 func SubtreeDelim(ctx context.Context, src zk.SessionSource, path, delim string) (*Provider, error) {
 	if delim == "" {
 		return nil, &zk.Error{Op: "koanf", Path: path, Code: zk.ErrBadArguments, Err: errors.New("empty delimiter")}
@@ -99,7 +120,9 @@ func start(ctx context.Context, src zk.SessionSource, m mapping) (*Provider, err
 	return p, nil
 }
 
-// publish takes the znodes that hold configuration, or the reason why there are none.
+// publish updates the Provider's state with a new copy of the znodes, or with
+// the error that denied access to them. It wakes the watches only if a value
+// has changed, or if access was lost or regained.
 func (p *Provider) publish(all []zk.Znode, denied error) {
 	values := slices.DeleteFunc(slices.Clone(all), p.mapping.isDirectory)
 	p.mu.Lock()
@@ -112,7 +135,8 @@ func (p *Provider) publish(all []zk.Znode, denied error) {
 	p.now.values, p.now.denied = values, denied
 }
 
-// end tells the watches that no change follows.
+// end records why the Provider has stopped following the tree, and wakes the
+// watches so that they can finish.
 func (p *Provider) end(why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,9 +151,13 @@ func (p *Provider) load() ([]zk.Znode, error) {
 	return p.now.values, p.now.denied
 }
 
-// ReadBytes returns the document of a Znode provider, without a UTF-8 byte order mark.
-// Errors: zk.ErrNoNode, which matches fs.ErrNotExist, zk.ErrNoAuth, and
-// zk.ErrBadArguments for a subtree.
+// ReadBytes returns the document of a Provider that was created by [Znode],
+// with any leading UTF-8 byte order mark removed. It can return:
+//
+//   - [zk.ErrNoNode], which also matches fs.ErrNotExist, if the znode does not
+//     exist.
+//   - [zk.ErrNoAuth] if the session may not read the znode.
+//   - [zk.ErrBadArguments] if the Provider is for a subtree.
 func (p *Provider) ReadBytes() ([]byte, error) {
 	if !p.mapping.document {
 		return nil, p.reject(zk.ErrBadArguments, "load a subtree without a parser")
@@ -144,10 +172,14 @@ func (p *Provider) ReadBytes() ([]byte, error) {
 	return []byte(strings.TrimPrefix(list[0].Data, byteOrderMark)), nil
 }
 
-// Read returns the nested keys of a subtree. It never shows a part of a
-// transaction. Errors: *recipes.DecodeError if the root or a znode with children
-// has data or if two znodes have one key, zk.ErrNoAuth, and zk.ErrBadArguments for
-// a Znode.
+// Read returns the configuration of a subtree as nested maps. The result
+// contains either all or none of the changes that a transaction has made. Read
+// can return:
+//
+//   - A *[recipes.DecodeError] if the root or a znode with children has data,
+//     or if two znodes map to the same key.
+//   - [zk.ErrNoAuth] if ACLs deny access, as described for [Provider].
+//   - [zk.ErrBadArguments] if the Provider was created by [Znode].
 func (p *Provider) Read() (map[string]any, error) {
 	if p.mapping.document {
 		return nil, p.reject(zk.ErrBadArguments, "load a znode with a parser")
@@ -159,15 +191,25 @@ func (p *Provider) Read() (map[string]any, error) {
 	return p.mapping.nest(values)
 }
 
-// Watch returns at once, and from then on calls fn(nil, nil) when the
-// configuration has changed, counting from the last read. A transaction is one
-// change. Changes during a call of fn, or between two sessions, become one. A
-// write of the same data is none. If an ACL locks the session out, fn gets
-// zk.ErrNoAuth once, and a change when that is over.
+// Watch arranges for fn(nil, nil) to be called whenever the configuration
+// changes, and returns immediately. A change between the last read and the call
+// to Watch is reported too.
 //
-// Calls do not overlap, and a panic of fn is logged. If the source has no more
-// sessions, fn gets that error, and is not called again. Errors: zk.ErrClosed
-// after Close, and zk.ErrBadArguments if fn is nil.
+// A transaction counts as one change, and a write that leaves the data as it
+// was does not count. Changes that happen while fn is running, or between two
+// sessions, are combined into one call. Calls to fn never overlap. If fn
+// panics, the panic is recovered and logged.
+//
+// fn is called with an error in two cases:
+//
+//   - If an ACL denies the session access, fn is called once with
+//     [zk.ErrNoAuth]. When access is restored, fn is called as for a change.
+//   - If the session source can provide no more sessions, for example because
+//     the member was closed, fn is called with the source's error, and is never
+//     called again.
+//
+// Watch returns [zk.ErrClosed] after Close, and [zk.ErrBadArguments] if fn is
+// nil.
 func (p *Provider) Watch(fn func(event any, err error)) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -210,8 +252,11 @@ func (p *Provider) call(fn func(any, error), err error) {
 	}
 }
 
-// Close stops following the tree, and waits for the functions of Watch, so they
-// must not call it. Reads then return the last configuration. It is idempotent.
+// Close stops updating the configuration. Later reads return the last known
+// configuration. It is safe to call Close more than once.
+//
+// Close waits for running [Provider.Watch] callbacks to return, so a callback
+// must not call Close.
 func (p *Provider) Close() {
 	p.mu.Lock()
 	p.stop()

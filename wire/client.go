@@ -23,155 +23,216 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// ClientConfig says where Open or Dial connects, and as whom. It only needs Servers.
+// ClientConfig configures a client for [Open] or [Dial]: which servers it
+// connects to, and with which credentials. Only Servers is required. Some
+// fields apply to just one of the two functions, and [Open] lists the fields
+// that it accepts.
 type ClientConfig struct {
-	// Servers are the addresses of members that serve the protocol, as
-	// "host:port". The client is connected to one of them, and goes to the next
-	// when the connection breaks. It tries them in a random order.
+	// Servers lists the "host:port" addresses of the members that serve
+	// clients. The client tries them in random order. It is connected to one
+	// server at a time, and moves to the next if the connection breaks.
 	Servers []string
 
-	// Discover finds the servers in place of Servers, for Open only. It is asked
-	// again whenever the client has tried them all. Its addresses are those of the
-	// Servers' port, such as discover.Names("app:2181"). While a lookup fails,
-	// the client keeps the addresses that it had.
+	// Discover looks up the servers' addresses, as an alternative to listing
+	// them in Servers. Only Open supports it. The addresses must have the port
+	// on which the members serve clients, as in discover.Names("app:2181").
+	//
+	// The client repeats the lookup whenever it has tried all of the addresses.
+	// While the lookup fails, the client keeps using the addresses that it
+	// found earlier.
 	Discover zk.Discovery
 
-	// ServersOnly keeps Open to the addresses of Servers or Discover, as Dial always
-	// is. Otherwise, when they all fail, it also tries those that the members have
-	// announced. Set it if the client must go through a proxy or a tunnel.
+	// ServersOnly restricts a client from Open to the addresses in Servers or
+	// from Discover. By default, if all of those addresses fail, the client
+	// also tries the addresses that the members have announced for themselves.
+	// Set ServersOnly if the client must connect through a proxy or a tunnel. A
+	// client from Dial never uses announced addresses.
 	ServersOnly bool
 
-	// Timeout is the session timeout to ask for, at least a millisecond. The
-	// server may change it to fit its limits. Client.Timeout then returns the new
-	// one, and Logger gets a warning. Default 10 s.
+	// Timeout is the session timeout that the client requests, at least a
+	// millisecond. The default is 10 s for Dial, and the member's default for
+	// Open.
+	//
+	// The server may adjust the timeout to fit its limits. In that case the
+	// client logs a warning to Logger, and [Client.Timeout] returns the
+	// adjusted value.
 	Timeout time.Duration
 
-	// Chroot is added in front of every path that is sent, and removed from every
-	// path that comes back. "" means none.
+	// Chroot makes the client see one subtree as the whole tree. The client
+	// adds Chroot to the front of every path that it sends, and removes it from
+	// every path that it receives. If Chroot is empty, paths are not changed.
 	Chroot string
 
-	// Auth are identities, sent on every connection before anything else. The
-	// schemes digest and sasl need "user:password". At most one has the scheme
-	// sasl, which logs in with DIGEST-MD5. Dial waits until the server has accepted
-	// them.
+	// Auth lists the client's credentials, which it sends on every connection
+	// before any other request. Dial waits until the server has accepted them.
+	//
+	// For the schemes digest and sasl, a credential has the form
+	// "user:password". The scheme sasl logs in with DIGEST-MD5, and at most one
+	// entry may use it.
 	Auth []zk.Auth
 
-	// GetAuth takes the place of Auth for credentials that change, for Open only.
-	// It is called before each connection, also concurrently, and must return when
-	// ctx is canceled. If it fails, open sessions use its last result.
+	// GetAuth is an alternative to Auth for credentials that change over time.
+	// Only Open supports it. The client calls GetAuth before it makes each
+	// connection, possibly from several goroutines at the same time. GetAuth
+	// must return when ctx is canceled. If it fails, sessions that are already
+	// open use the credentials that it returned last.
 	GetAuth func(ctx context.Context) ([]zk.Auth, error)
 
-	// ReadOnly accepts a server that has lost its quorum and only serves reads.
-	// The client then looks for a better one in the background, and moves there
-	// when it finds one.
+	// ReadOnly allows the client to connect to a server that has lost its
+	// quorum and serves only reads. While it is connected to such a server, the
+	// client searches in the background for a server that also serves writes,
+	// and moves there when it finds one.
 	ReadOnly bool
 
-	// Legacy is for servers before ZooKeeper 3.5, and similar ones. They close the
-	// connection if a client asks for something that they do not know, so the
-	// client then sends only what they know. Creates, also in transactions, and
-	// Children use the form whose answer has no Stat (opcodes 1 and 8), so the
-	// Stat in their results is zero. Containers, times to live, persistent
-	// watches, MultiRead, Ephemerals, Descendants, Identities, CheckWatches,
-	// RemoveWatches and Reconfig fail with ErrUnimplemented, and nothing is sent.
+	// Legacy restricts the client to the requests that ZooKeeper supported
+	// before version 3.5. Set it for such servers, and for similar ones,
+	// because they close the connection when they receive a request that they
+	// do not know. It has two effects:
+	//
+	//   - Creates, including those in transactions, and Children return a zero
+	//     Stat, because they use older requests (opcodes 1 and 8) whose replies
+	//     have no Stat.
+	//   - Newer features fail with ErrUnimplemented, without a request being
+	//     sent. These are containers, TTLs, persistent watches, MultiRead,
+	//     Ephemerals, Descendants, Identities, CheckWatches, RemoveWatches and
+	//     Reconfig.
 	Legacy bool
 
-	// Session and Password take over a session that was opened before, if Session
-	// is not 0: see Client.ID, Password and Detach. LastZxid is what its former
-	// owner had seen. The client passes over servers that are behind that.
+	// If Session is not 0, Dial takes over that existing session instead of
+	// opening a new one. Set Session, Password and LastZxid to the values that
+	// the session's previous Client returned from its methods ID, Password and
+	// LastZxid (see [Client.Detach]). The new client skips servers that have
+	// not yet applied LastZxid.
 	Session  zk.SessionID
 	Password []byte
 	LastZxid zk.Zxid
 
-	// TLS makes the client connect over TLS. If ServerName is empty, the server's
-	// certificate must be for the host of its address, or for the name of
-	// discover.Names that led there. At an address that the members have announced,
-	// any name in Servers or discover.Names will do.
+	// TLS, if not nil, makes the client connect over TLS.
+	//
+	// If TLS.ServerName is empty, a server's certificate must be valid for the
+	// host in the server's address, or for the name in discover.Names that
+	// resolved to that address. If the client has learned the address from the
+	// members' announcements, the certificate may be for any name in Servers or
+	// discover.Names.
 	TLS *tls.Config
 
-	// Dial opens the connections, and returns early when ctx ends. Nil means TCP.
-	// The client then remembers the IP addresses of its servers' host names, and
-	// dials those while the DNS fails.
+	// Dial opens a connection to a server. It must return early if ctx is done.
+	//
+	// If Dial is nil, the client uses TCP. This default dialer remembers the IP
+	// addresses of the servers' host names, and dials those IP addresses while
+	// DNS lookups fail.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
-	// MaxFrame is the longest request in bytes. A longer one fails with
-	// ErrTooLarge, because a server would close the connection without a word.
-	// Default 1,048,575, which is ZooKeeper's own limit.
+	// MaxFrame is the maximum size of a request, in bytes. The client fails a
+	// larger request with ErrTooLarge instead of sending it, because a server
+	// would close the connection without giving a reason. The default is
+	// 1,048,575, which is ZooKeeper's own limit.
 	MaxFrame int
 
-	// MaxReply is the longest reply in bytes; a longer one ends the connection. Default 64 MiB.
+	// MaxReply is the maximum size of a reply, in bytes. The client closes the
+	// connection if a server sends a larger reply. The default is 64 MiB.
 	MaxReply int
 
-	// MaxOutstanding is how many requests may be under way at the same time, and
-	// MaxOutstandingBytes how many bytes they may have together. Further callers
-	// wait. Defaults 1024 and 16 MiB.
+	// MaxOutstanding limits the number of requests that are in flight at the
+	// same time, and MaxOutstandingBytes limits their total size. A call that
+	// would exceed either limit blocks until earlier requests have completed.
+	// The defaults are 1024 requests and 16 MiB.
 	MaxOutstanding      int
 	MaxOutstandingBytes int
 
-	// WatchBuffer is how many unread events a persistent watch has room for, 40
-	// bytes each. Default 128, at most 2^20.
+	// WatchBuffer is the number of unread events that each persistent watch
+	// (see [Client.Watch]) can buffer. The buffer takes 40 bytes for each
+	// event. The default is 128, and the maximum is 2^20.
 	WatchBuffer int
 
-	// Logger gets connections made and lost, at level Debug, and a warning if the
-	// server has changed the session timeout. If it is nil, Dial drops both. Open
-	// then sends warnings to slog.Default, those of recipes too.
+	// Logger receives a Debug record whenever a connection is made or lost, and
+	// a warning if the server has adjusted the session timeout.
+	//
+	// If Logger is nil, a client from Dial logs nothing. A client from Open
+	// sends its warnings to slog.Default instead, including the warnings of
+	// recipes that use the client.
 	Logger *slog.Logger
 }
 
-// LogValue gives log/slog the fields that are set. It hides Auth and Password, and
-// shows only the type of an interface, a pointer or a function.
+// LogValue implements [slog.LogValuer], so that a ClientConfig can be logged
+// without revealing secrets. It returns the fields that are set, but hides the
+// values of Auth and Password. For an interface, a pointer or a function, it
+// shows only the type.
 func (cfg ClientConfig) LogValue() slog.Value { return logging.Config(cfg, "Auth", "Password") }
 
-// Client is a session with a ZooKeeper server, or with an ensemble of this
-// package's Servers. As far as the protocol allows, it has the methods of
-// zk.Session, which return the same types and codes. Read about them there
-// first. These are the differences:
+// Client is a session that uses ZooKeeper's own protocol, so it works with both
+// Apache ZooKeeper and this package's [Server]. Create a Client with [Dial],
+// because the zero value is not usable:
 //
-// A connection can break at any time. The client then connects to another
-// server, sets its watches again, and goes on with the same session. Calls that
-// are made meanwhile wait. A read that was under way is repeated. A write that
-// was under way fails with ErrUnavailable and MaybeApplied, because its outcome
-// is unknown. So does a call whose context ends while it is under way.
+//	c, err := wire.Dial(ctx, wire.ClientConfig{Servers: []string{"127.0.0.1:2181"}})
+//	if err != nil {
+//		return err
+//	}
+//	defer c.Close()
+//	data, stat, err := c.Get(ctx, "/app/config")
 //
-// StateSuspended means that there is no connection. The session may expire, and
-// the client hears of no changes.
+// As far as the protocol allows, a Client has the same methods as [zk.Session],
+// with the same result types and error codes. See zk.Session for the details of
+// each operation. The main difference is that a Client can lose its connection.
 //
-// Use Dial to make a Client; the zero value does not work. A Client is safe for
-// concurrent use. Its requests share the connection, and do not wait for each
-// other's answers.
+// A Client is safe for concurrent use. Concurrent requests are pipelined on one
+// connection, so a request is sent without waiting for the replies to earlier
+// requests.
+//
+// # Losing the connection
+//
+// The connection can break at any time. The client then connects to another
+// server, sets its watches again and continues with the same session. The
+// effect on a call depends on whether its request had been sent:
+//
+//   - A call that is made while there is no connection waits for the next
+//     connection.
+//   - A read that was in flight is retried.
+//   - A write that was in flight fails with ErrUnavailable, and the error has
+//     MaybeApplied set because the outcome is unknown.
+//
+// A call also fails with ErrUnavailable if its context is done while the
+// request is in flight. For a write, that error has MaybeApplied set too.
+//
+// While it has no connection, the client is in StateSuspended. In that state it
+// receives no watch events, and its session may expire.
 type Client struct {
 	cfg     ClientConfig
-	chroot  string // "" or "/a/b"
+	chroot  string // "" or a path such as "/a/b"
 	log     *slog.Logger
-	ctx     context.Context // ends with the client
+	ctx     context.Context // canceled when the client shuts down
 	cancel  context.CancelFunc
 	over    chan struct{} // closed when the session has ended for this client
 	stopped chan struct{} // closed when the client's last goroutine has returned
 
-	login atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
+	login atomic.Pointer[saslLogin] // nil if the client has no SASL credentials
 
 	mu        sync.Mutex // guards everything below
 	state     zk.State
-	changed   chan struct{} // closed, and replaced, when state or conn change
+	changed   chan struct{} // closed and replaced whenever state or conn changes
 	err       error         // why the session has ended, as Err reports it
-	why       error         // the cause of err, or nil if err says enough
+	why       error         // the underlying cause of err, or nil if there is nothing to add
 	closing   bool
-	conn      *clientConn // nil while there is none
+	conn      *clientConn // nil while disconnected
 	id        zk.SessionID
 	password  []byte
 	timeout   time.Duration
 	seen      zk.Zxid   // the highest zxid in a reply
 	notified  zk.Zxid   // the highest zxid in an event
-	failure   error     // why the last connection or attempt failed
-	permanent error     // the last permanentError since there was a connection
-	wasRW     bool      // the ensemble knows the session, and not just a read-only server
-	xid       int32     // the number of the last request
+	failure   error     // why the last connection broke, or the last dial failed
+	permanent error     // the latest permanentError since the last successful connection
+	wasRW     bool      // the session is known to the ensemble, not only to a read-only server
+	xid       int32     // the sequence number of the last request
 	auth      []zk.Auth // the identities to send on each connection
 	window    clientWindow
 	watches   clientWatches
 
-	// Only the goroutine of run uses these.
-	warned time.Duration   // the last changed timeout that was logged
-	strays map[string]bool // servers that have denied the session's history since the last connection
+	// Only the goroutine that executes Client.run uses the fields below.
+	warned time.Duration // the server-adjusted timeout that the client last warned about
+
+	// strays is the set of servers that, since the last successful connection,
+	// have rejected the session as belonging to another history (see disowned).
+	strays map[string]bool
 }
 
 const (
@@ -179,12 +240,21 @@ const (
 	maxWatchBuffer       = 1 << 20
 )
 
-// Dial opens a session, or takes over the one that cfg names, and returns once
-// it is established. ctx limits only Dial. Errors: ErrBadArguments;
-// ErrUnavailable if ctx ends first, or at once if TLS fails with every server
-// for a reason that will not pass, such as an expired certificate;
-// ErrSessionExpired if cfg.Session is over, or its password is wrong;
-// ErrAuthFailed if an identity is refused.
+// Dial connects to one of cfg.Servers with ZooKeeper's own protocol, and opens
+// a new session, or takes over cfg.Session if that is set. It blocks until the
+// session is established. ctx applies only to this call, and does not limit the
+// lifetime of the Client.
+//
+// Dial can fail with:
+//
+//   - [zk.ErrBadArguments] if cfg is invalid or ctx is nil.
+//   - [zk.ErrUnavailable] if ctx is done first. Dial returns this error without
+//     waiting for ctx if TLS fails with every server for a permanent reason,
+//     such as an expired certificate.
+//   - [zk.ErrSessionExpired] if the session in cfg.Session has ended, or
+//     cfg.Password is wrong.
+//   - [zk.ErrAuthFailed] if the server rejects one of the credentials in
+//     cfg.Auth.
 func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	if ctx == nil {
 		return nil, &zk.Error{Op: "dial", Code: zk.ErrBadArguments, Err: errNilContext}
@@ -219,7 +289,8 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 	}
 }
 
-// newClient checks cfg and fills in its defaults. It does not connect.
+// newClient validates cfg, fills in its defaults and returns a Client that is
+// not yet connected.
 func newClient(cfg ClientConfig) (*Client, error) {
 	if cfg.Discover != nil || cfg.GetAuth != nil {
 		return nil, errors.New("only Open takes Discover and GetAuth")
@@ -227,7 +298,7 @@ func newClient(cfg ClientConfig) (*Client, error) {
 	if len(cfg.Servers) == 0 {
 		return nil, errors.New("no servers")
 	}
-	servers := slices.Clone(cfg.Servers) // cfg.Servers rotates
+	servers := slices.Clone(cfg.Servers) // the dialer needs its own copy, because cfg.Servers is rotated
 	cfg.Servers = slices.Clone(servers)
 	rand.Shuffle(len(cfg.Servers), func(i, j int) { cfg.Servers[i], cfg.Servers[j] = cfg.Servers[j], cfg.Servers[i] })
 	cfg, err := cfg.withDefaults(func() []string { return servers })
@@ -283,15 +354,17 @@ func orElse(v *int, def int) {
 	}
 }
 
-// ID returns the session's id. It changes only if a session with a read-only
-// server is replaced by a real one.
+// ID returns the session's ID. The ID changes only if the session was opened on
+// a read-only server, and is later replaced by a regular session that the whole
+// ensemble knows.
 func (c *Client) ID() zk.SessionID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.id
 }
 
-// Password returns what another Client needs, together with ID, to take over the session.
+// Password returns the session's password. Another Client needs the password
+// and the session's ID to take over the session (see [Client.Detach]).
 func (c *Client) Password() []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -305,7 +378,7 @@ func (c *Client) Timeout() time.Duration {
 	return c.timeout
 }
 
-// LastZxid returns the highest zxid that a reply has carried.
+// LastZxid returns the highest zxid that the client has received in a reply.
 func (c *Client) LastZxid() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -330,16 +403,19 @@ func (c *Client) ReadOnly() bool {
 	return c.conn != nil && c.conn.readOnly
 }
 
-// State returns StateActive while there is a connection, StateSuspended while
-// there is none, and in the end StateExpired or StateClosed.
+// State returns the state of the session. It is StateActive while the client is
+// connected, and StateSuspended while it is not. Once the session has ended for
+// this client, the state is permanently StateExpired or StateClosed.
 func (c *Client) State() zk.State {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.state
 }
 
-// States yields the state, and then every change of it. A slow consumer gets
-// only the newest. It ends after a final state, or with ctx's error.
+// States returns an iterator that yields the session's current state, and then
+// each new state. A slow consumer skips intermediate states and gets only the
+// newest. The iteration ends after it has yielded StateExpired or StateClosed.
+// If ctx is done first, the iterator yields the context's error and ends.
 func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 	return func(yield func(zk.State, error) bool) {
 		if ctx == nil {
@@ -364,28 +440,39 @@ func (c *Client) States(ctx context.Context) iter.Seq2[zk.State, error] {
 	}
 }
 
-// Done is closed when the session has ended for this client: it has expired, or
-// was closed or detached.
+// Done returns a channel that is closed when the session has ended for this
+// client, because the session has expired or because the client was closed or
+// detached.
 func (c *Client) Done() <-chan struct{} { return c.over }
 
-// Err returns nil while the session may be alive, then ErrSessionExpired,
-// ErrAuthFailed or ErrClosed. The errors of calls also match ErrOtherHistory if
-// most servers have said that the session is from another ensemble, or has seen
-// writes that were lost. They say so after its timeout.
+// Err returns nil as long as the session may still be alive. After the session
+// has ended for this client, Err returns [zk.ErrSessionExpired],
+// [zk.ErrAuthFailed] or [zk.ErrClosed].
+//
+// The session also expires if most servers report that it belongs to another
+// ensemble, or that it has seen writes that were lost. A server reports this
+// only after it has turned the client away for the length of the session
+// timeout. In that case, the errors of the client's calls also match
+// [zk.ErrOtherHistory].
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.state == zk.StateExpired { // the error has no cause here, because programs may compare it with ==
+	if c.state == zk.StateExpired { // Return the bare code, because programs may compare it with ==.
 		return zk.ErrSessionExpired
 	}
 	return c.err
 }
 
-// Close ends the session. Before it returns, its ephemerals are deleted and its
-// watches closed. Requests that are under way are answered first. It waits at
-// most for the session's timeout. Without a connection it does not wait, and
-// the error says that the session lives on until it expires. You may close
-// twice.
+// Close ends the session. Requests that are in flight get their replies first.
+// By the time Close returns, the session's ephemeral znodes have been deleted
+// and its watches have been closed.
+//
+// Close waits for the server for at most the session timeout, and does not wait
+// at all if the client is disconnected. If the server has not confirmed the
+// close, Close returns ErrUnavailable, and the session may stay alive until it
+// expires.
+//
+// It is safe to call Close more than once.
 func (c *Client) Close() error {
 	defer logging.Flush(c.log)
 	c.mu.Lock()
@@ -422,16 +509,21 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Detach lets go of the session without closing it. The session lives on until
-// its timeout, and another Client may take it over with ID, Password and
-// LastZxid. Requests that are under way fail, and their outcome is unknown.
+// Detach shuts the client down without closing its session. The session stays
+// alive until its timeout, and in the meantime another Client can take it over.
+// To do so, pass the results of ID, Password and LastZxid to [Dial] in the
+// ClientConfig.
+//
+// Requests that are in flight when Detach is called fail with an unknown
+// outcome.
 func (c *Client) Detach() {
 	c.finish(zk.StateClosed, zk.ErrClosed, nil)
 	<-c.stopped
 }
 
-// finish ends the client for good, with the state s. Only the first call has an
-// effect.
+// finish shuts the client down permanently, leaving it in the state s. It
+// records err as the error that ended the session, and why as its cause. Only
+// the first call has an effect.
 func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Lock()
 	if c.state > zk.StateSuspended {
@@ -446,11 +538,12 @@ func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Unlock()
 	c.cancel()
 	if conn != nil {
-		conn.nc.Close() // Close runs without the lock, because TLS writes an alert and may block
+		conn.nc.Close() // Close without c.mu held, because TLS writes an alert and may block.
 	}
 }
 
-// broadcast wakes the goroutines that wait for a change. c.mu is held.
+// broadcast wakes the goroutines that are waiting for the client's state or
+// connection to change. c.mu must be held.
 func (c *Client) broadcast() {
 	close(c.changed)
 	c.changed = make(chan struct{})

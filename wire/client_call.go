@@ -18,51 +18,57 @@ var (
 	errLegacy     = errors.New("not with ClientConfig.Legacy")
 )
 
-// clientRequest is a request as a method of Client describes it. It outlasts a
-// connection: each attempt to send it is a clientCall.
+// clientRequest describes the request that a method of Client wants to make. If
+// a connection breaks, the request may be sent again on the next connection, so
+// each attempt to send it is tracked by a separate clientCall.
 type clientRequest struct {
 	op   zkproto.Opcode
-	name string // of the operation, for errors
-	path string // as the caller gave it, for errors
+	name string // the name of the operation, for error messages
+	path string // the path as the caller gave it, for error messages
 	size int    // the approximate length of the body
-	read bool   // it changes nothing, so it may be repeated
+	read bool   // the request is safe to retry, typically because it changes nothing
 
 	body   func([]byte) []byte    // appends the body; called under the client's lock
 	decode func(*zkproto.Decoder) // reads the body of a successful reply; nil if there is none
 
-	// register sets the watch that the request asked for, on the path watch. The
-	// client calls it under its lock, before it handles any event that follows the
-	// reply.
+	// register is set if the request asks for a watch, and the field watch is
+	// then the path to be watched. register adds the watcher to the client's
+	// tables, given the reply's code. The client calls it with c.mu held,
+	// before handling any event that follows the reply.
 	register func(zk.Code)
 	watch    string
 
-	accepted func() // if not nil, the client calls it under its lock after a successful reply
-	scheme   string // of the identity that the request adds, if any
+	accepted func() // if not nil, called with c.mu held after a successful reply
+	scheme   string // for an auth request, the scheme of its credentials
 }
 
-// clientCall is a request under way on one connection.
+// clientCall is a request that is in flight on one connection.
 type clientCall struct {
 	op       zkproto.Opcode
 	xid      int32
-	size     int  // the bytes that it takes of the window; 0 for a request that the client itself makes
-	sent     bool // the writer has taken it, so the server may have it
+	size     int  // bytes reserved in clientWindow; 0 for the client's internal requests
+	sent     bool // the writer has taken the frame, so the server may have received it
 	decode   func(*zkproto.Decoder)
 	register func(zk.Code)
 	watch    string
 	accepted func()
 	scheme   string
 
-	// done is closed when the fields below are set; nil if no caller waits for the reply.
+	// done is closed once the result fields below have been set. It is nil if
+	// no caller is waiting for the reply.
 	done chan struct{}
 	code zk.Code
 	zxid zk.Zxid
-	err  error // wraps errLost, or says what was wrong with the reply
+	err  error // wraps errLost, or says why the reply could not be decoded
 
-	refusal *zkproto.Refusal // the exact error that our server adds to code, or nil
+	refusal *zkproto.Refusal // the detailed error that a zk server sent with code, or nil
 }
 
-// refusedError is the error of a request, or of a step of a multi, that a server
-// has answered with code. Its Code is always one of ZooKeeper's. why may be nil.
+// refusedError builds the error for a request, or for one step of a
+// transaction, that the server has rejected with code. why is the detailed
+// error that a zk server may add to its reply, or nil. The Code of the result
+// is always one that ZooKeeper defines, and any more specific code is wrapped
+// inside.
 func refusedError(op, path string, code zk.Code, why *zkproto.Refusal) *zk.Error {
 	if why == nil {
 		return &zk.Error{Op: op, Path: path, Code: code}
@@ -76,29 +82,32 @@ func refusedError(op, path string, code zk.Code, why *zkproto.Refusal) *zk.Error
 	return e
 }
 
-// finish wakes the caller, if there is one.
+// finish wakes the goroutine that is waiting for the call's result, if there is
+// one.
 func (k *clientCall) finish() {
 	if k.done != nil {
 		close(k.done)
 	}
 }
 
-// supportsOpcode reports whether the client may send an opcode. With Legacy it
-// sends only those of ZooKeeper 3.4.
+// supportsOpcode reports whether the client may send op. If ClientConfig.Legacy
+// is set, the client sends only the opcodes that ZooKeeper 3.4 knows.
 func (c *Client) supportsOpcode(op zkproto.Opcode) bool {
 	return !c.cfg.Legacy || op < zkproto.OpCreate2 || op == zkproto.OpAuth || op == zkproto.OpSetWatches ||
 		op == zkproto.OpSASL
 }
 
-// do is exchange for a caller that does not need the zxid.
+// do calls exchange and discards the reply's zxid.
 func (c *Client) do(ctx context.Context, q clientRequest) error {
 	_, err := c.exchange(ctx, q)
 	return err
 }
 
-// exchange sends a request, waits for the reply, and returns its zxid. If the
-// connection breaks, it repeats a read, and a write that was not sent yet. Any
-// other write fails, because its outcome is unknown.
+// exchange sends a request, waits for the reply and returns the reply's zxid.
+//
+// If the connection breaks, exchange retries on the next connection, provided
+// that the request is a read or had not been sent yet. A write that may have
+// reached the server fails instead, because its outcome is unknown.
 func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error) {
 	if ctx == nil {
 		return 0, &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrBadArguments, Err: errNilContext}
@@ -151,7 +160,8 @@ func (c *Client) exchange(ctx context.Context, q clientRequest) (zk.Zxid, error)
 	}
 }
 
-// notSentError explains why a request was not sent.
+// notSentError builds the error to return for the request q, which could not be
+// sent because of err.
 func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) error {
 	if e, ok := err.(*zk.Error); ok {
 		e.Op, e.Path = q.name, q.path
@@ -164,12 +174,13 @@ func (c *Client) notSentError(ctx context.Context, q clientRequest, err error) e
 	}
 	why := wait.Cause(ctx)
 	if c.conn == nil && c.failure != nil {
-		why = fmt.Errorf("%w; %v", why, c.failure) // c.failure is not wrapped, because it did not end the call
+		why = fmt.Errorf("%w; %v", why, c.failure) // Use %v, because c.failure is not what ended the call.
 	}
 	return &zk.Error{Op: q.name, Path: q.path, Code: zk.ErrUnavailable, Err: why}
 }
 
-// send hands a call to the connection. If there is none, it waits for one.
+// send queues a call on the current connection. If the client is disconnected,
+// send first waits for a new connection.
 func (c *Client) send(ctx context.Context, call *clientCall, body func([]byte) []byte) error {
 	for {
 		c.mu.Lock()
@@ -206,7 +217,8 @@ func (c *Client) send(ctx context.Context, call *clientCall, body func([]byte) [
 	}
 }
 
-// nextXid numbers a request. c.mu is held.
+// nextXid returns the xid for a new request. An xid is the number by which the
+// protocol matches a reply to its request. c.mu must be held.
 func (c *Client) nextXid(op zkproto.Opcode) int32 {
 	switch op {
 	case zkproto.OpPing:
@@ -221,29 +233,34 @@ func (c *Client) nextXid(op zkproto.Opcode) int32 {
 	return c.xid
 }
 
-// noBody is the body of a request that has only a header.
+// noBody encodes the empty body of a request that has only a header.
 func noBody(b []byte) []byte { return b }
 
-// clientWindow limits the number and the bytes of the requests that are under
-// way. The client's lock guards it.
+// clientWindow implements flow control for a Client. It limits the number of
+// requests in flight (MaxOutstanding) and their total size
+// (MaxOutstandingBytes). It is guarded by Client.mu.
 type clientWindow struct {
-	calls, bytes int // the room that is left
+	calls, bytes int // the remaining capacity
 	waiting      []*clientWaiter
 }
 
-// clientWaiter is a caller that waits for room in the window.
+// clientWaiter is a caller that is blocked until the clientWindow has capacity
+// for its request.
 type clientWaiter struct {
 	size  int
 	ready chan struct{}
 }
 
-// fits reports whether there is room for a request. One that is longer than the
-// whole window, max, fits once the window is empty.
+// fits reports whether the window has capacity for another request of size
+// bytes. max is the window's total capacity in bytes. A request that is larger
+// than max is allowed when no other request is in flight.
 func (w *clientWindow) fits(size int, max int) bool {
 	return w.calls > 0 && (w.bytes >= size || w.bytes == max)
 }
 
-// acquire reserves room in the window. Callers that wait get it in order.
+// acquire reserves capacity in the client's window for one request of size
+// bytes, and blocks while the window is full. Blocked callers are served in
+// arrival order.
 func (c *Client) acquire(ctx context.Context, size int) error {
 	c.mu.Lock()
 	w := &c.window
@@ -274,11 +291,11 @@ func (c *Client) acquire(ctx context.Context, size int) error {
 			return err
 		}
 	}
-	c.releaseLocked(size) // admit gave this caller room just as the caller gave up
+	c.releaseLocked(size) // This caller gave up just after admit had reserved capacity for it.
 	return err
 }
 
-// release gives back what acquire has reserved.
+// release frees the capacity that acquire reserved for a request of size bytes.
 func (c *Client) release(size int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -294,8 +311,9 @@ func (c *Client) releaseLocked(size int) {
 	c.admit()
 }
 
-// admit gives room to the waiting callers, for as long as the first one fits.
-// c.mu is held.
+// admit reserves capacity for blocked callers and wakes them, in arrival order.
+// It stops at the first caller whose request does not fit in the window. c.mu
+// must be held.
 func (c *Client) admit() {
 	w := &c.window
 	for len(w.waiting) > 0 && w.fits(w.waiting[0].size, c.cfg.MaxOutstandingBytes) {

@@ -22,7 +22,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// clientConn is one connection of a Client. Its lists are guarded by the client's lock.
+// clientConn is one connection from a Client to a server. Its output buffer and
+// its lists of calls are guarded by Client.mu.
 type clientConn struct {
 	nc       net.Conn
 	server   string
@@ -31,21 +32,23 @@ type clientConn struct {
 	wake     chan struct{} // capacity 1: tells the writer that out has frames
 
 	out    []byte        // frames to be written
-	unsent []*clientCall // those whose frames are in out
+	unsent []*clientCall // the calls whose frames are in out
 
-	// The calls that wait for a reply, in the order of sending. A server may answer
-	// auths and pings ahead of other requests, so they have their own lists
-	// (WP-40).
+	// These lists hold the calls that are waiting for a reply, in the order in
+	// which they were sent. Auth requests and pings have separate lists,
+	// because a server may answer them ahead of earlier requests (WP-40).
 	replies, auths, pings []*clientCall
 
-	unanswered int // identities that attach has sent and the server has not accepted yet
+	unanswered int // auth requests sent by attach that the server has not accepted yet
 }
 
-// silenceTimeout is how long a read or a write may block before the client
-// gives the connection up (SS-33).
+// silenceTimeout returns how long a read or a write on the socket may block
+// before the client considers the connection dead (SS-33).
 func (cn *clientConn) silenceTimeout() time.Duration { return max(cn.timeout*2/3, 30*time.Millisecond) }
 
-// add appends a request to what will be written and returns the length of its frame. c.mu is held.
+// add encodes a request into the output buffer, records that the call is
+// waiting for a reply, and wakes the writer goroutine. It returns the length of
+// the request's frame. Client.mu must be held.
 func (cn *clientConn) add(call *clientCall, xid int32, body func([]byte) []byte) int {
 	call.xid = xid
 	start := len(cn.out)
@@ -63,7 +66,8 @@ func (cn *clientConn) add(call *clientCall, xid int32, body func([]byte) []byte)
 	return n
 }
 
-// withdraw takes back the call that was added last, with its frame of n bytes. c.mu is still held.
+// withdraw undoes the most recent call of add, which returned the frame length
+// n. The caller must have held Client.mu ever since it called add.
 func (cn *clientConn) withdraw(call *clientCall, n int) {
 	cn.out = cn.out[:len(cn.out)-4-n]
 	cn.unsent = cn.unsent[:len(cn.unsent)-1]
@@ -82,11 +86,11 @@ func (cn *clientConn) queue(xid int32) *[]*clientCall {
 	return &cn.replies
 }
 
-// run connects to one server after the other, and serves each connection until
-// it breaks. It returns when the client has ended.
+// run is the client's main loop. It connects to the servers in turn, and serves
+// each connection until it breaks. It returns when the client has shut down.
 func (c *Client) run() {
 	defer close(c.stopped)
-	failures := &dialFailures{found: map[string]string{}} // nil once there was a connection
+	failures := &dialFailures{found: map[string]string{}} // set to nil after the first connection
 	for failed := 0; c.ctx.Err() == nil; {
 		server := c.nextServer()
 		began := time.Now()
@@ -104,13 +108,13 @@ func (c *Client) run() {
 		}
 		failed++
 		if cn != nil && time.Since(began) > time.Second {
-			// Only a connection that has lasted resets the count. Otherwise the
-			// client would redial without a pause if the servers accept every
-			// connection and drop it at once.
+			// Reset the backoff only if the connection lasted for a while.
+			// Otherwise the client would redial in a tight loop if the servers
+			// accepted every connection and dropped it immediately.
 			failed = 0
 		}
 		if failed < len(c.cfg.Servers) {
-			continue // try each server once before the first pause
+			continue // Try every server once before backing off.
 		}
 		pause := min(50*time.Millisecond<<min(failed/len(c.cfg.Servers), 6), time.Second)
 		wait := time.NewTimer(pause/2 + rand.N(pause))
@@ -131,8 +135,8 @@ func (c *Client) nextServer() string {
 	return s
 }
 
-// disconnected records why a connection has ended or could not be opened, for
-// the errors of later calls.
+// disconnected records why a connection broke or could not be opened, so that
+// the errors of later calls can include the reason.
 func (c *Client) disconnected(server string, err error) {
 	c.log.Debug("not connected", "server", server, "err", err)
 	c.mu.Lock()
@@ -145,8 +149,9 @@ func (c *Client) disconnected(server string, err error) {
 	}
 }
 
-// lastFailure returns why there is no connection. It adds the permanent error
-// of another server, if there was one.
+// lastFailure returns the error of the most recent connection or connection
+// attempt. If an earlier attempt has failed with a permanentError since the
+// client was last connected, the result includes that error too.
 func (c *Client) lastFailure() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,8 +161,9 @@ func (c *Client) lastFailure() error {
 	return c.failure
 }
 
-// connect opens a connection and attaches the session to it (section 3 of
-// docs/internals/spec/wire-protocol.md).
+// connect opens a connection to server, and opens or resumes the client's
+// session on it. Section 3 of docs/internals/spec/wire-protocol.md describes
+// the handshake.
 func (c *Client) connect(server string) (*clientConn, error) {
 	c.mu.Lock()
 	patience := max(c.timeout/time.Duration(len(c.cfg.Servers)), time.Second)
@@ -214,8 +220,9 @@ func (c *Client) connect(server string) (*clientConn, error) {
 	return cn, nil
 }
 
-// handshake opens a connection, asks for the session, and logs in with SASL. A
-// refused login ends the client, because it would be refused again.
+// handshake opens a connection, sends the connect request q, and logs in with
+// SASL if the client has SASL credentials. If the server rejects the login,
+// handshake shuts the client down, because a retry would be rejected too.
 func (c *Client) handshake(
 	ctx context.Context, server string, q *zkproto.ConnectRequest,
 ) (nc net.Conn, r zkproto.ConnectResponse, err error) {
@@ -237,9 +244,9 @@ var (
 	errUnconfirmed = errors.New("the name cannot be looked up, and the server at its last address denies the session")
 )
 
-// attach makes cn the connection that requests go to. It first queues the
-// identities and the watches (WP-80). It reports false if the client is
-// closing.
+// attach makes cn the client's current connection. Before any other request can
+// use cn, attach queues the requests that restore the client's credentials and
+// watches (WP-80). It returns false if the client is closing.
 func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -254,7 +261,7 @@ func (c *Client) attach(cn *clientConn, r zkproto.ConnectResponse) bool {
 		cn.add(&clientCall{op: zkproto.OpAuth, scheme: a.Scheme, accepted: func() {
 			cn.unanswered--
 			if cn.unanswered == 0 {
-				c.broadcast() // Dial waits until the server has accepted every identity
+				c.broadcast() // Wake Dial, which waits until all credentials are accepted.
 			}
 		}}, zkproto.XidAuth, authBody(a))
 	}
@@ -272,8 +279,9 @@ func clientHandshake(nc net.Conn, q *zkproto.ConnectRequest) (r zkproto.ConnectR
 	frame := q.Append(zkproto.AppendInt(nil, 0))
 	binary.BigEndian.PutUint32(frame, uint32(len(frame)-4))
 	_, lost := nc.Write(frame)
-	// Read without a buffer, because the next frame is for another reader. Read
-	// even if the write has failed, because the server may have sent the reason.
+	// Read without buffering, so as not to consume the next frame, which other
+	// code will read. Read even if the write has failed, because the server may
+	// have sent the reason for the failure.
 	b, _, err := readReplyFrame(nc, nil, 1<<10)
 	if err = cmp.Or(err, lost); err != nil {
 		return r, err
@@ -281,8 +289,8 @@ func clientHandshake(nc net.Conn, q *zkproto.ConnectRequest) (r zkproto.ConnectR
 	return r, r.Decode(zkproto.NewFrameDecoder(b))
 }
 
-// serve runs a connection until it breaks. Then it fails the calls that still
-// wait on it.
+// serve sends requests and receives replies on cn until the connection breaks.
+// It then fails all calls that are still waiting for a reply on cn.
 func (c *Client) serve(cn *clientConn) error {
 	ctx, broken := context.WithCancel(c.ctx)
 	var others sync.WaitGroup
@@ -292,7 +300,7 @@ func (c *Client) serve(cn *clientConn) error {
 	}
 	err := c.readFrom(cn)
 	c.mu.Lock()
-	c.conn = nil // send adds no further call to cn
+	c.conn = nil // From here on, send adds no more calls to cn.
 	if c.state == zk.StateActive {
 		c.state = zk.StateSuspended
 	}
@@ -314,8 +322,9 @@ func (c *Client) serve(cn *clientConn) error {
 	return err
 }
 
-// complete runs the callbacks of a call that has its reply or has failed, and
-// wakes its caller. c.mu is held.
+// complete finishes a call that has received its reply or has failed. It runs
+// the call's callbacks, frees its capacity in the window and wakes its caller.
+// c.mu must be held.
 func (c *Client) complete(call *clientCall) {
 	if call.register != nil {
 		c.watches.pending[call.watch]--
@@ -333,7 +342,9 @@ func (c *Client) complete(call *clientCall) {
 	call.finish()
 }
 
-// writeTo writes what is in cn.out, and a ping after some silence (SS-33).
+// writeTo is the connection's writer goroutine. It sends the frames that
+// accumulate in cn.out, and sends a ping when it has had nothing to send for a
+// while (SS-33).
 func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 	quiet := max(min(cn.timeout/3, 10*time.Second), 10*time.Millisecond)
 	idle := time.NewTimer(quiet)
@@ -352,7 +363,7 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 		if len(out) > 0 {
 			cn.nc.SetWriteDeadline(time.Now().Add(cn.silenceTimeout()))
 			if _, err := cn.nc.Write(out); err != nil {
-				cn.nc.Close() // readFrom then fails too, and reports it
+				cn.nc.Close() // This makes readFrom fail too, which reports the broken connection.
 				return
 			}
 			idle.Reset(quiet)
@@ -373,7 +384,7 @@ func (c *Client) writeTo(ctx context.Context, cn *clientConn) {
 	}
 }
 
-// readFrom handles what the server sends until the connection breaks.
+// readFrom reads and handles the server's frames until the connection breaks.
 func (c *Client) readFrom(cn *clientConn) error {
 	br := bufio.NewReaderSize(cn.nc, 16<<10)
 	var buf []byte
@@ -390,9 +401,10 @@ func (c *Client) readFrom(cn *clientConn) error {
 	}
 }
 
-// readReplyFrame reads one frame of at most limit bytes. It reuses buf if that
-// is large enough, and returns the buffer for the next call. It allocates a
-// long frame as its bytes arrive, so a false length costs no memory.
+// readReplyFrame reads one frame of at most limit bytes. It reuses buf if buf
+// is large enough, and returns the buffer to pass to the next call. Memory for
+// a large frame is allocated only as its bytes arrive, so that a bogus length
+// prefix cannot cause a large allocation.
 func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -417,7 +429,8 @@ func readReplyFrame(r io.Reader, buf []byte, limit int) (frame, next []byte, err
 	return buf[:n], buf, err
 }
 
-// handle acts on one frame. An error ends the connection.
+// handle processes one frame from the server, which is either a watch event or
+// a reply. If it returns an error, the caller closes the connection.
 func (c *Client) handle(cn *clientConn, frame []byte) error {
 	d := zkproto.NewFrameDecoder(frame)
 	var h zkproto.ReplyHeader
@@ -475,29 +488,34 @@ func (c *Client) handle(cn *clientConn, frame []byte) error {
 	case h.Code != 0 && call.op == zkproto.OpAuth:
 		return c.handleAuthFailure(cn, call)
 	case h.Code != 0 && (call.op == zkproto.OpSetWatches || call.op == zkproto.OpSetWatches2):
-		// The client drops the connection, because its watches would never fire on it.
+		// The server has not restored the watches, so they would never fire on
+		// this connection. Drop the connection.
 		return fmt.Errorf("watches cannot be set again: %w", call.code)
 	}
 	return nil
 }
 
-// handleAuthFailure deals with an identity that the server does not accept.
+// handleAuthFailure decides what happens after the server has rejected an auth
+// request. It returns an error if the connection must be closed, and also shuts
+// the client down if reconnecting would not help.
 func (c *Client) handleAuthFailure(cn *clientConn, call *clientCall) error {
 	err := fmt.Errorf("%s refuses an identity of scheme %q: %w", cn.server, call.scheme, call.code)
 	switch {
 	case call.code == zk.ErrAuthFailed || call.code == zk.ErrAuthRequired:
-		// The server closes the connection after these codes, and the client ends below (DM-111).
+		// The server closes the connection after sending these codes (DM-111).
+		// Continue after the switch, which shuts the client down.
 	case call.done != nil:
-		return nil // AddAuth returns the error, and the session is unchanged
+		return nil // AddAuth returns the error to its caller, and the session is unchanged.
 	case call.code == zk.ErrThrottled:
-		return err // the next connection may succeed
+		return err // The credentials may be accepted on the next connection.
 	}
-	c.finish(zk.StateClosed, zk.ErrAuthFailed, err) // every new connection would send the refused identity again
+	c.finish(zk.StateClosed, zk.ErrAuthFailed, err) // Every new connection would resend the rejected credentials.
 	return err
 }
 
-// seekReadWrite asks the other servers whether they serve writes, and leaves a
-// read-only one for the first that does (SS-30).
+// seekReadWrite runs while the client is connected to a read-only server. It
+// polls the servers in turn, and as soon as one of them serves writes, it
+// closes cn so that the client reconnects to that server (SS-30).
 func (c *Client) seekReadWrite(ctx context.Context, cn *clientConn) {
 	for pause := 100 * time.Millisecond; ; pause = min(2*pause, time.Minute) {
 		wait := time.NewTimer(pause)
@@ -522,7 +540,8 @@ func (c *Client) seekReadWrite(ctx context.Context, cn *clientConn) {
 	}
 }
 
-// servesWrites asks a server with the isro command whether it serves writes.
+// servesWrites reports whether server currently accepts writes, which it finds
+// out with ZooKeeper's isro command.
 func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -535,9 +554,11 @@ func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	return strings.TrimSpace(sendWord(nc, "isro")) == "rw"
 }
 
-// disowned records that a server has rejected the session because it belongs to
-// another history. The session ends only once most servers have said so. One
-// wrong address thus cannot end it.
+// disowned records that server has rejected the session as belonging to another
+// history, meaning another ensemble or writes that were lost in a rollback. The
+// client treats the session as expired only once more than half of its servers
+// have rejected it this way, so that one wrong address among several cannot end
+// the session.
 func (c *Client) disowned(server string) error {
 	why := &zk.Error{Op: "attach", Code: zk.ErrOtherHistory}
 	if c.strays[server] {
@@ -546,7 +567,9 @@ func (c *Client) disowned(server string) error {
 	c.strays[server] = true
 	c.log.Warn("the server belongs to another ensemble, or was put back to an older copy", "server", server)
 	strays := 0
-	for _, s := range c.cfg.Servers { // only this goroutine changes the list
+	// No lock is needed, because no other goroutine changes c.cfg.Servers while
+	// the client is disconnected.
+	for _, s := range c.cfg.Servers {
 		if c.strays[s] {
 			strays++
 		}

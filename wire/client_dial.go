@@ -20,8 +20,9 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// withDefaults checks and fills in the fields that Dial and Open share.
-// servers returns the addresses that the client has.
+// withDefaults validates the fields that both Dial and Open use, and fills in
+// their defaults. The default dialer calls servers to get the addresses of all
+// servers that the client currently knows.
 func (cfg ClientConfig) withDefaults(servers func() []string) (ClientConfig, error) {
 	cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/")
 	if cfg.Chroot != "" {
@@ -39,20 +40,23 @@ func (cfg ClientConfig) withDefaults(servers func() []string) (ClientConfig, err
 }
 
 const (
-	// maxRemembered bounds the host names whose addresses a tcpDialer keeps.
+	// maxRemembered is the maximum number of host names whose IP addresses a
+	// tcpDialer caches.
 	maxRemembered = 1024
 
-	// lookUpAllEvery keeps a client that dials often from flooding the DNS.
+	// lookUpAllEvery is the minimum interval between two runs of lookUpAll. It
+	// keeps a client that reconnects often from flooding the DNS.
 	lookUpAllEvery = 10 * time.Second
 )
 
-// tcpDialer is the default of ClientConfig.Dial. It remembers the IP addresses
-// of host names, and dials those while the DNS is down.
+// tcpDialer implements the default for ClientConfig.Dial. It caches the IP
+// addresses of host names, and falls back to the cached addresses while the DNS
+// is down.
 type tcpDialer struct {
-	servers func() []string // those that the client may have to move to
+	servers func() []string // returns all addresses that the client may need to dial
 
 	mu       sync.Mutex              // guards the fields below
-	known    map[string][]netip.Addr // by "host:port"; the next one to try is first
+	known    map[string][]netip.Addr // cached IPs by "host:port", with the next one to try first
 	lookedUp time.Time               // when lookUpAll last began
 }
 
@@ -61,7 +65,7 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	known := d.known[addr]
 	d.mu.Unlock()
 	byName := ctx
-	if len(known) > 0 { // leave time for the fallback
+	if len(known) > 0 { // Reserve half of the time for falling back to a cached IP address.
 		var cancel context.CancelFunc
 		byName, cancel = withShareOfTime(ctx, 2)
 		defer cancel()
@@ -84,8 +88,10 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return nc, nil
 }
 
-// lookUpAll remembers the addresses of all servers, because the DNS may fail
-// together with the member that the client has just reached.
+// lookUpAll resolves the host names of all servers and caches their IP
+// addresses. It is called after a successful dial, because the DNS may later
+// fail together with the connected member, just when the client needs another
+// server's address.
 func (d *tcpDialer) lookUpAll(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lookedUp) >= lookUpAllEvery
@@ -96,7 +102,7 @@ func (d *tcpDialer) lookUpAll(ctx context.Context) {
 	if !due {
 		return
 	}
-	ctx, cancel := withShareOfTime(ctx, 4) // the handshake is still to come
+	ctx, cancel := withShareOfTime(ctx, 4) // Leave most of the time for the caller's handshake.
 	defer cancel()
 	var lookups sync.WaitGroup
 	for _, addr := range d.servers() {
@@ -123,7 +129,7 @@ func (d *tcpDialer) remember(addr string, ips []netip.Addr) {
 	d.known[addr] = ips
 }
 
-// hostName returns the host of addr, or "" if that is an IP address.
+// hostName returns the host part of addr, or "" if the host is an IP address.
 func hostName(addr string) string {
 	host, _, _ := net.SplitHostPort(addr)
 	if _, err := netip.ParseAddr(host); err == nil {
@@ -132,7 +138,9 @@ func hostName(addr string) string {
 	return host
 }
 
-// withShareOfTime returns a context that has one nth of the time that ctx has left.
+// withShareOfTime returns a child of ctx that times out after 1/n of the time
+// that remains until the deadline of ctx. If ctx has no deadline, neither does
+// the child.
 func withShareOfTime(ctx context.Context, n time.Duration) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithTimeout(ctx, time.Until(deadline)/n)
@@ -140,7 +148,8 @@ func withShareOfTime(ctx context.Context, n time.Duration) (context.Context, con
 	return context.WithCancel(ctx)
 }
 
-// dial opens a connection, over TLS if asked for.
+// dial opens a connection to server, and performs the TLS handshake if cfg.TLS
+// is set.
 func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, error) {
 	nc, err := cfg.Dial(ctx, server)
 	if err != nil {
@@ -166,8 +175,9 @@ func (cfg *ClientConfig) dial(ctx context.Context, server string) (net.Conn, err
 	return tc, nil
 }
 
-// connect opens a connection and runs a handshake on it, within ctx. If the
-// configuration is at fault, the error is a permanentError.
+// connect opens a connection to server and calls handshake on it. ctx limits
+// both steps. If the failure is caused by the configuration, so that retrying
+// cannot help, the error is a permanentError.
 func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake func(net.Conn) error) (net.Conn, error) {
 	nc, err := cfg.dial(ctx, server)
 	if err != nil {
@@ -183,8 +193,9 @@ func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake f
 		return nc, nil
 	}
 	nc.Close()
-	// With TLS 1.3 the client learns only at its first read that the server has
-	// refused its certificate, so this error can be permanent too.
+	// Classify this error too, because it can be a permanent TLS failure. With
+	// TLS 1.3, a client does not learn until its first read that the server has
+	// rejected its certificate.
 	return nil, classifyFailure(err, cfg.TLS, cfg.TLS == nil)
 }
 

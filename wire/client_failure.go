@@ -16,35 +16,42 @@ import (
 	"github.com/zk/zk/transport"
 )
 
-// permanentError is a failure to connect that retrying cannot cure: the user
-// has to correct the configuration.
+// permanentError is a connection failure that retrying cannot fix, because the
+// user has to correct the configuration.
 type permanentError struct {
 	error
 	why   string // what is wrong, and what to do about it
-	guess bool   // why comes from a probe, and not from the failure itself
+	guess bool   // why was inferred by probing the server, not from the error itself
 }
 
 func (f *permanentError) Unwrap() error { return f.error }
 
 func (f *permanentError) Error() string {
-	if f.guess { // the failure itself says only that the server hung up
+	if f.guess { // Omit the underlying error, which says only that the server hung up.
 		return f.why
 	}
 	return f.why + ": " + f.error.Error()
 }
 
-// guesses is how many times in a row each server must hang up before the client
-// believes a guess. An overloaded server hangs up too.
+// guesses is how many times in a row each server must close the connection
+// before the client gives up because of a suspected TLS mismatch. One
+// occurrence is not enough, because an overloaded server also closes
+// connections.
 const guesses = 3
 
-// possibleTLSMismatch is a failure that may be permanent: the server hung up
-// before it sent anything, as it does if only one end speaks TLS.
+// possibleTLSMismatch wraps the error of a connection that the server closed
+// before sending anything. This happens if only one side uses TLS, so the
+// failure may be permanent. dialFailures.diagnose probes the server to find
+// out.
 type possibleTLSMismatch struct{ error }
 
 func (s possibleTLSMismatch) Unwrap() error { return s.error }
 
-// classifyFailure wraps err in a permanentError if retrying cannot help. conf
-// is nil without TLS, and silent says that the server has sent nothing.
+// classifyFailure examines the error of a connection attempt. If retrying
+// cannot help, it wraps err in a permanentError that tells the user what to
+// fix. conf is the client's TLS configuration, or nil if the client does not
+// use TLS. silent is true if the server has not sent anything on the
+// connection.
 func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	why := ""
 	var (
@@ -59,7 +66,8 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	case errors.Is(err, transport.ErrConfig):
 		why = "ClientConfig.Dial cannot work with its settings"
 	case errors.Is(err, fs.ErrPermission) && !errors.As(err, &network):
-		// A network error is left out above, because a firewall's refusal may be temporary.
+		// This case excludes permission errors from the network, because those
+		// can come from a firewall, and may be temporary.
 		why = "the server refuses this client: give ClientConfig.Dial the secret that the server has for clients"
 	case errors.As(err, &stranger):
 		why = "the server's certificate is signed by a CA that is not trusted here: add that CA " +
@@ -76,7 +84,8 @@ func classifyFailure(err error, conf *tls.Config, silent bool) error {
 	case silent && hungUp(err):
 		return possibleTLSMismatch{err}
 	case alert == "" || alert == "tls: internal error" || alert == "tls: user canceled":
-		// The server has sent no alert, or one about its own trouble, so a retry may succeed.
+		// The server has sent no TLS alert, or an alert about a problem on its
+		// own side, so a retry may succeed.
 		return err
 	case !certificateAlerts[alert]:
 		why = "the server and this client have no TLS version or cipher in common: check the versions that both allow"
@@ -96,9 +105,10 @@ const (
 	withTLS = "the server speaks TLS on this port: connect with ClientConfig.TLS, or with zkctl --ca"
 )
 
-// certificateAlerts are the alerts with which a server rejects a client's
-// certificate, or the lack of one. Package tls shows an alert only as text.
-// Java's servers send "handshake failure" for a missing certificate.
+// certificateAlerts is the set of TLS alerts that a server sends if the
+// client's certificate is missing or unacceptable. The keys are error texts,
+// because crypto/tls exposes a received alert only as text. "handshake failure"
+// is included because Java servers send it for a missing certificate.
 var certificateAlerts = map[string]bool{
 	"tls: certificate required":          true,
 	"tls: bad certificate":               true,
@@ -112,7 +122,8 @@ var certificateAlerts = map[string]bool{
 	"tls: handshake failure":             true,
 }
 
-// alertOf returns the alert by which the other end ended a TLS connection, "" if it did not.
+// alertOf returns the text of the TLS alert with which the peer ended the
+// connection, or "" if err is not such an alert.
 func alertOf(err error) string {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
 		return op.Err.Error()
@@ -120,8 +131,8 @@ func alertOf(err error) string {
 	return ""
 }
 
-// hungUp reports whether the other end accepted the connection and then closed
-// it.
+// hungUp reports whether err means that the peer accepted the connection and
+// then closed it.
 func hungUp(err error) bool {
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return false
@@ -131,14 +142,18 @@ func hungUp(err error) bool {
 		ok && (op.Op == "read" || op.Op == "write") && !op.Timeout()
 }
 
-// dialFailures tracks the failures before the first connection, so that Dial can give up early.
+// dialFailures tracks failed connection attempts until the client first
+// connects. It lets Dial and Open fail early if every server fails for a
+// permanent reason, instead of retrying until their context is done.
 type dialFailures struct {
-	permanent int               // permanent errors in a row
-	guessed   bool              // one of them was a guess
+	permanent int               // the number of consecutive permanent errors
+	guessed   bool              // at least one of those errors is only a suspected TLS mismatch
 	found     map[string]string // the result of findTLSMismatch for each server that has hung up
 }
 
-// allPermanent reports whether every server has failed permanently.
+// allPermanent reports whether there have been enough consecutive permanent
+// errors to conclude that none of the servers will work. servers is the number
+// of servers.
 func (h *dialFailures) allPermanent(servers int) bool {
 	if h.guessed {
 		servers *= guesses
@@ -146,8 +161,10 @@ func (h *dialFailures) allPermanent(servers int) bool {
 	return h.permanent >= servers
 }
 
-// diagnose counts a failure to connect, and returns it. If the server has hung
-// up, diagnose probes it once for a mismatch of TLS, and returns that instead.
+// diagnose records a failed attempt to connect to server, and returns the error
+// to report. If the server closed the connection without sending anything,
+// diagnose checks whether only one side uses TLS, and if so returns a
+// permanentError that explains the mismatch. Each server is probed only once.
 func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server string, err error) error {
 	f, ok := errors.AsType[*permanentError](err)
 	if s, silent := errors.AsType[possibleTLSMismatch](err); silent {
@@ -170,12 +187,14 @@ func (h *dialFailures) diagnose(ctx context.Context, cfg *ClientConfig, server s
 	return err
 }
 
-// findTLSMismatch finds out whether only one of the server and this client
-// speaks TLS. It returns the advice for the user, or "" if they agree.
+// findTLSMismatch probes server to find out whether exactly one of the server
+// and this client uses TLS. It returns advice for the user, or "" if it finds
+// no mismatch.
 func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) string {
 	plain := cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
 		answer := sendWord(nc, "isro")
-		// Any text, even a refusal of isro, shows that the server speaks without TLS.
+		// Any answer in plain text shows that the server accepts connections
+		// without TLS, even an answer that says that isro is not allowed.
 		return answer != "" && answer[0] >= 'A'
 	})
 	switch {
@@ -185,7 +204,8 @@ func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) str
 		return ""
 	}
 	if cfg.probe(ctx, server, func(ctx context.Context, nc net.Conn) bool {
-		// The server's identity does not matter, because the probe sends it no secret.
+		// It is safe to skip verification of the server's certificate, because
+		// the probe sends no secrets.
 		err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx)
 		return err == nil || alertOf(err) != ""
 	}) {
@@ -194,7 +214,9 @@ func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) str
 	return ""
 }
 
-// probe opens a plain connection for one question.
+// probe opens a temporary connection to server without TLS, passes it to
+// question and returns the result. It returns false if it cannot connect. The
+// whole probe is limited to one second.
 func (cfg *ClientConfig) probe(ctx context.Context, server string, question func(context.Context, net.Conn) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -208,8 +230,8 @@ func (cfg *ClientConfig) probe(ctx context.Context, server string, question func
 	return question(ctx, nc)
 }
 
-// sendWord sends a four-letter word, and returns the first 16 bytes of the
-// answer.
+// sendWord sends one of ZooKeeper's four-letter commands, such as isro, and
+// returns at most the first 16 bytes of the answer.
 func sendWord(nc net.Conn, word string) string {
 	if _, err := io.WriteString(nc, word); err != nil {
 		return ""

@@ -14,7 +14,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// validPath is zk.ValidPath, but allows the longer paths that ZooKeeper does.
+// validPath checks a path like zk.ValidPath, except that it does not apply zk's
+// length limit, because ZooKeeper allows longer paths.
 func validPath(path string) error {
 	if why := zkpath.Bad(path); why != "" {
 		return &zk.Error{Op: "path", Path: path, Code: zk.ErrBadArguments, Err: errors.New(why)}
@@ -22,7 +23,8 @@ func validPath(path string) error {
 	return nil
 }
 
-// full puts the chroot before a path.
+// full converts a caller's path to the path on the server, by prepending the
+// chroot.
 func (c *Client) full(path string) string {
 	if path == "/" && c.chroot != "" {
 		return c.chroot
@@ -30,7 +32,8 @@ func (c *Client) full(path string) string {
 	return c.chroot + path
 }
 
-// local takes the chroot off a path.
+// local converts a path from the server to the path that the caller sees, by
+// removing the chroot.
 func (c *Client) local(full string) string {
 	if c.chroot == "" {
 		return full
@@ -44,8 +47,9 @@ func (c *Client) local(full string) string {
 	return full
 }
 
-// newPathRequest begins a request about a znode. It rejects an invalid path
-// before anything is sent (DM-10).
+// newPathRequest returns a request for the znode at path, whose body the caller
+// still has to fill in. It fails if the path is invalid, so that such a request
+// is never sent (DM-10).
 func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientRequest, error) {
 	q := clientRequest{op: op, name: name, path: path, size: len(c.chroot) + len(path)}
 	if err := validPath(path); err != nil {
@@ -54,28 +58,33 @@ func (c *Client) newPathRequest(op zkproto.Opcode, name, path string) (clientReq
 	return q, nil
 }
 
-// pathBody returns the body of a request that has only a path.
+// pathBody returns the encoder for a request body that consists only of a path.
 func pathBody(full string) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendString(b, full) }
 }
 
-// pathWatchBody returns the body of a read that can set a watch.
+// pathWatchBody returns the encoder for the body of a read request, which
+// consists of a path and a flag that asks for a watch.
 func pathWatchBody(full string, watch bool) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendBool(zkproto.AppendString(b, full), watch) }
 }
 
-// Get returns a znode's data, or nil if it is null, and its Stat. Errors: ErrNoNode, ErrNoAuth.
+// Get returns the data and the Stat of the znode at path. The data is nil if
+// the znode holds null. Get can fail with [zk.ErrNoNode] or [zk.ErrNoAuth].
 func (c *Client) Get(ctx context.Context, path string) ([]byte, zk.Stat, error) {
 	data, st, _, err := c.get(ctx, path, false)
 	return data, st, err
 }
 
-// GetW is Get with a one-shot watch on the znode's data. The channel yields one
-// event and is then closed. The event comes when the znode is changed or
-// deleted; if the session ends first, it is EventSession. When ctx ends, the
-// channel is closed without an event. The watch survives a change of servers,
-// and reports changes that it has missed meanwhile with zxid -1. If Get fails,
-// no watch is left.
+// GetW is like [Client.Get], but also sets a one-shot watch on the znode's
+// data. If the read fails, no watch is set.
+//
+// The returned channel delivers one event when the znode is changed or deleted,
+// and is then closed. If the session ends first, that event is EventSession. If
+// ctx is done first, the channel is closed without an event.
+//
+// The watch stays active when the client reconnects to another server. A change
+// that happened while the client was disconnected is reported with the zxid -1.
 func (c *Client) GetW(ctx context.Context, path string) ([]byte, zk.Stat, <-chan zk.Event, error) {
 	return c.get(ctx, path, true)
 }
@@ -101,15 +110,17 @@ func (c *Client) get(ctx context.Context, path string, watch bool) ([]byte, zk.S
 	return r.data, r.st, r.w.events(), nil
 }
 
-// Exists returns a znode's Stat. It is false if there is no such znode. Error: ErrNoAuth.
+// Exists returns the Stat of the znode at path, and reports whether the znode
+// exists. A missing znode is not an error. Exists can fail with [zk.ErrNoAuth].
 func (c *Client) Exists(ctx context.Context, path string) (zk.Stat, bool, error) {
 	st, ok, _, err := c.exists(ctx, path, false)
 	return st, ok, err
 }
 
-// ExistsW is Exists with a one-shot watch, which it sets whether or not the
-// znode exists. The channel yields one event when the znode is created, changed
-// or deleted. Otherwise it works as GetW.
+// ExistsW is like [Client.Exists], but also sets a one-shot watch, whether or
+// not the znode exists. The channel delivers one event when the znode is
+// created, changed or deleted. In other respects the watch behaves like that of
+// [Client.GetW].
 func (c *Client) ExistsW(ctx context.Context, path string) (zk.Stat, bool, <-chan zk.Event, error) {
 	return c.exists(ctx, path, true)
 }
@@ -128,7 +139,7 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 	if watch {
 		c.watchOnce(ctx, &q, func(code zk.Code) int {
 			if code == zk.ErrNoNode {
-				return watchExist // the watch waits for the znode to be created (WT-31)
+				return watchExist // This watch fires when the znode is created (WT-31).
 			}
 			return watchData
 		}, &r.w)
@@ -143,16 +154,18 @@ func (c *Client) exists(ctx context.Context, path string, watch bool) (zk.Stat, 
 	return zk.Stat{}, false, nil, err
 }
 
-// Children returns the names of a znode's children in byte order, and its Stat, which is zero with
-// ClientConfig.Legacy. Errors: ErrNoNode, ErrNoAuth.
+// Children returns the names of a znode's children, sorted in byte order, and
+// the Stat of the znode itself. The Stat is zero if ClientConfig.Legacy is set.
+// Children can fail with [zk.ErrNoNode] or [zk.ErrNoAuth].
 func (c *Client) Children(ctx context.Context, path string) ([]string, zk.Stat, error) {
 	names, st, _, err := c.children(ctx, path, false)
 	return names, st, err
 }
 
-// ChildrenW is Children with a one-shot watch on the znode's children. The
-// channel yields one event when a child is created or deleted, or the znode
-// itself is deleted. Otherwise it works as GetW.
+// ChildrenW is like [Client.Children], but also sets a one-shot watch on the
+// znode's children. The channel delivers one event when a child is created or
+// deleted, or when the znode itself is deleted. In other respects the watch
+// behaves like that of [Client.GetW].
 func (c *Client) ChildrenW(ctx context.Context, path string) ([]string, zk.Stat, <-chan zk.Event, error) {
 	return c.children(ctx, path, true)
 }
@@ -188,7 +201,8 @@ func (c *Client) children(ctx context.Context, path string, watch bool) ([]strin
 	return r.names, r.st, r.w.events(), nil
 }
 
-// Descendants counts everything below a znode. Errors: ErrNoNode, ErrNoAuth.
+// Descendants returns the number of znodes below path, at any depth. It can
+// fail with [zk.ErrNoNode] or [zk.ErrNoAuth].
 func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 	q, err := c.newPathRequest(zkproto.OpCountChildren, "count", path)
 	if err != nil {
@@ -202,8 +216,9 @@ func (c *Client) Descendants(ctx context.Context, path string) (int, error) {
 	return int(n), nil
 }
 
-// Ephemerals lists the paths of this session's ephemerals that start with
-// prefix, compared as text, in byte order.
+// Ephemerals returns the paths of this session's ephemeral znodes that start
+// with prefix, sorted in byte order. The prefix is compared as a plain string,
+// so "/a" also matches "/ab".
 func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error) {
 	var paths []string
 	q := clientRequest{op: zkproto.OpGetEphemerals, name: "ephemerals", path: prefix, size: len(prefix), read: true,
@@ -218,8 +233,9 @@ func (c *Client) Ephemerals(ctx context.Context, prefix string) ([]string, error
 	return paths, nil
 }
 
-// GetACL returns a znode's access control list. Without PermAdmin the hashes of
-// digest identities are hidden. Errors: ErrNoNode, ErrNoAuth.
+// GetACL returns a znode's access control list (ACL) and its Stat. Unless the
+// session has PermAdmin on the znode, the password hashes of digest identities
+// are hidden. GetACL can fail with [zk.ErrNoNode] or [zk.ErrNoAuth].
 func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, error) {
 	q, err := c.newPathRequest(zkproto.OpGetACL, "get acl", path)
 	if err != nil {
@@ -237,9 +253,13 @@ func (c *Client) GetACL(ctx context.Context, path string) ([]zk.ACL, zk.Stat, er
 	return r.acl, r.st, nil
 }
 
-// SetACL replaces a znode's access control list if its aversion is the one
-// given, or AnyVersion. Errors: ErrNoNode, ErrNoAuth, ErrBadVersion,
-// ErrInvalidACL, and those of every write.
+// SetACL replaces a znode's access control list (ACL), provided that version
+// matches the znode's ACL version (aversion). Pass [zk.AnyVersion] to skip this
+// check.
+//
+// Besides the errors that any write can return (see [Client.Create]), SetACL
+// can fail with [zk.ErrNoNode], [zk.ErrNoAuth], [zk.ErrBadVersion] or
+// [zk.ErrInvalidACL].
 func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version int32) (zk.Stat, error) {
 	q, err := c.newPathRequest(zkproto.OpSetACL, "set acl", path)
 	if err != nil {
@@ -261,7 +281,8 @@ func (c *Client) SetACL(ctx context.Context, path string, acl []zk.ACL, version 
 	return st, nil
 }
 
-// Sync returns once the server has applied everything that was answered anywhere before the call.
+// Sync blocks until the client's server has applied every write that was
+// acknowledged, on any server, before the call.
 func (c *Client) Sync(ctx context.Context) error {
 	return c.do(ctx, clientRequest{
 		op: zkproto.OpSync, name: "sync", read: true, body: pathBody(c.full("/")),
@@ -269,15 +290,19 @@ func (c *Client) Sync(ctx context.Context) error {
 	})
 }
 
-// Ping returns once the server has answered, after all requests that were sent before.
+// Ping sends a ping and blocks until the server replies. The server replies to
+// the ping after it has answered all requests that were sent before.
 func (c *Client) Ping(ctx context.Context) error {
 	return c.do(ctx, clientRequest{op: zkproto.OpPing, name: "ping", read: true, body: noBody})
 }
 
-// AddAuth adds identities to the session, on this connection and all later
-// ones. If the server refuses one, the session ends for this client with
-// ErrAuthFailed. The scheme sasl logs in, as in ClientConfig.Auth. A refused
-// login is ErrAuthFailed too, but the session goes on without it.
+// AddAuth adds credentials to the session. The client sends them on the current
+// connection, and again on every later connection. If the server rejects one of
+// them, the session ends for this client with [zk.ErrAuthFailed].
+//
+// A credential with the scheme sasl performs a SASL login, as described for
+// ClientConfig.Auth. If the server rejects that login, AddAuth also fails with
+// ErrAuthFailed, but the session continues without the SASL identity.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		if a.Scheme == "sasl" {
@@ -305,14 +330,16 @@ func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	return nil
 }
 
-// authBody returns the body of a request that adds an identity.
+// authBody returns the encoder for the body of an auth request, which adds the
+// credential a to the session.
 func authBody(a zk.Auth) func([]byte) []byte {
 	return func(b []byte) []byte {
 		return zkproto.AppendBuffer(zkproto.AppendString(zkproto.AppendInt(b, 0), a.Scheme), a.Cred)
 	}
 }
 
-// Identities returns the identities that the server has for this client.
+// Identities returns the identities that the server associates with this
+// client, against which it checks ACLs.
 func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	var ids []zk.Identity
 	q := clientRequest{op: zkproto.OpWhoAmI, name: "who am i", read: true, body: noBody,
@@ -328,11 +355,15 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 	return ids, nil
 }
 
-// SASL sends one token of a SASL exchange, and returns the server's. A server
-// without SASL answers nil, or refuses with ErrAuthFailed, as a Server without
-// users does.
+// SASL sends one token of a SASL exchange and returns the server's response
+// token. To log in with DIGEST-MD5, use ClientConfig.Auth or [Client.AddAuth],
+// which perform the whole exchange.
+//
+// A server that is not configured for SASL either returns a nil token or
+// rejects the request with [zk.ErrAuthFailed]. A [Server] that has no SASL
+// users rejects the request.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
-	token = append([]byte{}, token...) // ZooKeeper 3.8.0 would close the connection if the token were null
+	token = append([]byte{}, token...) // Never send null, or ZooKeeper 3.8.0 closes the connection.
 	var answer []byte
 	q := clientRequest{op: zkproto.OpSASL, name: "sasl", size: len(token),
 		body:   func(b []byte) []byte { return zkproto.AppendBuffer(b, token) },
@@ -343,8 +374,9 @@ func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	return answer, nil
 }
 
-// Config returns the members of the ensemble, with one "server.ID=..." line for
-// each, and then the version.
+// Config returns the ensemble's configuration in ZooKeeper's text format. The
+// text has one "server.ID=..." line for each member, followed by the version of
+// the configuration.
 func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 	var r struct {
 		text string
@@ -359,10 +391,16 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 	return r.text, r.st, nil
 }
 
-// Reconfig changes the members of the ensemble. Give it the ids of those that
-// leave and "server.ID=..." lines for those that join, or a whole new list in
-// members. from is the version that the configuration must have, or -1 for any.
-// It returns the new configuration.
+// Reconfig changes the membership of the ensemble, and returns the new
+// configuration in the format of [Client.Config]. Describe the change in one of
+// two ways:
+//
+//   - Pass a "server.ID=..." line for each new member in joining, and the IDs
+//     of the members to remove in leaving.
+//   - Pass the complete new list of "server.ID=..." lines in members.
+//
+// The change is made only if the current configuration has the version from.
+// Pass -1 to skip this check.
 func (c *Client) Reconfig(
 	ctx context.Context, joining, leaving, members []string, from int64,
 ) (string, zk.Stat, error) {
@@ -370,8 +408,8 @@ func (c *Client) Reconfig(
 		text string
 		st   zk.Stat
 	}
-	// The protocol sends a missing list as null. An empty string means something
-	// else.
+	// Encode an empty list as null, which is how the protocol says that a list
+	// is absent. An empty string would have a different meaning.
 	list := func(b []byte, ss []string) []byte {
 		if len(ss) == 0 {
 			return zkproto.AppendInt(b, -1)

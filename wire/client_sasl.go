@@ -16,7 +16,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// saslLogin is the client's side of DIGEST-MD5.
+// saslLogin holds a client's SASL credentials, and implements the client's side
+// of the DIGEST-MD5 mechanism.
 type saslLogin struct{ user, password string }
 
 var (
@@ -37,8 +38,8 @@ func newSASLLogin(cred string) (*saslLogin, error) {
 	return &saslLogin{user, password}, nil
 }
 
-// splitLogin separates the identity of the scheme sasl, if there is one, from
-// the others.
+// splitLogin splits auth into the SASL login and the remaining credentials.
+// login is nil if no credential has the scheme sasl.
 func splitLogin(auth []zk.Auth) (login *saslLogin, rest []zk.Auth, err error) {
 	for _, a := range auth {
 		if a.Scheme != "sasl" {
@@ -52,18 +53,22 @@ func splitLogin(auth []zk.Auth) (login *saslLogin, rest []zk.Auth, err error) {
 	return login, rest, nil
 }
 
-// saslRoundTrip sends a token, and returns the server's.
+// saslRoundTrip sends one SASL token to the server, and returns the server's
+// response token.
 type saslRoundTrip func(token []byte) ([]byte, error)
 
-// prove responds to a challenge, and checks that the server knows the password
-// too.
+// prove answers the server's DIGEST-MD5 challenge to prove that the client
+// knows the password. It then verifies the server's reply, which proves that
+// the server knows the password too.
 func (l *saslLogin) prove(challenge []byte, send saslRoundTrip) error {
 	fields, err := parseDigestResponse(string(challenge))
 	if err != nil {
 		return err
 	}
 	fields = map[string]string{"nonce": fields["nonce"], "cnonce": rand.Text(), "nc": "00000001", "digest-uri": saslURI}
-	secret := toLatin1(l.user) + ":" + saslRealm + ":" + toLatin1(l.password) // Java hashes ISO 8859-1 where it can
+	// Like Java, hash the user name and the password as ISO 8859-1 if they can
+	// be encoded that way.
+	secret := toLatin1(l.user) + ":" + saslRealm + ":" + toLatin1(l.password)
 	quote := strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace
 	proof, err := send(fmt.Appendf(nil,
 		`charset=utf-8,username="%s",realm=%q,nonce="%s",cnonce=%q,nc=00000001,qop=auth,digest-uri=%q,response=%s`,
@@ -75,10 +80,12 @@ func (l *saslLogin) prove(challenge []byte, send saslRoundTrip) error {
 	return err
 }
 
-// exchange logs in with ZooKeeper's requests (WP-45 to WP-48).
+// exchange performs a complete login with the sasl requests of ZooKeeper's
+// protocol. It sends an empty token to get the server's challenge, and then
+// answers the challenge (WP-45 to WP-48).
 func (l *saslLogin) exchange(send saslRoundTrip) error {
 	refused := func(err error) bool { return errors.Is(err, zk.ErrAuthFailed) || errors.Is(err, zk.ErrAuthRequired) }
-	challenge, err := send([]byte{}) // ZooKeeper 3.8.0 would close the connection if the token were null
+	challenge, err := send([]byte{}) // Never send null, or ZooKeeper 3.8.0 closes the connection.
 	if refused(err) || err == nil && len(challenge) == 0 {
 		return errNoSASL
 	}
@@ -91,8 +98,9 @@ func (l *saslLogin) exchange(send saslRoundTrip) error {
 	return err
 }
 
-// begin logs in on a connection that has just got its session. It must come
-// before any other request, or a server that requires SASL would hang up.
+// begin logs in on a new connection, directly after the session handshake. The
+// login must precede all other requests, because a server that requires SASL
+// would otherwise close the connection.
 func (l *saslLogin) begin(nc net.Conn) error {
 	return l.exchange(func(token []byte) ([]byte, error) {
 		request := zkproto.RequestHeader{Xid: 1, Op: zkproto.OpSASL}.Append(nil)
@@ -114,7 +122,8 @@ func (l *saslLogin) begin(nc net.Conn) error {
 	})
 }
 
-// addLogin logs in on the present connection, and on every later one.
+// addLogin logs in with cred on the current connection. If the login succeeds,
+// addLogin stores it so that the client also logs in on every later connection.
 func (c *Client) addLogin(ctx context.Context, cred string) error {
 	login, err := newSASLLogin(cred)
 	if have := c.login.Load(); err == nil && have != nil {

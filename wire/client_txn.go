@@ -13,9 +13,11 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Op is one step of a Client's transaction. Make it with the functions below,
-// which are those of zk.Op as far as the protocol allows. The zero Op is
-// invalid. An Op is a plain value, and you may use it again.
+// Op is one step of a transaction, for [Client.Txn] or [Client.Do]. Create an
+// Op with a function such as [OpCreate] or [OpSet], because the zero Op is
+// invalid. These functions mirror the constructors of [zk.Op], as far as
+// ZooKeeper's protocol allows. An Op is a plain value, and can be used more
+// than once.
 type Op struct {
 	op      zkproto.Opcode
 	path    string
@@ -28,51 +30,62 @@ type Op struct {
 	next    int64
 }
 
-// OpCreate creates a znode. Data is copied; nil is stored as null. The default
-// ACL is zk.OpenACL. zk.Parents is not part of the protocol.
+// OpCreate returns an Op that creates a znode. It copies data, and nil data is
+// stored as null. The znode gets the ACL [zk.OpenACL] unless you call
+// [Op.WithACL]. The mode zk.Parents is not supported, because ZooKeeper's
+// protocol has no equivalent.
 func OpCreate(path string, data []byte, mode zk.CreateMode) Op {
 	return Op{op: zkproto.OpCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
 }
 
-// OpSet replaces a znode's data if its version is the one given, or zk.AnyVersion.
+// OpSet returns an Op that replaces a znode's data, provided that version
+// matches the znode's version. Pass [zk.AnyVersion] to skip this check.
 func OpSet(path string, data []byte, version int32) Op {
 	return Op{op: zkproto.OpSetData, path: path, data: bytes.Clone(data), version: version}
 }
 
-// OpDelete removes a znode without children if its version is the one given, or zk.AnyVersion.
+// OpDelete returns an Op that deletes a znode, provided that the znode has no
+// children and that version matches its version. Pass [zk.AnyVersion] to skip
+// the version check.
 func OpDelete(path string, version int32) Op {
 	return Op{op: zkproto.OpDelete, path: path, version: version}
 }
 
-// OpCheck fails the transaction unless the znode exists with that version, or zk.AnyVersion.
+// OpCheck returns an Op that makes the transaction fail unless the znode exists
+// and has the given version. With [zk.AnyVersion], it checks only that the
+// znode exists.
 func OpCheck(path string, version int32) Op {
 	return Op{op: zkproto.OpCheck, path: path, version: version}
 }
 
-// OpAdvanceSequence is zk.OpAdvanceSequence. It is not part of ZooKeeper's
-// protocol: Apache ZooKeeper and earlier releases refuse the whole transaction
-// with ErrMarshalling.
+// OpAdvanceSequence returns an Op that advances the counter from which a
+// znode's sequential children get their numbers, as [zk.OpAdvanceSequence]
+// does. This operation is an extension to ZooKeeper's protocol. Apache
+// ZooKeeper and earlier releases of zk reject the whole transaction with
+// [zk.ErrMarshalling].
 func OpAdvanceSequence(path string, next int64) Op {
 	return Op{op: zkproto.OpAdvanceSequence, path: path, next: next}
 }
 
-// WithACL gives a create its access control list.
+// WithACL returns a copy of a create operation that gives the new znode the
+// access control list acl.
 func (o Op) WithACL(acl ...zk.ACL) Op {
 	o.acl = slices.Clone(acl)
 	return o
 }
 
-// WithTTL gives a create a time to live, in whole milliseconds from 1 to
-// 2^40-1. It works only with zk.Persistent and zk.Sequential.
+// WithTTL returns a copy of a create operation that gives the new znode the
+// time to live d. The protocol counts the TTL in whole milliseconds, from 1 to
+// 2^40-1. A TTL works only with the modes zk.Persistent and zk.Sequential.
 func (o Op) WithTTL(d time.Duration) Op {
 	o.ttl, o.hasTTL = d, true
 	return o
 }
 
-// Path returns the path that the step is about.
+// Path returns the path of the znode that the operation applies to.
 func (o Op) Path() string { return o.path }
 
-// name returns what errors call the step.
+// name returns the operation's name for use in error messages.
 func (o *Op) name() string {
 	switch o.op {
 	case zkproto.OpCreate2:
@@ -89,7 +102,8 @@ func (o *Op) name() string {
 	return "op"
 }
 
-// create returns the opcode and the flags of a create.
+// create returns the opcode and the flags with which the protocol expresses the
+// mode and the TTL of a create operation.
 func (o *Op) create() (zkproto.Opcode, int32, error) {
 	if o.hasTTL {
 		switch o.mode {
@@ -115,11 +129,15 @@ func (o *Op) create() (zkproto.Opcode, int32, error) {
 	return 0, 0, errors.New("the protocol has no mode " + o.mode.String())
 }
 
-// prepare checks a step and returns its opcode, its body and roughly its size.
+// prepare validates the operation o. It returns the opcode to send, a function
+// that encodes the request's body, and the approximate size of that body.
 func (c *Client) prepare(o *Op) (zkproto.Opcode, func([]byte) []byte, int, error) {
 	path := o.path
 	if o.op == zkproto.OpCreate2 && o.mode&zk.Sequential != 0 {
-		path += "0" // the path may end in a slash, because the server appends a number (DM-9)
+		// Validate the path with a digit appended, as the server will append a
+		// sequence number. The caller's path may therefore end in a slash
+		// (DM-9).
+		path += "0"
 	}
 	if err := validPath(path); err != nil {
 		return 0, nil, 0, err
@@ -169,9 +187,9 @@ func (c *Client) result(d *zkproto.Decoder, op zkproto.Opcode) (r zk.Result) {
 	return r
 }
 
-// Do performs a single step.
+// Do performs a single operation and returns its result.
 func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
-	if op.op == zkproto.OpCheck || op.op == zkproto.OpAdvanceSequence { // these exist only in a transaction
+	if op.op == zkproto.OpCheck || op.op == zkproto.OpAdvanceSequence { // valid only inside a transaction
 		results, err := c.Txn(ctx, op)
 		if err != nil {
 			return zk.Result{}, err
@@ -197,13 +215,21 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 	return r, nil
 }
 
-// Create creates a znode with the ACL zk.OpenACL, and returns it. Its path
-// includes the sequence number, if you asked for one. Data is copied, and nil
-// is stored as null. With ClientConfig.Legacy the Stat is zero. For another
-// ACL, or a time to live, use OpCreate and Do. Errors: ErrNodeExists, ErrNoNode
-// (parent), ErrNoChildrenForEphemerals, ErrNoAuth, ErrQuotaExceeded,
-// ErrTooLarge, ErrBadArguments, and those of every write: ErrUnavailable with
-// MaybeApplied, ErrSessionExpired, ErrClosed.
+// Create creates a znode with the ACL [zk.OpenACL], and returns the new znode.
+// If mode includes zk.Sequential, the returned path ends with the sequence
+// number. The returned Stat is zero if ClientConfig.Legacy is set. Create
+// copies data, and nil data is stored as null.
+//
+// To create a znode with another ACL or with a time to live, pass an [OpCreate]
+// to [Client.Do].
+//
+// Create can fail with [zk.ErrNodeExists], [zk.ErrNoNode] if the parent does
+// not exist, [zk.ErrNoChildrenForEphemerals], [zk.ErrNoAuth],
+// [zk.ErrQuotaExceeded], [zk.ErrTooLarge] or [zk.ErrBadArguments].
+//
+// Like every write of a Client, it can also fail with [zk.ErrUnavailable],
+// [zk.ErrSessionExpired] or [zk.ErrClosed]. If the error has MaybeApplied set,
+// the write may or may not have been applied.
 func (c *Client) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (zk.Znode, error) {
 	r, err := c.Do(ctx, OpCreate(path, data, mode))
 	if err != nil {
@@ -212,29 +238,38 @@ func (c *Client) Create(ctx context.Context, path string, data []byte, mode zk.C
 	return zk.Znode{Path: r.Path, Data: string(data), Stat: r.Stat}, nil
 }
 
-// Set replaces a znode's data if its version is the one given, or
-// zk.AnyVersion. Errors: ErrNoNode, ErrBadVersion, ErrNoAuth, ErrQuotaExceeded,
-// ErrTooLarge, and those of every write.
+// Set replaces a znode's data, provided that version matches the znode's
+// version. Pass [zk.AnyVersion] to skip this check.
+//
+// Besides the errors that any write can return (see [Client.Create]), Set can
+// fail with [zk.ErrNoNode], [zk.ErrBadVersion], [zk.ErrNoAuth],
+// [zk.ErrQuotaExceeded] or [zk.ErrTooLarge].
 func (c *Client) Set(ctx context.Context, path string, data []byte, version int32) (zk.Stat, error) {
 	r, err := c.Do(ctx, OpSet(path, data, version))
 	return r.Stat, err
 }
 
-// Delete removes a znode without children if its version is the one given, or
-// zk.AnyVersion. Errors: ErrNoNode, ErrNotEmpty, ErrBadVersion, ErrNoAuth, and
-// those of every write.
+// Delete deletes a znode, provided that the znode has no children and that
+// version matches its version. Pass [zk.AnyVersion] to skip the version check.
+//
+// Besides the errors that any write can return (see [Client.Create]), Delete
+// can fail with [zk.ErrNoNode], [zk.ErrNotEmpty], [zk.ErrBadVersion] or
+// [zk.ErrNoAuth].
 func (c *Client) Delete(ctx context.Context, path string, version int32) error {
 	_, err := c.Do(ctx, OpDelete(path, version))
 	return err
 }
 
-// clientStep is one result of a multi.
+// clientStep is the result of one step of a transaction, which ZooKeeper's
+// protocol calls a multi.
 type clientStep struct {
 	zk.Result
 	code zk.Code
 }
 
-// steps reads the results of a multi (section 5 of docs/internals/spec/wire-protocol.md).
+// steps decodes the reply to a transaction, which must contain exactly want
+// results. Section 5 of docs/internals/spec/wire-protocol.md describes the
+// format.
 func (c *Client) steps(d *zkproto.Decoder, want int) (steps []clientStep) {
 	for {
 		var h zkproto.MultiHeader
@@ -256,8 +291,11 @@ func (c *Client) steps(d *zkproto.Decoder, want int) (steps []clientStep) {
 	}
 }
 
-// Txn performs all steps or none, under one zxid. If a step fails,
-// errors.AsType finds a *zk.TxnError. A transaction may have no steps.
+// Txn performs ops as one atomic transaction: either all of them are applied,
+// with the same zxid, or none is. An empty transaction is allowed.
+//
+// If a step fails, the error wraps a [*zk.TxnError] that identifies the step.
+// Use errors.AsType to get it.
 func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	q := clientRequest{op: zkproto.OpMulti, name: "txn"}
 	bodies := make([]func([]byte) []byte, len(ops))
@@ -301,8 +339,9 @@ func (c *Client) Txn(ctx context.Context, ops ...Op) ([]zk.Result, error) {
 	return results, nil
 }
 
-// txnError returns the error of a failed transaction. The step that failed is
-// the first whose code is not 0 (DM-58).
+// txnError builds the error of a failed transaction from the results of its
+// steps. The first step with a nonzero code is the one that caused the failure
+// (DM-58).
 func txnError(ops []Op, steps []clientStep, why *zkproto.Refusal) error {
 	e := &zk.Error{Op: "txn"}
 	t := &zk.TxnError{Steps: make([]error, len(ops))}
@@ -315,14 +354,16 @@ func txnError(ops []Op, steps []clientStep, why *zkproto.Refusal) error {
 		step := refusedError(ops[i].name(), ops[i].path, code, why)
 		e.Path, e.Code, t.Index, t.Steps[i] = step.Path, step.Code, i, step
 	}
-	if e.Code == 0 { // the server has blamed no step, so blame the first
+	if e.Code == 0 { // The server has marked no step as the cause, so blame the first step.
 		e.Code, t.Steps[0] = zk.ErrInconsistent, zk.ErrInconsistent
 	}
 	e.Err = t
 	return e
 }
 
-// MultiRead answers all requests from one state, each by itself.
+// MultiRead performs several reads in one request, all against the same state
+// of the tree. Each read succeeds or fails independently, so check the Code of
+// each result.
 func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.ReadResult, error) {
 	q := clientRequest{op: zkproto.OpMultiRead, name: "multi read", read: true}
 	reads = slices.Clone(reads)
@@ -351,7 +392,8 @@ func (c *Client) MultiRead(ctx context.Context, reads ...zk.ReadRequest) ([]zk.R
 	return results, nil
 }
 
-// readResults reads the results of a multiRead.
+// readResults decodes the reply to a multiRead request, which must contain
+// exactly want results.
 func readResults(d *zkproto.Decoder, want int) (results []zk.ReadResult) {
 	for {
 		var h zkproto.MultiHeader

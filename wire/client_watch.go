@@ -13,8 +13,10 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// The tables of watches: the three one-shot ones that setWatches names (WT-31),
-// and the two persistent ones.
+// These constants index clientWatches.tables, which has one table for each kind
+// of watch. The first three kinds are the one-shot watches that the protocol's
+// setWatches request distinguishes (WT-31). The last two are persistent
+// watches.
 const (
 	watchData = iota
 	watchExist
@@ -24,36 +26,38 @@ const (
 	watchTableCount
 )
 
-// watchTypes are the protocol's names for the watches of the tables (WT-27).
+// watchTypes maps each watch table to the type by which the protocol identifies
+// its watches, for example in a removeWatches request (WT-27).
 var watchTypes = [watchTableCount]zk.WatchType{
 	zk.WatchTypeData, zk.WatchTypeData, zk.WatchTypeChildren, zk.WatchTypePersistent, zk.WatchTypePersistentRecursive,
 }
 
-// clientWatches has a client's watchers, by table and by full path. The
-// client's lock guards it.
+// clientWatches holds all watchers of a Client, indexed by the kind of watch
+// and then by path, including the chroot. It is guarded by Client.mu.
 type clientWatches struct {
 	tables  [watchTableCount]map[string]map[*clientWatcher]struct{}
-	pending map[string]int // by path: the requests under way that will set a watch
+	pending map[string]int // for each path, the number of requests in flight that will set a watch
 }
 
-// clientWatcher is the channel of one caller that watches a path. Several may
-// share one watch on the server.
+// clientWatcher delivers the events for a path to one caller. Several watchers
+// on the same path may share a single watch on the server.
 type clientWatcher struct {
 	c     *Client
 	table int
-	path  string       // with the chroot
-	only  zk.EventType // the one type that a persistent watcher wants; 0 for all
+	path  string       // including the chroot
+	only  zk.EventType // the only event type that a persistent watcher wants; 0 for all
 	limit int          // how many events a persistent watcher buffers
 	ch    chan zk.Event
 
-	// Guarded by the client's lock.
-	dropping bool // it has got EventOverflow, and no event since
+	// The fields below are guarded by Client.mu.
+	dropping bool // EventOverflow was sent because ch was full, and no event has fit since
 	ended    bool
 	err      error
-	forget   func() bool // stops the callback that ends the watcher with its context
+	forget   func() bool // cancels the callback that ends the watcher when its context is done
 }
 
-// events returns w's channel, or nil if the read has set no watch.
+// events returns the watcher's channel. It returns nil if w is nil, which is
+// the case after a read that has set no watch.
 func (w *clientWatcher) events() <-chan zk.Event {
 	if w == nil {
 		return nil
@@ -85,7 +89,8 @@ func (t *clientWatches) remove(w *clientWatcher) {
 	}
 }
 
-// end closes a watcher's channel; err is what ended it.
+// end removes a watcher and closes its channel. err is the reason, which
+// Watch.Err will return.
 func (t *clientWatches) end(w *clientWatcher, err error) {
 	if w.ended {
 		return
@@ -98,12 +103,14 @@ func (t *clientWatches) end(w *clientWatcher, err error) {
 	}
 }
 
-// endAll tells every watcher that the session is over.
+// endAll is called when the session has ended. It sends EventSession to every
+// watcher, and then closes the watcher's channel.
 func (t *clientWatches) endAll(s zk.State, err error) {
 	for i := range t.tables {
 		for _, at := range t.tables[i] {
 			for w := range at {
-				// The channel keeps a place free for this event.
+				// This send never blocks, because the channel always has a free
+				// slot for EventSession.
 				w.ch <- zk.Event{Type: zk.EventSession, Path: w.c.local(w.path), Zxid: -1, State: s}
 				t.end(w, err)
 			}
@@ -111,8 +118,10 @@ func (t *clientWatches) endAll(s zk.State, err error) {
 	}
 }
 
-// send hands an event to a persistent watcher. Its channel has room for limit
-// events, for the marker that says that there were more, and for EventSession.
+// send delivers an event to a persistent watcher without blocking. If the
+// watcher already has w.limit unread events, send drops the event and delivers
+// a single EventOverflow instead. The channel has two slots beyond w.limit: one
+// for that EventOverflow, and one for the final EventSession.
 func (w *clientWatcher) send(ev zk.Event) {
 	switch {
 	case w.only != 0 && ev.Type != w.only && ev.Type != zk.EventOverflow:
@@ -125,7 +134,8 @@ func (w *clientWatcher) send(ev zk.Event) {
 	}
 }
 
-// deliver hands an event to all watchers that it concerns (WT-16).
+// deliver passes an event from the server to every watcher whose path and kind
+// match the event (WT-16).
 func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	full := ev.Path
 	ev.Path = c.local(full)
@@ -149,7 +159,7 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	}
 	stay(watchPersistent, full)
 	if ev.Type == zk.EventChildren || len(t.tables[watchRecursive]) == 0 {
-		return // recursive watchers get no EventChildren (WT-6)
+		return // Recursive watchers do not receive EventChildren (WT-6).
 	}
 	for path := full; ; path = zkpath.Parent(path) {
 		stay(watchRecursive, path)
@@ -159,11 +169,14 @@ func (t *clientWatches) deliver(c *Client, ev zk.Event) {
 	}
 }
 
-// setWatchesBatch is how many bytes of paths go into one request (WT-30).
+// setWatchesBatch limits the total size, in bytes, of the paths in one
+// setWatches request (WT-30).
 const setWatchesBatch = 128 << 10
 
-// restore sets all watches again on a new connection. The server fires at once
-// each one-shot watch whose znode has changed after the zxid since.
+// restore queues the requests that set all of the client's watches again on the
+// new connection cn. since is the last zxid that the client has seen in a
+// reply. If the znode of a one-shot watch has changed after that zxid, the
+// server fires the watch immediately.
 func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	var batch [watchTableCount][]string
 	size := 0
@@ -197,8 +210,9 @@ func (t *clientWatches) restore(cn *clientConn, since zk.Zxid) {
 	}
 }
 
-// resync sends EventOverflow to the persistent watchers, because they have
-// missed what happened without a connection (WT-42).
+// resync is called after a reconnection. It sends EventOverflow to all
+// persistent watchers, because they have missed any changes that happened while
+// the client was disconnected (WT-42).
 func (t *clientWatches) resync() {
 	for _, table := range [...]int{watchPersistent, watchRecursive} {
 		for _, at := range t.tables[table] {
@@ -209,8 +223,10 @@ func (t *clientWatches) resync() {
 	}
 }
 
-// watchOnce makes the read q set a one-shot watch, which ends with ctx. table
-// picks its table by the code of the reply. The watcher is stored in *to.
+// watchOnce arranges for a one-shot watcher to be registered when the reply to
+// the read request q arrives. The function table chooses the kind of watch,
+// given the reply's code. The new watcher is stored in *to, and is removed when
+// ctx is done.
 func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.Code) int, to **clientWatcher) {
 	q.watch = c.full(q.path)
 	exists := q.op == zkproto.OpExists
@@ -221,7 +237,8 @@ func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.
 	}
 }
 
-// watcher adds a watcher, which ctx ends. c.mu is held.
+// watcher creates and registers a watcher for the server path full. The watcher
+// is removed when ctx is done. c.mu must be held.
 func (c *Client) watcher(ctx context.Context, table int, full string, only zk.EventType) *clientWatcher {
 	w := &clientWatcher{c: c, table: table, path: full, only: only}
 	if table >= watchPersistent {
@@ -245,8 +262,9 @@ func (c *Client) watcher(ctx context.Context, table int, full string, only zk.Ev
 	return w
 }
 
-// unwatch ends a watcher. It also removes the watch on the server, unless
-// another watcher needs it.
+// unwatch removes a watcher and closes its channel. Where possible, it also
+// asks the server to remove the corresponding watch, unless another watcher
+// still needs that watch.
 func (c *Client) unwatch(w *clientWatcher, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -255,18 +273,22 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	}
 	c.watches.end(w, err)
 	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(zkproto.OpRemoveWatches) {
-		return // the server's watch ends with its first event, or with the connection
+		return // The server drops the watch when it fires (if one-shot) or when the connection ends.
 	}
-	// The request names one type only if other watches on the path must stay.
-	t := zk.WatchTypeAny // servers before 3.9 know this type, but not those of persistent watches
+	// Ask the server to remove watches of any type from the path, unless the
+	// client has other watches there that must remain. In that case, name the
+	// specific type.
+	t := zk.WatchTypeAny // Servers before 3.9 know this type, but not the types of persistent watches.
 	for i := range c.watches.tables {
 		if len(c.watches.tables[i][w.path]) == 0 {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			// Another watcher needs the watch, or it is a one-shot watch, whose event
-			// the client will drop. ZooKeeper 3.8.0 would remove a persistent watch
-			// together with a one-shot one.
+			// Leave the watch on the server in two cases. Either another
+			// watcher shares it, or it is a one-shot watch on a path that has
+			// other watches. In the second case, ZooKeeper 3.8.0 would remove a
+			// persistent watch together with the one-shot watch, so the client
+			// just ignores the event when it arrives.
 			return
 		}
 		t = watchTypes[w.table]
@@ -275,13 +297,14 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	c.conn.add(call, c.nextXid(call.op), watchTypeBody(w.path, t))
 }
 
-// watchTypeBody returns the body of checkWatches and removeWatches.
+// watchTypeBody returns the encoder for the body of a checkWatches or
+// removeWatches request.
 func watchTypeBody(full string, t zk.WatchType) func([]byte) []byte {
 	return func(b []byte) []byte { return zkproto.AppendInt(zkproto.AppendString(b, full), int32(t)) }
 }
 
-// CheckWatches returns nil if the server has such a watch of this client on
-// path, and ErrNoWatch if not.
+// CheckWatches asks the server whether this client has a watch of type t on
+// path. It returns nil if so, and [zk.ErrNoWatch] if not.
 func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) error {
 	return c.do(ctx, clientRequest{
 		op: zkproto.OpCheckWatches, name: "check watches", path: path, size: len(path), read: true,
@@ -289,9 +312,10 @@ func (c *Client) CheckWatches(ctx context.Context, path string, t zk.WatchType) 
 	})
 }
 
-// RemoveWatches removes all watches of a type that this client has on path,
-// including those of other goroutines. Their channels are closed without an
-// event. The error is ErrNoWatch if there were none.
+// RemoveWatches removes all watches of type t that this client has on path,
+// including watches that other goroutines have set. The channels of those
+// watches are closed without an event. RemoveWatches fails with [zk.ErrNoWatch]
+// if there is no such watch.
 func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType) error {
 	full := c.full(path)
 	q := clientRequest{
@@ -301,9 +325,10 @@ func (c *Client) RemoveWatches(ctx context.Context, path string, t zk.WatchType)
 	return c.do(ctx, q)
 }
 
-// ForgetWatches is RemoveWatches for when no server can be reached: it sends no
-// request. A server that still has the watches may send events, which the
-// client drops.
+// ForgetWatches is like [Client.RemoveWatches], but removes the watches only in
+// the client and sends no request. Use it when no server is reachable. If a
+// server still has the watches and sends events for them, the client drops
+// those events.
 func (c *Client) ForgetWatches(path string, t zk.WatchType) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -313,8 +338,8 @@ func (c *Client) ForgetWatches(path string, t zk.WatchType) error {
 	return nil
 }
 
-// forgetWatches ends the watchers of a type on a path, and reports whether
-// there were any. c.mu is held.
+// forgetWatches removes the watchers of type t on the server path full, and
+// reports whether there were any. c.mu must be held.
 func (c *Client) forgetWatches(full string, t zk.WatchType) (some bool) {
 	for i := range c.watches.tables {
 		if t == zk.WatchTypeAny || t == watchTypes[i] {
@@ -327,16 +352,21 @@ func (c *Client) forgetWatches(full string, t zk.WatchType) (some bool) {
 	return some
 }
 
-// Watch is a persistent watch of a Client. It remains after an event and after
-// a change of servers. It ends with its context, with Close, or with the
-// session. It is safe for concurrent use.
+// Watch is a persistent watch, created by [Client.Watch]. Unlike a one-shot
+// watch, it keeps delivering events, and it stays active when the client
+// reconnects to another server. It ends when its context is done, when Close is
+// called, or when the session ends. A Watch is safe for concurrent use.
 type Watch struct{ w *clientWatcher }
 
-// Watch reports what happens to path, which need not exist. It ends with ctx,
-// with Close, or with the session. At most ClientConfig.WatchBuffer events wait
-// for a slow consumer. EventOverflow says that events were lost, because the
-// consumer was too slow, or because the client had no connection: read again,
-// then go on.
+// Watch sets a persistent watch on path, which need not exist. The watch
+// reports changes until ctx is done, [Watch.Close] is called or the session
+// ends.
+//
+// The watch buffers at most ClientConfig.WatchBuffer unread events. If events
+// are lost, because that buffer was full or because the client was
+// disconnected, the watch delivers EventOverflow. When you receive
+// EventOverflow, read the watched znodes again to catch up, and then continue
+// to receive events.
 func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Watch, error) {
 	mode, table, only := int32(0), watchPersistent, zk.EventType(0)
 	switch kind {
@@ -369,24 +399,26 @@ func (c *Client) Watch(ctx context.Context, path string, kind zk.WatchKind) (*Wa
 	return &Watch{w}, nil
 }
 
-// Events returns the channel of events, in the order of zxids. It is closed
-// after an EventSession if the session is over, and without one if the caller
-// has ended the watch.
+// Events returns the channel that delivers the watch's events, in zxid order.
+// If the session ends, the channel delivers EventSession and is then closed. If
+// the caller ends the watch, the channel is closed without a final event.
 func (w *Watch) Events() <-chan zk.Event { return w.w.ch }
 
-// Err returns why Events was closed: ctx's error, ErrSessionExpired, or
-// ErrClosed after Close. Before that it is nil.
+// Err returns nil while the watch is active. After the Events channel has been
+// closed, Err returns the reason: the context's error, [zk.ErrSessionExpired],
+// or [zk.ErrClosed] after a call to Close.
 func (w *Watch) Err() error {
 	w.w.c.mu.Lock()
 	defer w.w.c.mu.Unlock()
 	return w.w.err
 }
 
-// Close ends the watch. You may close twice.
+// Close ends the watch. It is safe to call Close more than once.
 func (w *Watch) Close() { w.w.c.unwatch(w.w, zk.ErrClosed) }
 
-// All yields the events, and at the end the error that ended the watch. If you
-// leave the loop, the watch is closed.
+// All returns an iterator over the watch's events. When the watch ends, the
+// iterator yields the error that ended it. Breaking out of the loop closes the
+// watch.
 func (w *Watch) All() iter.Seq2[zk.Event, error] {
 	return func(yield func(zk.Event, error) bool) {
 		defer w.Close()

@@ -1,10 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package wire connects processes that are not members to an ensemble.
+// Package wire lets programs use a zk ensemble over the network, without being
+// members of the ensemble themselves. It has three main parts:
+//
+//   - [Server] runs on a member, and accepts connections from ZooKeeper clients
+//     and from Go clients.
+//   - [Open] connects a Go program to such servers, so that the program can use
+//     all recipes.
+//   - [Dial] connects with ZooKeeper's own protocol, for tools that must also
+//     work with Apache ZooKeeper.
 //
 // # A server
 //
-// A [Server] opens a port on a member. Every ZooKeeper client can use it:
+// To accept clients, pass a member and a listener to a [Server]. Any ZooKeeper
+// client can then connect to the port:
 //
 //	l, err := net.Listen("tcp", "127.0.0.1:2181")
 //	if err != nil {
@@ -13,12 +22,14 @@
 //	server := &wire.Server{Member: m}
 //	return server.Serve(l) // until server.Shutdown
 //
-// Whoever reaches the port can do all that the access control lists allow.
-// [Server.TLS] and [Server.SASL] can require credentials first.
+// By default, anyone who can reach the port can do everything that the znodes'
+// access control lists allow. To require credentials first, set [Server.TLS] or
+// [Server.SASL].
 //
 // # A client
 //
-// A Go program calls [Open] and gets a [zk.Remote], on which all recipes work:
+// A Go program calls [Open] to get a [zk.Remote], which it can pass to any
+// recipe in place of a member:
 //
 //	r, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{"127.0.0.1:2181"}})
 //	if err != nil {
@@ -27,18 +38,21 @@
 //	defer r.Close()
 //	return recipes.NewLock(r, "/jobs/report").Do(ctx, work)
 //
-// [Dial] returns a [Client] of ZooKeeper's own protocol instead. Use it for tools
-// that must also work with Apache ZooKeeper.
+// Open works only with zk's own servers. A tool that must also work with Apache
+// ZooKeeper calls [Dial] instead, which returns a [Client] that speaks
+// ZooKeeper's protocol. [Compatibility] lists the intentional differences
+// between a Server and ZooKeeper, and the clients that have been tested.
 //
 // # The source
 //
-// A file's name begins with its part: server, monitor (four-letter words and
-// metrics), client (Dial) or remote (Open). Begin with the type conn in
-// server_conn.go, and with Client.exchange in client_call.go.
+// Each file name begins with the part of the package that the file belongs to:
+// server, monitor (ZooKeeper's four-letter commands and metrics), client (Dial)
+// or remote (Open). Good places to start reading are the type conn in
+// server_conn.go, and Client.exchange in client_call.go.
 //
-// The package reaches a member only through the public API of package zk. Its
-// rules are in the [specification]. [Compatibility] lists what differs from
-// ZooKeeper on purpose, and which clients were tested.
+// The package accesses a member only through the public API of package zk.
+// Comments in the source cite rules such as WP-40, which are defined in the
+// [specification].
 //
 // [specification]: https://github.com/zk/zk/blob/main/docs/internals/spec/wire-protocol.md
 // [Compatibility]: https://github.com/zk/zk/blob/main/docs/zookeeper/compatibility.md

@@ -11,51 +11,55 @@ import (
 	"github.com/zk/zk"
 )
 
-// monitor answers the four-letter words and the AdminServer's commands, and
-// collects the metrics. It reaches its Server only through these fields.
+// monitor implements ZooKeeper's monitoring interfaces for a Server: the
+// four-letter words (plain-text commands such as srvr), the JSON commands of
+// ZooKeeper's AdminServer, and the metrics. It has no pointer to the Server,
+// and gets everything that it needs through its fields.
 type monitor struct {
 	member     *zk.Member
 	version    string
 	tick       time.Duration
-	perAddress int             // the limit on connections; 0 means none
-	allowed    map[string]bool // the words that are answered
+	perAddress int             // the limit on connections per IP address; 0 means no limit
+	allowed    map[string]bool // the four-letter words that are enabled
 	began      time.Time       // when the server started
 
-	counters   *counters // for srst, and for what Stats does not export
+	counters   *counters // for the srst command, and for values that Stats lacks
 	stats      func() Stats
 	mode       func() serveMode
 	conns      func() []connInfo
 	resetConns func()
 	portOf     func(port) int
 
-	traceMask atomic.Int64 // of the words gtmk and stmk; it has no effect
+	traceMask atomic.Int64 // read by the gtmk command and set by stmk; it has no other effect
 }
 
-// defaultTraceMask is ZooKeeper's.
+// defaultTraceMask is the trace mask that ZooKeeper reports by default.
 const defaultTraceMask = 306
 
-// connInfo is a copy of one connection's state.
+// connInfo is a snapshot of one connection's state, for the commands that list
+// connections.
 type connInfo struct {
 	addr       string
 	secure     bool
 	began      time.Time
 	heard      time.Time // when the last request arrived
-	interest   int       // 1 if the server reads from it, or 0
-	queued     int       // requests that wait
+	interest   int       // 1 while the server reads requests from the connection, otherwise 0
+	queued     int       // requests that have not been answered yet
 	recv, send int64
 
-	session  zk.SessionID // 0 before there is one; the fields below mean nothing then
+	session  zk.SessionID // 0 before the handshake, when the fields below are meaningless
 	timeout  time.Duration
-	op       string // of the last answer
-	xid      int64  // -1 before the first
+	op       string // the operation of the last reply
+	xid      int64  // the xid of the last reply; -1 before the first reply
 	zxid     zk.Zxid
 	answered time.Time
 	took     time.Duration
 	latency  latency
 }
 
-// sinceStart returns how long after the server's start t was, in place of
-// ZooKeeper's monotonic clock. The zero time gives 0.
+// sinceStart returns the time from the server's start to t, or 0 if t is zero.
+// The monitor reports this value where ZooKeeper reports a reading of its
+// monotonic clock.
 func (m *monitor) sinceStart(t time.Time) time.Duration {
 	if t.IsZero() {
 		return 0
@@ -63,10 +67,12 @@ func (m *monitor) sinceStart(t time.Time) time.Duration {
 	return t.Sub(m.began)
 }
 
-// DefaultVersion is the version that a Server reports.
+// DefaultVersion is the ZooKeeper version that a Server reports to monitoring
+// tools if Server.Version is empty.
 const DefaultVersion = "3.9.3-zk, built on 01/01/2026 00:00 GMT"
 
-// serverState returns the member's role by the name that ZooKeeper has for it.
+// serverState returns the member's role under the name that ZooKeeper uses for
+// it, such as "leader" or "standalone".
 func (m *monitor) serverState(ctx context.Context) string {
 	if m.mode() == servingReadOnly {
 		return "read-only"
@@ -83,9 +89,9 @@ func (m *monitor) serverState(ctx context.Context) string {
 	return "follower"
 }
 
-// watched lists the member's watches, sorted by path and session. It leaves out
-// watches on children (WT-39). Unless all is set, it also leaves out the paths
-// that an ACL hides (WP-67).
+// watched returns the member's watches, sorted by path and session. It omits
+// watches on a znode's children (WT-39). Unless all is true, it also omits
+// watches on paths that an ACL hides from unauthenticated clients (WP-67).
 func (m *monitor) watched(ctx context.Context, all bool) ([]zk.WatchInfo, error) {
 	list, err := m.member.Watches(ctx)
 	return slices.DeleteFunc(list, func(i zk.WatchInfo) bool {
@@ -97,8 +103,9 @@ func watchPath(i zk.WatchInfo) string { return i.Path }
 
 func watchSession(i zk.WatchInfo) string { return i.Session.String() }
 
-// grouped groups the watches by key. It returns the keys in the order in which
-// they first appear, and the distinct values of each.
+// grouped groups the watches in list by key, for example by path or by session.
+// It returns the keys in the order in which they first appear, and for each key
+// the distinct results of value.
 func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []string, values map[string][]string) {
 	values = map[string][]string{}
 	for _, i := range list {
@@ -106,7 +113,8 @@ func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []
 		if values[k] == nil {
 			keys = append(keys, k)
 		}
-		// The list is sorted, so a repeated value follows its twin.
+		// Comparing with the previous value is enough to skip duplicates,
+		// because the list is sorted.
 		if n := len(values[k]); n == 0 || values[k][n-1] != v {
 			values[k] = append(values[k], v)
 		}

@@ -14,20 +14,23 @@ import (
 	"github.com/zk/zk"
 )
 
-// fields is the answer to a command, for JSON.
+// fields is the response to an AdminServer command, in a form that can be
+// encoded as a JSON object.
 type fields = map[string]any
 
-// command is a command of ZooKeeper's AdminServer.
+// command describes one command of the AdminServer, which is ZooKeeper's HTTP
+// interface for monitoring.
 type command struct {
-	names   string // its name and then its aliases, separated by spaces
-	always  bool   // it also works while the server serves no clients
-	changes bool   // it changes something, so it needs a POST
+	names   string // the command's name followed by its aliases, separated by spaces
+	always  bool   // the command also works while the server is not serving clients
+	changes bool   // the command has side effects, so it requires a POST
 	answer  func(m *monitor, ctx context.Context, args map[string][]string) (fields, error)
 }
 
-// commands returns all commands. Their answers have the same fields as
-// ZooKeeper's, with session ids as decimal numbers (OP-5). ZooKeeper's other
-// commands are missing because zk has nothing to show for them.
+// commands returns the AdminServer commands that zk supports. Their responses
+// have the same fields as in ZooKeeper, with session IDs as decimal numbers
+// (OP-5). ZooKeeper's other commands are omitted, because zk has no
+// corresponding data.
 func commands() []command {
 	return []command{
 		{"configuration conf config", false, false, (*monitor).reportConfiguration},
@@ -143,7 +146,7 @@ func (c command) name() string {
 	return name
 }
 
-// findCommand looks a command up by any of its names.
+// findCommand returns the command that has the given name or alias.
 func findCommand(name string) (command, bool) {
 	for _, c := range commands() {
 		if slices.Contains(strings.Fields(c.names), name) {
@@ -153,7 +156,8 @@ func findCommand(name string) (command, bool) {
 	return command{}, false
 }
 
-// run answers a command. One that changes something runs only if change is set.
+// run executes the command c and returns its response. A command with side
+// effects is rejected unless change is true.
 func (m *monitor) run(ctx context.Context, c command, args map[string][]string, change bool) fields {
 	switch {
 	case !c.always && m.mode() == servingNothing:
@@ -170,7 +174,8 @@ func (m *monitor) run(ctx context.Context, c command, args map[string][]string, 
 	return commandResult(c.name(), answer, "")
 }
 
-// commandResult adds the two fields that every answer has.
+// commandResult completes a response by adding the fields "command" and
+// "error", which every response has.
 func commandResult(name string, answer fields, failure string) fields {
 	answer["command"], answer["error"] = name, nil
 	if failure != "" {
@@ -184,8 +189,9 @@ func first(list []string) string { return strings.Join(list[:min(len(list), 1)],
 
 func decimal(id zk.SessionID) string { return strconv.FormatInt(int64(id), 10) }
 
-// pairs parses lines of the form KEY=VALUE, and renames the keys. A value that
-// is an integer becomes an int64.
+// pairs parses lines of the form KEY=VALUE into a map, passing each key through
+// rename. Values that are integers are stored as int64, and all others as
+// strings.
 func pairs(text string, rename func(string) string) fields {
 	all := fields{}
 	for line := range strings.Lines(text) {
@@ -201,8 +207,9 @@ func pairs(text string, rename func(string) string) fields {
 	return all
 }
 
-// reportConfiguration returns the lines of conf, with keys such as client_port
-// in place of clientPort.
+// reportConfiguration returns the same settings as the four-letter word conf,
+// but converts their keys to snake case, so that clientPort becomes
+// client_port.
 func (m *monitor) reportConfiguration(ctx context.Context, _ map[string][]string) (fields, error) {
 	text, _, _ := strings.Cut(m.configuration(ctx), "membership:")
 	return pairs(text, func(key string) string {
@@ -218,7 +225,9 @@ func (m *monitor) reportConfiguration(ctx context.Context, _ map[string][]string
 	}), nil
 }
 
-// reportClients lists the connections, plain ones and those over TLS.
+// reportClients returns the server's connections in two lists, one for plain
+// connections and one for TLS connections. If detailed is true, it adds the
+// session and the latencies of each connection.
 func (m *monitor) reportClients(detailed bool) fields {
 	plain, secure := []fields{}, []fields{}
 	for _, t := range m.conns() {
@@ -252,13 +261,14 @@ func (m *monitor) reportClients(detailed bool) fields {
 	return fields{"connections": plain, "secure_connections": secure}
 }
 
-// reportDump lists the sessions' ephemerals. On the leader it also lists when
-// the sessions expire.
+// reportDump returns the ephemeral znodes of each session. On the leader, it
+// also returns the times at which the sessions expire.
 func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields, error) {
 	sessions, err := m.member.Sessions(ctx)
 	expiry, owned := map[string][]int64{}, map[string][]string{}
 	for _, i := range sessions {
-		// The time shown is the latest possible expiry, a full timeout from now.
+		// Report the latest time at which the session could expire without
+		// another heartbeat, which is one full timeout from now.
 		if m.member.Role() == zk.RoleLeader {
 			at := strconv.FormatInt(time.Now().Add(i.Timeout).UnixMilli(), 10)
 			expiry[at] = append(expiry[at], int64(i.ID))
@@ -267,7 +277,8 @@ func (m *monitor) reportDump(ctx context.Context, _ map[string][]string) (fields
 			continue
 		}
 		paths, _ := m.member.Ephemerals(ctx, i.ID)
-		// The caller has no session, so it must not see paths that an ACL hides (WP-67).
+		// The caller is not authenticated, so omit the paths that an ACL hides
+		// (WP-67).
 		owned[decimal(i.ID)] = slices.DeleteFunc(paths, func(p string) bool { return !m.member.Listed(p) })
 	}
 	return fields{"expiry_time_to_session_ids": expiry, "session_id_to_ephemeral_paths": owned}, err
@@ -280,7 +291,7 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	response := fields{"last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max}
 	all := fields{
 		"version": m.version, "read_only": m.mode() == servingReadOnly, "client_response": response,
-		"node_count": ms.Znodes + 1, // ZooKeeper counts the root twice (DM-16)
+		"node_count": ms.Znodes + 1, // Add 1, because ZooKeeper counts the root twice (DM-16).
 		"server_stats": fields{
 			"packets_sent":                 st.Sent,
 			"packets_received":             st.Received,
@@ -309,8 +320,8 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	return all
 }
 
-// reportObservers lists the observers that keep up with the leader. On other
-// members the list is empty.
+// reportObservers returns the observers that are in sync with the leader. The
+// list is empty unless this member is the leader.
 func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (fields, error) {
 	list := []fields{}
 	if m.member.Role() == zk.RoleLeader {
@@ -327,7 +338,8 @@ func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (f
 	return fields{"synced_observers": len(list), "observers": list}, nil
 }
 
-// reportVoters lists the voters, as the config znode has them (OP-40).
+// reportVoters returns the voters that are listed in the znode
+// /zookeeper/config (OP-40).
 func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
 	for line := range strings.Lines(configText(ctx, m.member)) {
@@ -337,7 +349,7 @@ func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fiel
 		if !ok || !isVoter {
 			continue
 		}
-		if i := strings.LastIndexByte(addr, ':'); i > 0 { // the address ends with its port twice
+		if i := strings.LastIndexByte(addr, ':'); i > 0 { // The text is host:port:port, so drop the second port.
 			addr = addr[:i]
 		}
 		view[id] = fields{
@@ -348,7 +360,8 @@ func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fiel
 	return fields{"current_config": view}, nil
 }
 
-// reportState describes the member's role in the terms of ZooKeeper's Zab.
+// reportState answers the zabstate command. It describes the member's Raft
+// state in the terms of Zab, which is ZooKeeper's consensus protocol.
 func (m *monitor) reportState(ctx context.Context, _ map[string][]string) (fields, error) {
 	info, mode, z := m.member.RoleInfo(), m.serverState(ctx), m.member.Applied()
 	state := "broadcast"

@@ -31,7 +31,8 @@ func (m *monitor) mntr(ctx context.Context) string {
 	return b.String()
 }
 
-// metrics yields what Server.Figures documents.
+// metrics returns an iterator over the server's metrics. It implements
+// Server.Figures, whose comment describes the values.
 func (m *monitor) metrics(ctx context.Context) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
 		going := true
@@ -47,7 +48,8 @@ func (m *monitor) metrics(ctx context.Context) iter.Seq2[string, any] {
 	}
 }
 
-// emitMetrics calls emit with each metric, under ZooKeeper's key for it.
+// emitMetrics calls emit once for each metric, with the key that ZooKeeper uses
+// for that metric.
 func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value any)) {
 	st, ms, mode := m.stats(), m.member.Stats(), m.serverState(ctx)
 	sizes := m.counters.responseSizes()
@@ -60,7 +62,7 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	emit("packets_sent", st.Sent)
 	emit("num_alive_connections", st.Connections)
 	emit("outstanding_requests", st.Outstanding)
-	emit("znode_count", ms.Znodes+1) // ZooKeeper counts the root twice (DM-16)
+	emit("znode_count", ms.Znodes+1) // Add 1, because ZooKeeper counts the root twice (DM-16).
 	emit("watch_count", ms.Watches)
 	emit("ephemerals_count", ms.Ephemerals)
 	emit("approximate_data_size", ms.DataBytes)
@@ -111,8 +113,8 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	}
 }
 
-// descriptors returns how many files the process has open, and its limit. It
-// reports false on a system without /proc.
+// descriptors returns the number of files that the process has open, and the
+// maximum number that it may open. ok is false on a system without /proc.
 func descriptors() (open, highest int, ok bool) {
 	list, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -131,8 +133,9 @@ func descriptors() (open, highest int, ok bool) {
 	return len(list), highest, err == nil
 }
 
-// emitMeasurements emits the counters and summaries of mntr (OP-20).
-// docs/zookeeper/compatibility.md says which of ZooKeeper's keys are missing, and why.
+// emitMeasurements emits the counters and summaries that the mntr command
+// reports (OP-20). docs/zookeeper/compatibility.md lists the ZooKeeper metrics
+// that zk does not report, and explains why.
 func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
 	emit("quorum_ack_latency", ms.Commits)
 	emit("fsynctime", ms.LogWrites)
@@ -199,7 +202,7 @@ func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, 
 	}
 	read, written, exceeded := map[string]zk.Summary[int64]{}, map[string]zk.Summary[int64]{}, map[string]int64{}
 	for name, n := range st.Namespaces {
-		if m.member.Listed("/" + name) { // mntr needs no login, so it omits what an ACL hides (WP-67)
+		if m.member.Listed("/" + name) { // Omit names that an ACL hides, as mntr requires no login (WP-67).
 			read[name], written[name], exceeded[name] = n.Read, n.Written, n.QuotaExceeded
 		}
 	}
@@ -212,15 +215,21 @@ func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, 
 // once returns a summary of the single value v.
 func once[T ~int64](v T) zk.Summary[T] { return zk.Summary[T]{Count: 1, Sum: v, Min: v, Max: v} }
 
-// detailed are the summaries that have quantiles in mntr.
+// detailed is the set of summary metrics for which the mntr command also
+// reports quantiles.
 var detailed = map[string]bool{
 	"readlatency": true, "updatelatency": true, "propagation_latency": true, "quorum_ack_latency": true,
 	"write_final_proc_time_ms": true,
 }
 
-// emitFlat emits a metric as the plain keys of mntr. A summary becomes five
-// keys, or nine with quantiles, and times are in milliseconds. A map becomes
-// one metric for each namespace, whose name is the prefix of the key.
+// emitFlat converts a structured metric to the flat keys and values that the
+// mntr command prints:
+//
+//   - A summary becomes five keys (avg_, min_, max_, cnt_ and sum_), or nine if
+//     it has quantiles. Durations are converted to milliseconds.
+//   - A map becomes one metric for each namespace, with the namespace's name as
+//     a prefix of the key.
+//   - Any other value is emitted unchanged.
 func emitFlat(key string, value any, emit func(key string, value any)) {
 	switch v := value.(type) {
 	case zk.Summary[time.Duration]:
@@ -258,8 +267,8 @@ func emitMean(emit func(string, any), key string, sum float64, count int64) {
 	emit("avg_"+key, sum/float64(max(count, 1)))
 }
 
-// proposalSizes returns the sizes of the leader's proposals, or -1 before the
-// first.
+// proposalSizes returns the last, the smallest and the largest size of the
+// leader's proposals. All three are -1 if there has been no proposal yet.
 func proposalSizes(ms *zk.Stats) (last, lowest, highest int64) {
 	if ms.Proposals.Count == 0 {
 		return -1, -1, -1
@@ -270,8 +279,9 @@ func proposalSizes(ms *zk.Stats) (last, lowest, highest int64) {
 // quotaRoot is the znode below which quotas are kept.
 const quotaRoot = "/zookeeper/quota"
 
-// quotas emits the limits and the usage of quotas, summed by namespace (DM-78).
-// Where a quota has a hard and a soft limit, the hard one counts.
+// quotas emits the limits and the usage of all quotas, summed for each
+// namespace, meaning each child of the root (DM-78). If a quota has both a hard
+// and a soft limit, the hard limit is used.
 func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 	sums := map[string]map[string]int64{}
 	err := m.member.View(ctx, func(v *zk.View) error {
@@ -282,7 +292,9 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 			dir, base := zkpath.Split(z.Path)
 			name := topOf(strings.TrimPrefix(dir, quotaRoot))
 			if name == "" || !m.member.Listed(z.Path+"/") {
-				continue // a quota on the root counts nothing (DM-77), and an ACL may hide one (WP-67)
+				// Skip a quota on the root, which has no effect (DM-77), and
+				// any quota that an ACL hides (WP-67).
+				continue
 			}
 			fields := quotaFields(z.Data)
 			add := func(key string, names ...string) {
@@ -308,15 +320,16 @@ func (m *monitor) quotas(ctx context.Context, emit func(string, any)) {
 		return nil
 	})
 	if err != nil {
-		return // a partial sum would mislead
+		return // Emit nothing, because partial sums would be misleading.
 	}
 	for _, key := range slices.Sorted(maps.Keys(sums)) {
 		emit(key, sums[key])
 	}
 }
 
-// quotaFields reads the text of a quota's znode, such as
-// "count=1,bytes=2=;byteHardLimit=3" (DM-71).
+// quotaFields parses the data of a quota's znode, such as
+// "count=1,bytes=2=;byteHardLimit=3", into a map from field names to values
+// (DM-71).
 func quotaFields(text string) map[string]int64 {
 	fields := map[string]int64{}
 	for f := range strings.FieldsFuncSeq(text, func(r rune) bool { return r == ',' || r == ';' }) {

@@ -18,25 +18,30 @@ import (
 	"github.com/zk/zk"
 )
 
-// telnetInterrupt is what telnet sends for an interrupt; it closes the connection (WP-61).
+// telnetInterrupt is the byte sequence that telnet sends when its user
+// interrupts it. If a connection begins with these bytes, the server closes the
+// connection (WP-61).
 const telnetInterrupt = "\xff\xf4\xff\xfd"
 
-// words are the four-letter words (section 8 of docs/internals/spec/wire-protocol.md).
-// Those that are true work only while the server serves clients.
+// words lists ZooKeeper's four-letter words, which are plain-text monitoring
+// commands that are sent to the client port (section 8 of
+// docs/internals/spec/wire-protocol.md). The value is true if the command works
+// only while the server is serving clients.
 var words = map[string]bool{
 	"conf": true, "cons": true, "crst": true, "dirs": true, "dump": true, "hash": true, "mntr": true, "srst": true,
 	"srvr": true, "stat": true, "wchc": true, "wchp": true, "wchs": true,
 	"envi": false, "gtmk": false, "isro": false, "ruok": false, "stmk": false,
 }
 
-// isWord reports whether the first four bytes of a connection are a command,
-// and not the length of a frame.
+// isWord reports whether b, the first four bytes of a connection, is a
+// four-letter command rather than the length prefix of a frame.
 func isWord(b []byte) bool {
 	_, ok := words[string(b)]
 	return ok || string(b) == telnetInterrupt
 }
 
-// allowedWords is the set of words that are answered (WP-61).
+// allowedWords returns the set of four-letter words that the server answers,
+// given the values of Server.Words and Server.ReadOnly (WP-61).
 func allowedWords(list []string, readOnly bool) map[string]bool {
 	set := map[string]bool{}
 	if list == nil {
@@ -54,20 +59,23 @@ func allowedWords(list []string, readOnly bool) map[string]bool {
 	return set
 }
 
-// notServing is ZooKeeper's text, which tools look for.
+// notServing is the answer to a command while the server is not serving
+// clients. It must match ZooKeeper's text, because tools search for that text.
 const notServing = "This ZooKeeper instance is not currently serving requests"
 
-// wordTime bounds how long a command waits for other members.
+// wordTime limits how long a monitoring command waits for responses from other
+// members.
 const wordTime = time.Second
 
-// word returns the answer to the four-letter word w. The bytes of w are still
-// buffered in in.
+// word returns the answer to the four-letter word w. in is the connection's
+// input, from which the four bytes of w have not been consumed yet. Only stmk
+// uses in, to read its argument.
 func (m *monitor) word(ctx context.Context, w string, in *frames) string {
 	if !m.allowed[w] {
 		return w + " is not executed because it is not in the whitelist.\n"
 	}
 	mode := m.mode()
-	if words[w] && mode == servingNothing { // this word works only while the server serves (WP-63)
+	if words[w] && mode == servingNothing { // This word works only while the server is serving (WP-63).
 		if w == "hash" {
 			return notServing
 		}
@@ -122,7 +130,8 @@ func (m *monitor) word(ctx context.Context, w string, in *frames) string {
 	return m.watches(ctx, w)
 }
 
-// head returns the first lines of srvr and stat.
+// head returns the lines with which the answers to the srvr and stat commands
+// begin.
 func (m *monitor) head() string {
 	text := "Zookeeper version: " + m.version + "\n"
 	if m.mode() == servingReadOnly {
@@ -131,19 +140,20 @@ func (m *monitor) head() string {
 	return text
 }
 
-// summary returns the counters that end srvr and stat.
+// summary returns the lines of counters with which the answers to the srvr and
+// stat commands end.
 func (m *monitor) summary(ctx context.Context) string {
 	st, ms := m.stats(), m.member.Stats()
 	mode := m.serverState(ctx)
 	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
 		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
-		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // ZooKeeper counts the root twice (DM-16)
+		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // ZooKeeper counts the root twice (DM-16).
 	if mode == "leader" {
 		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)
 	}
-	if ms.SpaceWarning != "" { // this line comes last, so that it disturbs no tool that parses ZooKeeper's lines
+	if ms.SpaceWarning != "" { // ZooKeeper has no such line, so add it last, where it won't confuse parsers.
 		text += "Space warning: " + ms.SpaceWarning + "\n"
 	}
 	return text
@@ -160,7 +170,8 @@ func double(v float64) string {
 	return t
 }
 
-// clients lists the connections, one on each line (WP-65).
+// clients returns one line for each connection, for the stat and cons commands
+// (WP-65).
 func (m *monitor) clients(detailed bool) string {
 	lines := []string{}
 	for _, t := range m.conns() {
@@ -170,7 +181,8 @@ func (m *monitor) clients(detailed bool) string {
 	return strings.Join(lines, "")
 }
 
-// line formats a connection for stat or, if detailed is set, for cons.
+// line formats one connection for the stat command or, if detailed is true, for
+// the cons command.
 func (m *monitor) line(t *connInfo, detailed bool) string {
 	b := fmt.Sprintf(" /%v[%d](queued=%d,recved=%d,sent=%d", t.addr, t.interest, t.queued, t.recv, t.send)
 	if detailed && t.session != 0 {
@@ -186,7 +198,8 @@ func (m *monitor) line(t *connInfo, detailed bool) string {
 	return b + ")\n"
 }
 
-// environment answers envi.
+// environment returns the answer to the envi command, which describes the
+// server's version, machine and runtime.
 func (m *monitor) environment() string {
 	host, _ := os.Hostname()
 	return "Environment:\nzookeeper.version=" + m.version + "\nhost.name=" + host + "\ngo.version=" +
@@ -194,7 +207,8 @@ func (m *monitor) environment() string {
 		"\nos.name=" + runtime.GOOS + "\nos.arch=" + runtime.GOARCH + "\n"
 }
 
-// watches answers wchs, wchc and wchp.
+// watches returns the answer to one of the commands that report watches: wchs
+// (a summary), wchc (by session) or wchp (by path).
 func (m *monitor) watches(ctx context.Context, w string) string {
 	list, err := m.watched(ctx, w == "wchs")
 	if err != nil {
@@ -219,8 +233,9 @@ func (m *monitor) watches(ctx context.Context, w string) string {
 	return b.String() + "\n"
 }
 
-// configuration answers conf. Anybody may send that command, so it shows no
-// paths of the host.
+// configuration returns the answer to the conf command. The command requires no
+// authentication, so the answer leaves out file system paths such as the data
+// directory.
 func (m *monitor) configuration(ctx context.Context) string {
 	lowest, highest := m.member.SessionTimeouts()
 	st := m.member.Stats()
@@ -248,9 +263,10 @@ func (m *monitor) configuration(ctx context.Context) string {
 		"peerType=%[2]d\nmembership: \n%[3]s", peer, kind, forClients(config))
 }
 
-// dump lists the ensemble's sessions and ephemerals, and this server's
-// connections. For a session's expiry it shows the latest possible time, a full
-// timeout from now.
+// dump returns the answer to the dump command, which lists the ensemble's
+// sessions and ephemeral znodes, and this server's connections. As the expiry
+// time of a session it shows an upper bound, which is one full timeout from
+// now.
 func (m *monitor) dump(ctx context.Context) string {
 	sessions, err := m.member.Sessions(ctx)
 	if err != nil {
@@ -293,8 +309,9 @@ func (m *monitor) dump(ctx context.Context) string {
 	return b.String()
 }
 
-// writeSets writes groups of lines in the order in which they expire. at
-// converts a group's key to that time.
+// writeSets writes groups of sessions or connections for the dump command,
+// ordered by their expiry time. sets holds the lines of each group, and the
+// function at converts a group's key to its expiry time.
 func writeSets(b *strings.Builder, sets map[time.Duration][]string, at func(time.Duration) time.Time) {
 	for _, d := range slices.Sorted(maps.Keys(sets)) {
 		fmt.Fprintf(b, "%d expire at %s:\n", len(sets[d]), at(d).Format(time.UnixDate))

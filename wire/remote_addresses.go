@@ -15,21 +15,28 @@ import (
 	"github.com/zk/zk/discover"
 )
 
-// addressBook finds the servers of one Remote. It also knows which host names
-// to expect in their certificates.
+// addressBook resolves ClientConfig.Servers or ClientConfig.Discover to server
+// addresses for one zk.Remote. It also records which host name led to each
+// address, so that it knows which names to accept in the server's TLS
+// certificate.
 type addressBook struct {
 	sources []source
 
-	mu        sync.Mutex // guards byAddress, and the fields found and failed of each source
-	byAddress bool       // the last certificate was for the host of the address, not for a source's name
+	mu sync.Mutex // guards byAddress, and the fields found and failed of each source
+
+	// byAddress is true if the last certificate matched the host in the dialed
+	// address rather than the name of a source. The next connection then tries
+	// that host first.
+	byAddress bool
 }
 
-// source is one entry of Servers or of discover.Names, or another Discovery.
+// source is one origin of server addresses: an entry of ClientConfig.Servers,
+// one name in a discover.Names, or a Discovery of any other type.
 type source struct {
-	name   string // "" for another Discovery
+	name   string // "" for a Discovery other than discover.Names
 	lookUp func(context.Context) ([]string, error)
-	found  []string // the addresses from the last lookup that worked
-	failed bool     // a later one has not
+	found  []string // the addresses from the last successful lookup
+	failed bool     // a later lookup has failed, so found may be stale
 }
 
 func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
@@ -60,9 +67,10 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 	return b, nil
 }
 
-// servers looks up all sources, and returns their addresses. If a name cannot
-// be resolved, its lookup returns the name itself. That source then keeps the
-// addresses that it had.
+// servers looks up all sources and returns their addresses. A source whose name
+// cannot be resolved keeps the addresses from its last successful lookup. Such
+// a failure is recognized by the lookup returning the name itself instead of an
+// error.
 func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	for i := range b.sources {
 		s := &b.sources[i]
@@ -84,7 +92,8 @@ func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	return b.addresses(), nil
 }
 
-// addresses returns what the sources have found so far.
+// addresses returns the addresses that are currently known from all sources,
+// without doing a lookup.
 func (b *addressBook) addresses() (addrs []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,16 +103,20 @@ func (b *addressBook) addresses() (addrs []string) {
 	return addrs
 }
 
-// onlyRemembers reports whether no source has addr from its last lookup.
+// onlyRemembers reports whether addr is known only from the past or from a
+// member's announcement, meaning that no source has returned it in its latest
+// lookup.
 func (b *addressBook) onlyRemembers(addr string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !slices.ContainsFunc(b.sources, func(s source) bool { return !s.failed && slices.Contains(s.found, addr) })
 }
 
-// certificateNames returns the names that the certificate at addr may have, the
-// likeliest first. An address that no source has found was announced by a
-// member, and may have the name of any source.
+// certificateNames returns the host names that are acceptable in the TLS
+// certificate of the server at addr, with the most likely name first. These are
+// the names of the sources that found addr, and the host in addr itself. If no
+// source has found addr, a member must have announced it, and the name of any
+// source is acceptable.
 func (b *addressBook) certificateNames(addr string) (names []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -121,9 +134,11 @@ func (b *addressBook) certificateNames(addr string) (names []string) {
 	return names
 }
 
-// connectTLS calls connect with the likeliest name for the certificate at addr.
-// If the certificate has another acceptable name, it connects again with that
-// one. Package tls thus still does all the checks.
+// connectTLS connects to a server whose certificate may have any of several
+// names, although crypto/tls verifies only one name for each connection. It
+// first calls connect with the most likely name. If the certificate turns out
+// to be for another acceptable name, it connects again with that name. This
+// way, all verification is still left to crypto/tls.
 func (b *addressBook) connectTLS(addr string, connect func(name string) (net.Conn, error)) (net.Conn, error) {
 	names := b.certificateNames(addr)
 	if len(names) == 0 {

@@ -15,23 +15,37 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// Open connects a process that is not a member to an ensemble whose members run a
-// Server. The result is a zk.SessionSource, so all recipes take it. Open returns
-// once the shared session is open, and ctx limits only that.
+// Open connects a Go program to an ensemble as a client, without making the
+// program a member. The ensemble's members must run a [Server]. The returned
+// Remote is a [zk.SessionSource], so every recipe accepts it.
 //
-// cfg needs Servers or Discover. Open also honours ServersOnly, Timeout, Chroot,
-// TLS, Dial, Logger, and Auth or GetAuth, and refuses the other fields. A Timeout
-// of 0 means the member's default. An identity has the scheme digest or sasl, and
-// "user:password". The client stays with the ensemble that answers first: see
-// zk.Remote.
+// Open blocks until the Remote's shared session is open. ctx applies only to
+// this call, and does not limit the lifetime of the Remote. If the addresses
+// lead to several ensembles, the client stays with the ensemble that answers
+// first (see [zk.Remote]).
 //
-// Errors: ErrUnimplemented from Apache ZooKeeper, and from an ensemble with a
-// member of an earlier release; Dial works with both. ErrUnavailable if ctx is
-// canceled first, with ErrThrottled if the server had too many connections.
-// ErrUnavailable at once if every server fails for a reason that will not pass:
-// one of TLS, or an error of cfg.Dial that matches fs.ErrPermission or
-// transport.ErrConfig, as for a wrong secret. ErrAuthFailed, ErrAuthRequired,
-// ErrBadArguments.
+// # Configuration
+//
+// cfg must have either Servers or Discover. Open also accepts ServersOnly,
+// Timeout, Chroot, TLS, Dial, Logger, and either Auth or GetAuth. It fails if
+// any other field is set. If Timeout is 0, the member's default session timeout
+// applies. Each credential must have the scheme digest or sasl, and the form
+// "user:password".
+//
+// # Errors
+//
+// Open can fail with:
+//
+//   - [zk.ErrUnimplemented] if the server is Apache ZooKeeper, or if a member
+//     of the ensemble runs an earlier release of zk that does not support Open.
+//     [Dial] works in both cases.
+//   - [zk.ErrUnavailable] if ctx is done first. The error also matches
+//     [zk.ErrThrottled] if the server had too many connections.
+//   - [zk.ErrUnavailable], without waiting for ctx, if every server fails for a
+//     permanent reason. That is either a TLS problem, or an error from cfg.Dial
+//     that matches fs.ErrPermission or transport.ErrConfig, as happens with a
+//     wrong secret.
+//   - [zk.ErrAuthFailed], [zk.ErrAuthRequired] or [zk.ErrBadArguments].
 func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	o, err := newOpener(cfg)
 	if ctx == nil {
@@ -57,13 +71,14 @@ func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	return r, err
 }
 
-// opener makes the connections of one Remote.
+// opener supplies the callbacks through which a zk.Remote finds servers, gets
+// its credentials and opens connections. It lives as long as the Remote.
 type opener struct {
-	cfg    ClientConfig // Auth has only the digests
+	cfg    ClientConfig // cfg.Auth excludes the SASL credentials, which are in login
 	book   *addressBook
-	login  atomic.Pointer[saslLogin] // nil without an identity of the scheme sasl
-	giveUp context.CancelCauseFunc   // ends Open
-	warned logging.Limit             // limits the warnings about permanent failures that do not end Open
+	login  atomic.Pointer[saslLogin] // nil if the client has no SASL credentials
+	giveUp context.CancelCauseFunc   // makes Open fail with the given cause
+	warned logging.Limit             // rate-limits warnings about permanent errors
 
 	mu       sync.Mutex    // guards the fields below
 	count    int           // how many servers the last lookup found
@@ -71,7 +86,8 @@ type opener struct {
 	failures *dialFailures // nil once a member has answered
 }
 
-// newOpener checks cfg, and rejects the fields that only Dial uses.
+// newOpener validates cfg and returns an opener for it. It fails if cfg sets a
+// field that only Dial supports.
 func newOpener(cfg ClientConfig) (o *opener, err error) {
 	if cfg.ReadOnly || cfg.Legacy || cfg.Session != 0 || cfg.Password != nil || cfg.LastZxid != 0 ||
 		cfg.MaxFrame|cfg.MaxReply|cfg.MaxOutstanding|cfg.MaxOutstandingBytes|cfg.WatchBuffer != 0 {
@@ -94,8 +110,8 @@ func newOpener(cfg ClientConfig) (o *opener, err error) {
 	return o, nil
 }
 
-// takeLogin keeps the identity of the scheme sasl for the next dials, and returns
-// the others.
+// takeLogin stores the SASL credentials from auth for use on later connections,
+// and returns the remaining credentials.
 func (o *opener) takeLogin(auth []zk.Auth) ([]zk.Auth, error) {
 	login, rest, err := splitLogin(auth)
 	if err == nil {
@@ -104,8 +120,10 @@ func (o *opener) takeLogin(auth []zk.Auth) ([]zk.Auth, error) {
 	return rest, err
 }
 
-// getAuth is the Remote's GetAuth. It keeps a SASL login for the opener,
-// because that happens before the Remote gets the connection.
+// getAuth implements zk.RemoteConfig.GetAuth by calling the user's GetAuth. It
+// keeps any SASL credentials in the opener instead of returning them, because
+// the opener performs the SASL login before it passes a connection to the
+// Remote.
 func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {
 	auth, err := o.cfg.GetAuth(ctx)
 	if err != nil {
@@ -117,7 +135,8 @@ func (o *opener) getAuth(ctx context.Context) ([]zk.Auth, error) {
 	return auth, nil
 }
 
-// servers is the Remote's Servers.
+// servers implements zk.RemoteConfig.Servers. It also records the number of
+// servers, which dial needs to tell when all of them have failed.
 func (o *opener) servers(ctx context.Context) ([]string, error) {
 	list, err := o.book.servers(ctx)
 	o.mu.Lock()
@@ -128,7 +147,8 @@ func (o *opener) servers(ctx context.Context) ([]string, error) {
 	return list, err
 }
 
-// connect opens a connection, and upgrades it to the protocol of a Remote.
+// connect opens a connection to server, and switches it from ZooKeeper's
+// protocol to the protocol that a zk.Remote speaks.
 func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
 	upgrade := func(nc net.Conn) error { return requestUpgrade(nc, o.login.Load()) }
 	if conf := o.cfg.TLS; conf == nil || conf.ServerName != "" || conf.InsecureSkipVerify {
@@ -142,8 +162,9 @@ func (o *opener) connect(ctx context.Context, server string) (net.Conn, error) {
 	})
 }
 
-// dial is the Remote's Dial. Until a member has answered, it ends Open as soon
-// as every server has failed permanently.
+// dial implements zk.RemoteConfig.Dial. Until the first connection has
+// succeeded, it also tracks the failures, and makes Open fail as soon as every
+// server has failed with a permanent error.
 func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 	if o.book.onlyRemembers(server) {
 		socket.NoteRemembered(ctx)
@@ -157,15 +178,16 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 		return nc, nil
 	}
 	o.dials++
-	if o.failures != nil { // only Open itself dials so far, so the lock delays nobody
+	if o.failures != nil { // Probing with o.mu held delays nobody, because only Open dials at this stage.
 		err = o.failures.diagnose(ctx, &o.cfg, server, err)
 		if o.failures.allPermanent(o.count) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
 	}
-	// A permanent error is logged only if Open will not return it at once. That
-	// is so if a member has answered before, or if Open has dialed often enough
-	// to give up and some server may still work.
+	// Warn about a permanent error only if Open is not about to return that
+	// error, because the user would otherwise not see it. There are two such
+	// cases: the client has connected before, or Open has already made enough
+	// attempts to give up, but keeps trying because some server may still work.
 	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {

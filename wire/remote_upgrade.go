@@ -9,8 +9,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// refusal is a server's definite answer that it gives this client no session,
-// or does not do what a request asks.
+// refusal is an error for a definite rejection by a server, of either the
+// client's session or a single request. It prints as the reason, why, and
+// unwraps to code.
 type refusal struct {
 	code zk.Code
 	why  string
@@ -19,8 +20,9 @@ type refusal struct {
 func (r *refusal) Error() string { return r.why }
 func (r *refusal) Unwrap() error { return r.code }
 
-// requestUpgrade asks a server to hand the connection to its member, as
-// server_upgrade.go describes. It logs in with SASL unless login is nil.
+// requestUpgrade performs the client's side of the handshake that switches a
+// connection from ZooKeeper's protocol to the protocol of a zk.Remote (see
+// server_upgrade.go). If login is not nil, it also logs in with SASL.
 func requestUpgrade(nc net.Conn, login *saslLogin) error {
 	r, err := clientHandshake(nc, &zkproto.ConnectRequest{
 		Timeout: 1, Session: upgradeSession, Password: []byte(upgradePassword), HasReadOnly: true,
@@ -44,7 +46,9 @@ func requestUpgrade(nc net.Conn, login *saslLogin) error {
 	return nil
 }
 
-// answer proves the password, and checks that the server knows it too.
+// answer responds to the SASL challenge that the server has sent during the
+// upgrade handshake. It proves that the client knows the password, and verifies
+// that the server knows it too.
 func (l *saslLogin) answer(nc net.Conn, challenge string) error {
 	return l.prove([]byte(challenge), func(token []byte) ([]byte, error) {
 		if err := writeFrame(nc, token); err != nil {

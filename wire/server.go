@@ -17,106 +17,136 @@ import (
 	"github.com/zk/zk/internal/socket"
 )
 
-// ErrServerClosed is what Serve returns after Shutdown or Close.
+// ErrServerClosed is returned by [Server.Serve] after a call to Shutdown or
+// Close.
 var ErrServerClosed = errors.New("wire: server closed")
 
-// Server lets ZooKeeper's clients use an ensemble through one of its members.
-// Set Member, and whatever else you want to change, before the first call of
-// Serve, and do not change it afterwards. Its methods are safe for concurrent
-// use.
+// Server accepts client connections on one member, so that ZooKeeper clients
+// and Go clients (see [Open]) can use that member's ensemble. Only the Member
+// field is required:
 //
-// A server tells the ensemble where it listens, so that clients of other
-// members find it. If clients reach it at another address, set that with
-// zk.Member.SetClientAddr.
+//	server := &wire.Server{Member: m}
+//	err := server.Serve(l) // blocks until server.Shutdown
+//
+// Set all fields before the first call of Serve, and do not change them
+// afterwards. The methods of a Server are safe for concurrent use.
+//
+// A server announces its listening address to the ensemble, so that clients
+// that are connected to other members can find it. If clients must use a
+// different address to reach the server, set that address with
+// [zk.Member.SetClientAddr].
 type Server struct {
-	// Member is the member whose ensemble clients use. Session timeouts are
-	// negotiated within its MinTimeout and MaxTimeout. The server does not close
-	// it.
+	// Member is the member through which clients use the ensemble. The session
+	// timeouts that clients request are adjusted to lie between the member's
+	// MinTimeout and MaxTimeout. The server does not close the member.
 	Member *zk.Member
 
-	// Limits limit what clients can cost.
+	// Limits bounds the resources that clients can use on this server.
 	Limits Limits
 
-	// TLS is the configuration for ServeTLS, and for Serve with OnePort. If it
-	// verifies a client's certificate, the client gets an x509 identity: the
-	// subject as ZooKeeper writes it. If ACLs of earlier releases or of another
-	// Java spell that subject differently, the client gets those identities too.
+	// TLS is the TLS configuration for ServeTLS, and also for Serve if OnePort
+	// is set.
+	//
+	// If the configuration verifies a client's certificate, the client gets an
+	// identity with the scheme x509, which ACLs can refer to. The identity is
+	// the certificate's subject, formatted as ZooKeeper formats it. If earlier
+	// releases of zk or other Java versions format that subject differently,
+	// the client gets those spellings as identities too, so that existing ACLs
+	// still match.
 	TLS *tls.Config
 
-	// OnePort makes Serve accept both TLS and plain connections. It needs TLS.
+	// OnePort makes Serve accept both TLS and plain connections on the same
+	// listener. The TLS field must be set too.
 	OnePort bool
 
-	// SASL has the users who can authenticate with SASL, and says whether
-	// clients have to.
+	// SASL lists the users who can authenticate with SASL, and says whether
+	// authentication is required.
 	SASL SASL
 
-	// Words are the four-letter words to answer; "*" means all. Default: srvr, and
-	// isro with ReadOnly.
+	// Words lists the four-letter words that the server answers. These are
+	// ZooKeeper's plain-text monitoring commands, such as ruok and mntr. The
+	// entry "*" enables all of them. If Words is nil, the server answers srvr,
+	// and also isro if ReadOnly is set.
 	Words []string
 
-	// Version is what the words srvr, stat, envi and mntr show. Tools parse it, so
-	// it should start with a version of ZooKeeper, and look like the default,
-	// DefaultVersion.
+	// Version is the version string that the commands srvr, stat, envi and mntr
+	// report. It defaults to [DefaultVersion]. Monitoring tools parse this
+	// string, so it should begin with a ZooKeeper version number and have the
+	// same format as the default.
 	Version string
 
-	// Tick is ZooKeeper's tickTime, as the word conf shows it; nothing else
-	// depends on it. Default 2 s.
+	// Tick is the value that the conf command reports as ZooKeeper's tickTime
+	// setting. It has no other effect. The default is 2 s.
 	Tick time.Duration
 
-	// LeaderGrace is how long the server keeps connections when the member knows
-	// no leader. Most changes of leader take less, and clients do not notice them.
-	// After that it closes connections and refuses new ones, until there is a
-	// leader again and the member is up to date. Default 2 s; negative means no
-	// time at all.
+	// LeaderGrace is how long the server keeps its connections open while the
+	// member knows of no leader. Most leader changes take less time, so clients
+	// do not notice them. When the grace period is over, the server closes its
+	// connections, and rejects new ones until the member has a leader again and
+	// is up to date.
+	//
+	// The default is 2 s. A negative value means no grace period.
 	LeaderGrace time.Duration
 
-	// ReadOnly lets clients that ask for it read what the member has while there is no leader.
+	// ReadOnly lets the server serve reads from the member's own copy of the
+	// tree while there is no leader. Only clients that ask for read-only mode
+	// are served during that time.
 	ReadOnly bool
 
-	// Hold, unless it is nil, keeps the server from serving until it is closed.
-	// Until then the server turns all clients away, also read-only ones, and answers
-	// four-letter words as it does without a leader. Use it while you fill the tree.
+	// Hold, if not nil, delays serving until the channel is closed. Use it to
+	// keep clients out while you load data into the tree. Until the channel is
+	// closed, the server rejects all clients, including read-only clients, and
+	// answers four-letter commands as if the member had no leader.
 	Hold <-chan struct{}
 
-	// LocalSessions makes every new session a local one, which only this member
-	// knows. Opening, renewing, expiring and closing it costs the ensemble
-	// nothing, but it cannot move to another member. Use it for many clients
-	// without ephemerals, which are refused unless UpgradeLocalSessions is set
-	// too.
+	// LocalSessions makes every new session a local session, which only this
+	// member knows about. Opening, renewing, expiring and closing a local
+	// session causes no work for the rest of the ensemble, but the session
+	// cannot move to another member.
+	//
+	// Use this option for large numbers of clients that create no ephemeral
+	// znodes. A local session's attempt to create an ephemeral znode is
+	// rejected, unless UpgradeLocalSessions is set too.
 	LocalSessions bool
 
-	// UpgradeLocalSessions makes a local session an ordinary one when it creates
-	// its first ephemeral.
+	// UpgradeLocalSessions converts a local session (see LocalSessions) to a
+	// regular, replicated session when it creates its first ephemeral znode.
 	UpgradeLocalSessions bool
 
-	// Reconfig lets clients with the permission to write /zookeeper/config change
-	// the ensemble's members.
+	// Reconfig enables ZooKeeper's reconfig request, which changes the
+	// membership of the ensemble. A client also needs write permission on
+	// /zookeeper/config to use that request.
 	Reconfig bool
 
-	// ErrorCodes says which codes ZooKeeper's clients get for a refusal.
+	// ErrorCodes selects the error codes that ZooKeeper clients receive when a
+	// request is rejected. It matters for older clients, which cannot handle
+	// all codes.
 	ErrorCodes ErrorCodes
 
-	// Logger gets the log, at most a few lines a second. If it is nil, warnings
-	// and errors go to slog.Default, and the rest is dropped.
+	// Logger receives the server's log records, at most a few per second. If it
+	// is nil, warnings and errors go to slog.Default, and other records are
+	// dropped.
 	Logger *slog.Logger
 
-	// start sets the fields below, once.
+	// The start method initializes the fields below on first use.
 	once      sync.Once
-	limits    Limits // with the defaults
+	limits    Limits // Limits with the defaults filled in
 	log       *slog.Logger
-	life      context.Context // ends at Close
+	life      context.Context // canceled by Close
 	kill      context.CancelFunc
-	work      sync.WaitGroup // all goroutines, except those that call Serve
+	work      sync.WaitGroup // tracks all goroutines, except those that call Serve
 	began     time.Time
 	state     serveState
 	stats     counters
 	clientLog throttledLog
-	strangers strangers // clients from another history
+	strangers strangers // rejected clients that have seen a zxid that this ensemble never used
 	registry  *registry
 	monitor   *monitor
 }
 
-// start fills in the defaults and begins to follow the member's leader, once.
+// start initializes the server on first use. It fills in the defaults, and
+// starts the goroutine that tracks whether the member has a leader. Later calls
+// do nothing.
 func (s *Server) start() {
 	s.once.Do(func() {
 		s.limits = s.Limits.withDefaults()
@@ -152,9 +182,13 @@ var (
 	errNoTLS    = errors.New("wire: Server.TLS is nil")
 )
 
-// Serve accepts clients on l until Shutdown, Close, or an error that is not
-// temporary, and closes l. The error is [ErrServerClosed] after Shutdown and Close,
-// [zk.ErrClosed] if the member was closed, and [zk.Member.Err] if it has stopped by itself.
+// Serve accepts client connections on l and serves them. It blocks until the
+// server or its member stops, or until l returns an error that is not
+// temporary. Serve closes l before it returns.
+//
+// After a call to Shutdown or Close, Serve returns [ErrServerClosed]. It
+// returns [zk.ErrClosed] if the member was closed, and the result of
+// [zk.Member.Err] if the member has stopped by itself.
 func (s *Server) Serve(l net.Listener) error {
 	if s.OnePort {
 		return s.serve(l, portBoth)
@@ -162,10 +196,12 @@ func (s *Server) Serve(l net.Listener) error {
 	return s.serve(l, portPlain)
 }
 
-// ServeTLS is Serve for clients that speak TLS.
+// ServeTLS is like [Server.Serve], but accepts only TLS connections, for which
+// it uses the configuration in s.TLS.
 func (s *Server) ServeTLS(l net.Listener) error { return s.serve(l, portTLS) }
 
-// serve accepts clients on l, which is a port of the kind p.
+// serve implements Serve and ServeTLS. p says whether l accepts plain
+// connections, TLS connections or both.
 func (s *Server) serve(l net.Listener, p port) error {
 	l = &onceListener{Listener: l}
 	defer l.Close()
@@ -180,7 +216,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 	}
 	s.start()
 	if !s.registry.addListener(l, p, func() {
-		if s.state.now() == servingAll { // otherwise setMode announces the address once the server serves
+		if s.state.now() == servingAll { // Otherwise setMode announces the address when serving begins.
 			s.work.Go(s.announce)
 		}
 	}) {
@@ -197,7 +233,7 @@ func (s *Server) serve(l net.Listener, p port) error {
 		if s.registry.isClosing() {
 			return s.stopError()
 		}
-		// Only a temporary error, such as too many open files, is worth another try.
+		// Retry only after a temporary error, such as too many open files.
 		if t, ok := err.(interface{ Temporary() bool }); !ok || !t.Temporary() {
 			return err
 		}
@@ -211,8 +247,8 @@ func (s *Server) serve(l net.Listener, p port) error {
 	}
 }
 
-// accept starts a goroutine that serves nc, or refuses it if there are too many
-// connections.
+// accept starts a goroutine that serves the new connection nc. If nc would
+// exceed a connection limit, accept rejects it instead.
 func (s *Server) accept(nc net.Conn, p port) {
 	addr := addressOf(nc)
 	if err := s.registry.acquireSlot(addr, &s.limits); err != nil {
@@ -237,8 +273,8 @@ func (s *Server) accept(nc net.Conn, p port) {
 	}()
 }
 
-// stopError returns the error of Serve once the server or its member has
-// stopped.
+// stopError returns the error that Serve should return after the server or its
+// member has stopped.
 func (s *Server) stopError() error {
 	select {
 	case <-s.Member.Done():
@@ -251,17 +287,23 @@ func (s *Server) stopError() error {
 	}
 }
 
-// Shutdown accepts no more clients and reads no more requests. It answers those
-// that it has, and closes the connections. When ctx ends, it closes them even
-// if there are requests without an answer. It does not close sessions, because
-// clients take them to another member.
+// Shutdown stops the server gracefully. It stops accepting connections and
+// reading requests, answers the requests that it has already read, and then
+// closes the connections. If ctx is done first, Shutdown closes the connections
+// even though some requests are unanswered.
 //
-// If Go clients may be about to pass a barrier or a latch, Shutdown first goes on
-// serving for up to a second: see [zk.Member.AwaitClients].
+// Shutdown does not close the clients' sessions, so that the clients can resume
+// them on another member.
+//
+// If a barrier or a latch of package recipes has just opened, and Go clients
+// may still be about to pass it, Shutdown first keeps serving for up to a
+// second. See [zk.Member.AwaitClients].
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	if s.Member != nil {
-		s.Member.AwaitClients(ctx) // Some listeners take their connections with them.
+		// Wait before closing the listeners, because closing some kinds of
+		// listener also closes the connections that they have accepted.
+		s.Member.AwaitClients(ctx)
 	}
 	drained := s.registry.stop()
 	for _, c := range s.registry.listConns() {
@@ -276,7 +318,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return errors.Join(err, s.Close())
 }
 
-// Close closes all connections at once, but not the sessions.
+// Close immediately closes the server's listeners and all of its connections.
+// It does not close the clients' sessions. To answer pending requests first,
+// use [Server.Shutdown].
 func (s *Server) Close() error {
 	s.start()
 	s.registry.stop()

@@ -18,7 +18,8 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// These errors say why the server has ended a connection. The client is not told.
+// These errors record why the server has closed a connection. They are not sent
+// to the client.
 var (
 	errShutdown  = errors.New("the server stops")
 	errNoLeader  = errors.New("the member has no leader")
@@ -29,18 +30,24 @@ var (
 	errSuspended = errors.New("the leader does not confirm the session")
 )
 
-// conn is one connection of a client. Two goroutines serve it. The reader
-// decodes requests, queues them, and submits writes to the member. The writer
-// answers the requests in order, and runs each read when it is at the head of
-// the queue. The member adds events, under its own locks.
+// conn is the server's end of one client connection. Two goroutines serve it:
 //
-// A write is submitted only while no read waits before it. Otherwise it might
-// be applied first, and the read would see it (CG-2). So no write of this
-// connection is under way while one of its reads runs.
+//   - The reader decodes requests, appends them to the request queue, and
+//     submits writes to the member.
+//   - The writer sends the replies in request order. It executes each read when
+//     that read reaches the head of the queue.
+//
+// In addition, the member adds watch events to the connection's event queue,
+// while holding the member's own locks.
+//
+// A write is not submitted to the member while an earlier read is still in the
+// queue. Otherwise the write might be applied first, and the read would see the
+// effect of a later request (CG-2). As a result, none of a connection's writes
+// is in flight while one of its reads executes.
 type conn struct {
 	srv    *Server
-	nc     net.Conn // the stream of frames: raw, or TLS on top of it
-	raw    net.Conn // the socket below nc, or a guard; closing it never blocks
+	nc     net.Conn // carries the frames; it is either raw, or TLS on top of raw
+	raw    net.Conn // the underlying socket, or its socket.Guard wrapper; Close never blocks
 	addr   netip.Addr
 	port   port
 	in     frames
@@ -48,52 +55,55 @@ type conn struct {
 	cancel context.CancelCauseFunc
 	began  time.Time
 
-	// The handshake sets these under mu, before the writer starts.
+	// The handshake sets the fields below while holding mu, before the writer
+	// goroutine starts.
 	session  *zk.Session
 	listener *zk.Listener
 	readOnly bool
 	timeout  time.Duration
-	upgraded bool // it belongs to a zk.Remote, and the fields above stay zero
+	upgraded bool // the client is a zk.Remote, in which case the fields above stay zero
 
-	// Only the reader uses these.
+	// Only the reader goroutine uses the fields below.
 	armed          time.Time  // when the read deadline was last set
 	closeRequested bool       // the last request was to close the session
-	codes          ErrorCodes // which codes this client gets
+	codes          ErrorCodes // which error codes this client gets
 	sasl           saslExchange
-	until          time.Time // the deadline of the handshake; zero after it
+	until          time.Time // the deadline of the handshake; zero after the handshake
 
-	// Only the writer uses these.
+	// Only the writer goroutine uses the fields below.
 	out    []byte     // frames that are not sent yet
-	early  []*zk.Call // writes that completed before an earlier one
-	last   zk.Zxid    // the highest zxid that the client was sent
+	early  []*zk.Call // writes that have completed ahead of an earlier write
+	last   zk.Zxid    // the highest zxid that has been sent to the client
 	closed bool       // the session was closed by its client
-	hungUp bool       // a write to the client has failed
+	hungUp bool       // writing to the socket has failed
 
-	graceful atomic.Bool // all replies are sent, and closing must not discard them
-	leaving  atomic.Bool // the client has closed its session
+	graceful atomic.Bool // all replies are written, so closing the socket must not discard them
+	leaving  atomic.Bool // the client has asked to close its session
 	secure   atomic.Bool // the client speaks TLS
 	usage    usage
 
-	// lastRecentCode is the code of the last reply, if older clients do not
-	// know that code and this client has sent nothing since. Otherwise it is 0.
-	// If the connection then ends, the log names the code as the likely cause.
+	// lastRecentCode helps to diagnose older clients that fail on newer error
+	// codes. It holds the code of the last reply if older clients do not know
+	// that code, and this client has sent nothing since. Otherwise it is 0. If
+	// the connection ends while it is set, the server logs the code as the
+	// likely cause.
 	lastRecentCode atomic.Int32
 
-	wake chan struct{} // capacity 1: there are requests or events
-	room chan struct{} // capacity 1: the queue has shrunk
-	done chan *zk.Call // gets the completed writes; nil before the first write
+	wake chan struct{} // capacity 1: tells the writer that there are requests or events
+	room chan struct{} // capacity 1: tells the reader that the queue has shrunk
+	done chan *zk.Call // receives the completed writes; nil before the first write
 
 	mu       sync.Mutex // guards the fields below
 	queue    queue
 	inflight int  // writes that are submitted and not answered
-	waiting  bool // the reader waits for room in the queue
-	draining bool // no request is read any more
+	waiting  bool // the reader is blocked because the queue is full
+	draining bool // the server has stopped reading requests
 
 	events eventQueue
 }
 
-// maxInflight is how many writes of one connection are under way at once. It is
-// also the capacity of conn.done.
+// maxInflight is the maximum number of writes that one connection can have in
+// flight at the same time. It is also the capacity of conn.done.
 const maxInflight = 256
 
 func newConn(s *Server, nc net.Conn, addr netip.Addr, p port) *conn {
@@ -122,14 +132,16 @@ func signal(c chan struct{}) {
 	}
 }
 
-// end closes the connection at once. Any goroutine may call it, any number of
-// times. So may the member, under its locks.
+// end closes the connection immediately, and records why as the reason. It may
+// be called from any goroutine and any number of times, even while the member's
+// locks are held.
 func (c *conn) end(why error) {
 	c.cancel(why)
 	c.raw.Close()
 }
 
-// drain stops reading requests. Those in the queue are still answered.
+// drain begins a graceful close. The connection stops reading requests, but
+// still answers the requests that are already in its queue.
 func (c *conn) drain() {
 	c.mu.Lock()
 	idle := c.listener == nil
@@ -139,7 +151,7 @@ func (c *conn) drain() {
 		c.end(errShutdown)
 		return
 	}
-	c.raw.SetReadDeadline(past) // wakes the reader
+	c.raw.SetReadDeadline(past) // Interrupt the reader's blocked read.
 	signal(c.wake)
 	signal(c.room)
 }
@@ -150,8 +162,9 @@ func (c *conn) isDraining() bool {
 	return c.draining
 }
 
-// serve runs the connection from its handshake to its end. Its goroutine is the
-// reader.
+// serve handles the connection from its handshake until it is closed. After the
+// handshake it starts the writer goroutine, and the calling goroutine becomes
+// the reader.
 func (c *conn) serve() {
 	defer c.end(errFinished)
 	defer c.recoverPanic()
@@ -171,7 +184,7 @@ func (c *conn) serve() {
 	c.in.release()
 	switch {
 	case c.closed:
-	case c.closeRequested && c.hungUp: // the client asked to close its session, and hung up without waiting
+	case c.closeRequested && c.hungUp: // The client asked to close its session, but did not wait for the reply.
 		c.session.Close()
 	default:
 		c.listener.Detach()
@@ -183,11 +196,13 @@ func (c *conn) serve() {
 	}
 }
 
-// findCloseRequest looks through the requests that have arrived, but were not queued. The
-// writer can notice that the client has hung up before the reader has come to its last request.
+// findCloseRequest reports whether the input buffer still holds a request to
+// close the session. A client may send that request and disconnect immediately,
+// and the writer can notice the disconnect before the reader has reached the
+// request. Without this check, the session would stay open until it expires.
 func (c *conn) findCloseRequest() bool {
 	for {
-		frame, err := c.in.next() // it does not wait, because the connection is closed
+		frame, err := c.in.next() // This does not block, because the connection is closed.
 		if err != nil || len(frame) < 8 {
 			return false
 		}
@@ -197,8 +212,9 @@ func (c *conn) findCloseRequest() bool {
 	}
 }
 
-// armDeadline sets the deadline of the next read. It moves the deadline at most
-// eight times in a session timeout, because that costs more than a read.
+// armDeadline sets the deadline for the next read from the socket. Setting a
+// deadline costs more than a read, so after the handshake armDeadline extends
+// the deadline at most eight times per session timeout.
 func (c *conn) armDeadline() error {
 	if !c.until.IsZero() {
 		return c.raw.SetReadDeadline(c.until)
@@ -209,13 +225,15 @@ func (c *conn) armDeadline() error {
 			return err
 		}
 	}
-	if c.isDraining() { // this check comes last, because the deadline above may have replaced that of drain
+	if c.isDraining() { // Check this last: the code above may have overwritten the deadline set by drain.
 		return errShutdown
 	}
 	return nil
 }
 
-// read queues requests until the connection fails, or a request is its last.
+// read is the loop of the reader goroutine. It decodes and queues requests
+// until the connection fails, or until it has queued a request after which the
+// connection must be closed.
 func (c *conn) read() error {
 	defer c.recoverPanic()
 	for {
@@ -235,9 +253,10 @@ func (c *conn) read() error {
 			c.codes = ExactCodes
 		}
 		r.at, r.codes = time.Now(), c.codes
-		// A read-only connection refuses writes and syncs itself. It may have
-		// attached an ordinary session, whose requests the member would not
-		// refuse.
+		// On a read-only connection, reject writes and syncs here instead of
+		// leaving that to the member. The client may have resumed a regular
+		// session, and the member would not reject the requests of such a
+		// session.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
@@ -253,7 +272,7 @@ func (c *conn) read() error {
 	}
 }
 
-// push puts a request into the queue, once there is room.
+// push appends a request to the queue, and blocks while the queue is full.
 func (c *conn) push(r *request) error {
 	for {
 		ok, err := c.tryPush(r)
@@ -268,8 +287,9 @@ func (c *conn) push(r *request) error {
 	}
 }
 
-// tryPush queues a request, or reports false if there is no room. It submits a
-// write at once if no read waits before it.
+// tryPush appends a request to the queue, or returns false if that would exceed
+// a limit. If the request is a write and no earlier read is in the queue,
+// tryPush also submits it to the member immediately.
 func (c *conn) tryPush(r *request) (bool, error) {
 	limits, outstanding := &c.srv.limits, &c.srv.stats.outstanding
 	c.mu.Lock()
@@ -278,8 +298,9 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
-	// An empty queue accepts any request. Only this connection's writer signals
-	// room, so nobody would wake the reader otherwise.
+	// Apply the limits only if this connection has queued requests. A blocked
+	// reader is woken only when the connection's own writer removes a request,
+	// so with an empty queue it would never be woken.
 	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued ||
 		outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
@@ -294,7 +315,8 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	return true, nil
 }
 
-// submitLocked submits the writes that come before the first read in the queue.
+// submitLocked submits to the member the queued writes that precede the first
+// read in the queue, as far as maxInflight allows. c.mu must be held.
 func (c *conn) submitLocked() {
 	for i := c.queue.unsent; i < c.queue.len() && c.inflight < maxInflight; i++ {
 		r := c.queue.at(i)
@@ -312,23 +334,27 @@ func (c *conn) submitLocked() {
 	}
 }
 
-// submit gives a write to the member. If it creates an ephemeral, and the
-// server upgrades local sessions, submit upgrades the session first (SS-23).
+// submit passes a write to the member without waiting for its result. If the
+// write creates an ephemeral znode and Server.UpgradeLocalSessions is set,
+// submit first upgrades a local session to a replicated one (SS-23).
 func (c *conn) submit(r *request) *zk.Call {
 	if c.srv.UpgradeLocalSessions && r.ephemeral() {
 		if err := c.listener.Upgrade(c.ctx); err != nil {
 			c.auditRejected(r, err)
 			call := &zk.Call{Ops: r.ops, Error: err}
-			c.done <- call // this never blocks, because c.done has room for every write under way
+			c.done <- call // This never blocks, because c.done has capacity for every write in flight.
 			return call
 		}
 	}
 	return c.listener.Go(c.ctx, c.done, r.ops...)
 }
 
-// head returns a copy of the oldest request. If that is a write, head makes
-// sure that it is submitted. If the queue is empty, head returns the waiting
-// events instead: they precede the reply to any later request.
+// head returns a copy of the oldest request in the queue. If that request is a
+// write, head makes sure that it has been submitted to the member.
+//
+// If the queue is empty, ok is false, and head removes and returns all pending
+// watch events instead. It is safe to send them now, because they belong before
+// the reply to any future request.
 func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -341,8 +367,8 @@ func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	return *c.queue.at(0), true, nil
 }
 
-// pop removes the oldest request, which has been answered. It submits the
-// writes that waited for it.
+// pop removes the oldest request from the queue after it has been answered, and
+// submits the writes that this request was holding back.
 func (c *conn) pop() {
 	c.srv.stats.outstanding.Add(-1)
 	c.mu.Lock()
@@ -352,7 +378,8 @@ func (c *conn) pop() {
 	case kindRead:
 		c.submitLocked()
 	case kindWrite:
-		// The writes that maxInflight has held back are submitted in batches.
+		// If maxInflight is holding writes back, submit them in batches rather
+		// than one for each completed write.
 		c.inflight--
 		if c.inflight == maxInflight/2 || c.inflight == 0 {
 			c.submitLocked()
@@ -364,8 +391,8 @@ func (c *conn) pop() {
 	}
 }
 
-// writeReplies is the writer. It sends replies and events until the connection
-// ends.
+// writeReplies is the loop of the writer goroutine. It sends replies and watch
+// events until the connection ends.
 func (c *conn) writeReplies() {
 	defer c.recoverPanic()
 	defer c.abandon()
@@ -400,8 +427,8 @@ func (c *conn) writeReplies() {
 	}
 }
 
-// abandon drops the requests and events that the writer leaves behind, and
-// stops the reader.
+// abandon cleans up when the writer goroutine exits. It discards the unanswered
+// requests and the unsent events, and tells the reader to stop.
 func (c *conn) abandon() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -412,8 +439,9 @@ func (c *conn) abandon() {
 	c.events.drop()
 }
 
-// await waits until a write is complete, and reports false if the connection
-// ends first. Before it blocks, it sends the replies that are ready.
+// await blocks until the member has completed the write call, and returns false
+// if the connection ends first. Before it blocks, it flushes the replies that
+// are already buffered.
 func (c *conn) await(call *zk.Call) bool {
 	for {
 		for i, e := range c.early {
@@ -438,12 +466,13 @@ func (c *conn) await(call *zk.Call) bool {
 		if got == call {
 			return true
 		}
-		c.early = append(c.early, got) // the member has refused a later write at once
+		c.early = append(c.early, got) // A later write finished first, because the member rejected it outright.
 	}
 }
 
-// flushAt is how many bytes of replies the writer collects before it sends
-// them. It sends fewer if no further reply is ready.
+// flushAt is the number of bytes of replies that the writer buffers before it
+// writes them to the socket. The writer flushes earlier if no further reply is
+// ready.
 const flushAt = 64 << 10
 
 // flush sends c.out, and reports whether the connection is still open.
@@ -463,21 +492,23 @@ func (c *conn) flush() bool {
 	return err == nil
 }
 
-// writeChunk is the size of the buffers in writePool. An idle connection holds
-// none of them.
+// writeChunk is the size of the output buffers in writePool. A connection
+// returns its buffer after each flush, so that an idle connection holds no
+// output buffer.
 const writeChunk = 16 << 10
 
 var writePool = sync.Pool{New: func() any { return new([writeChunk]byte) }}
 
-// buffer makes sure that there is a buffer to append to.
+// buffer takes an output buffer from writePool for c.out, unless the connection
+// already has one.
 func (c *conn) buffer() {
 	if c.out == nil {
 		c.out = writePool.Get().(*[writeChunk]byte)[:0]
 	}
 }
 
-// finish sends the last replies, and ends the connection in a way that lets
-// them arrive: see linger.
+// finish flushes the final replies and begins a graceful close, so that the
+// client receives those replies before the socket is closed (see linger).
 func (c *conn) finish() {
 	if c.flush() {
 		c.graceful.Store(true)
@@ -485,11 +516,14 @@ func (c *conn) finish() {
 	}
 }
 
-// past is a deadline that interrupts a blocked read.
+// past is a deadline that has already expired. Setting it interrupts a blocked
+// read.
 var past = time.Unix(1, 0)
 
-// linger waits briefly for the client to hang up. Closing a socket that has
-// unread bytes resets it, and the client could lose the last replies.
+// linger closes the sending half of the connection, and then discards input for
+// a short time while it waits for the client to disconnect. Closing a socket
+// that has unread input would reset the connection, and the client could then
+// lose the last replies.
 func (c *conn) linger() {
 	if t, ok := c.nc.(interface{ CloseWrite() error }); ok && !errors.Is(t.CloseWrite(), errors.ErrUnsupported) {
 		c.raw.SetReadDeadline(time.Now().Add(lingerFor))

@@ -10,16 +10,18 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// usage is what the cons command shows of a connection.
+// usage holds the statistics of one connection, which the four-letter command
+// cons reports.
 type usage struct {
 	mu         sync.Mutex // guards the fields below
 	recv, send int64      // frames received and sent
 	latency    latency
-	heard      time.Time // when a request arrived last
-	// last is the opcode of the last reply, which the fields below describe too; 0 before the first.
+	heard      time.Time // when the last request arrived
+	// last is the opcode of the most recent reply, or 0 before the first reply.
+	// The fields below describe the same reply.
 	last zkproto.Opcode
-	xid  int64   // -1 before the first
-	zxid zk.Zxid // -1 before the first
+	xid  int64   // -1 before the first reply
+	zxid zk.Zxid // -1 before the first reply
 	at   time.Time
 	took time.Duration
 }
@@ -31,7 +33,8 @@ func (u *usage) reset() {
 	u.recv, u.send, u.latency, u.last, u.xid, u.zxid, u.at, u.took = 0, 0, latency{}, 0, -1, -1, time.Time{}, 0
 }
 
-// begin starts the counters of a connection that was accepted at that time.
+// begin initializes the statistics of a new connection. at is the time when the
+// connection was accepted.
 func (u *usage) begin(at time.Time) {
 	u.heard = at
 	u.reset()
@@ -51,7 +54,8 @@ func (u *usage) lastContact() time.Time {
 	return u.heard
 }
 
-// sent counts an event, or any message to a zk.Remote.
+// sent counts an outgoing watch event, or any outgoing message if the client is
+// a zk.Remote.
 func (u *usage) sent() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -68,19 +72,20 @@ func (u *usage) connected(z zk.Zxid) {
 	u.latency.add(u.took)
 }
 
-// countReply counts the reply to r, which has the zxid z.
+// countReply records that the request r was answered with the zxid z, after the
+// latency took.
 func (u *usage) countReply(r *request, z zk.Zxid, took time.Duration) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.send++
 	u.latency.add(took)
-	if r.xid >= 0 { // pings and the like have fixed, negative xids
+	if r.xid >= 0 { // Skip requests such as pings, which have fixed, negative xids.
 		u.xid = int64(r.xid)
 	}
 	u.last, u.zxid, u.at, u.took = r.op, z, time.Now(), took
 }
 
-// describe fills in the part of t that u knows.
+// describe copies the connection's statistics into t.
 func (u *usage) describe(t *connInfo) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -11,16 +11,18 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// frames splits a stream of bytes into frames. While it is idle it holds only
-// its small array, so a connection that waits for a request costs little.
+// frames splits a connection's input into frames, which are the length-prefixed
+// messages of ZooKeeper's protocol. To keep idle connections cheap, it normally
+// reads into a small embedded array, and switches to a larger buffer only for a
+// long frame or a burst of requests.
 type frames struct {
 	from  io.Reader
-	limit int          // the length of the longest frame
-	arm   func() error // called before each read that may block
+	limit int          // the maximum length of a frame
+	arm   func() error // sets the read deadline; called before each read that may block
 
 	small [256]byte
 	buf   []byte // small[:], a buffer from readPool, or a larger one for a long frame
-	r, w  int    // buf[r:w] is read and not consumed yet
+	r, w  int    // buf[r:w] has been read but not yet consumed
 	burst bool   // the last read filled the buffer, so more is probably waiting
 }
 
@@ -29,9 +31,10 @@ const readChunk = 16 << 10
 
 var readPool = sync.Pool{New: func() any { return new([readChunk]byte) }}
 
-// next returns the next frame, which is valid until the following call. The
-// error is zkproto.ErrFrameTooLarge for a length that is negative or above the
-// limit, and io.EOF at the end of the stream.
+// next returns the next frame, without its length prefix. The result is valid
+// only until the following call. next returns zkproto.ErrFrameTooLarge if the
+// frame's length is negative or exceeds f.limit, and io.EOF at the end of the
+// stream.
 func (f *frames) next() ([]byte, error) {
 	if err := f.need(4); err != nil {
 		return nil, err
@@ -59,7 +62,8 @@ func (f *frames) peek(n int) ([]byte, error) {
 	return f.buf[f.r : f.r+n], nil
 }
 
-// buffered returns what was read and not consumed.
+// buffered returns the bytes that have been read from the connection but not
+// yet consumed.
 func (f *frames) buffered() []byte { return f.buf[f.r:f.w] }
 
 // need reads until n bytes are buffered.
@@ -79,8 +83,10 @@ func (f *frames) need(n int) error {
 	return nil
 }
 
-// room makes space for another read. It at most doubles a buffer that is full,
-// so a length that a client only announces takes no memory.
+// room makes space in the buffer for another read, when the caller needs n
+// bytes in total. A buffer grows only when it is full, and beyond the pooled
+// size it at most doubles. A client therefore cannot make the server allocate
+// memory just by announcing a long frame.
 func (f *frames) room(n int) {
 	have := f.w - f.r
 	switch {
@@ -104,7 +110,7 @@ func (f *frames) room(n int) {
 	f.burst = false
 }
 
-// replace moves the buffered bytes into buf.
+// replace switches to the buffer buf, and copies the unconsumed bytes into it.
 func (f *frames) replace(buf []byte) {
 	f.w = copy(buf, f.buf[f.r:f.w])
 	old := f.buf
@@ -112,14 +118,15 @@ func (f *frames) replace(buf []byte) {
 	recycle(old)
 }
 
-// release discards the buffered bytes, and goes back to the small array.
+// release discards the buffered bytes, frees any larger buffer and switches
+// back to f.small.
 func (f *frames) release() {
 	old := f.buf
 	f.buf, f.r, f.w, f.burst = f.small[:], 0, 0, false
 	recycle(old)
 }
 
-// recycle returns b to readPool if it is of that size.
+// recycle returns b to readPool if b has the size of the pool's buffers.
 func recycle(b []byte) {
 	if len(b) == readChunk {
 		readPool.Put((*[readChunk]byte)(b))

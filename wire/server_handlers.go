@@ -12,16 +12,17 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// These handlers answer the requests that are not writes. The connection's
-// writer calls one when its request is at the head of the queue. A handler
-// appends the body of the reply to b: see operation.read.
+// The handlers in this file execute the requests that are not submitted to the
+// member as writes. A connection's writer goroutine calls the handler when the
+// request reaches the head of the queue. Each handler appends the body of the
+// reply to b, as described for the field operation.read.
 
 func handlePing(_ *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) { return b, 0, nil }
 
 func handleExists(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	st, ok, z, err := c.listener.Stat(c.ctx, r.path, r.watch)
 	if err == nil && !ok {
-		err = zk.ErrNoNode // the watch is set all the same (WP-24)
+		err = zk.ErrNoNode // A requested watch has been set despite this error (WP-24).
 	}
 	return zkproto.AppendStat(b, c.clientStat(r.path, st)), z, err
 }
@@ -59,8 +60,10 @@ func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return zkproto.AppendStrings(b, paths), z, err
 }
 
-// handleSync also confirms the lease, which the reply to a ping cannot do. The
-// session then lasts for two thirds of its timeout from when the sync was sent.
+// handleSync executes a sync request. If necessary, it first renews the
+// session's lease with the leader, which the reply to a ping does not
+// guarantee. A successful sync therefore tells the client that its session will
+// last for two thirds of its timeout, counted from when the sync was sent.
 func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if time.Until(c.session.Deadline()) < c.timeout*2/3 {
 		if err := c.listener.Renew(c.ctx); err != nil {
@@ -82,8 +85,8 @@ func handleRemoveWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return b, 0, c.listener.RemoveWatches(r.path, watchType(r.number))
 }
 
-// watchType converts a type from the wire. An unknown number becomes 0, which
-// the member rejects (WT-27).
+// watchType converts a watch type from its number in the protocol. An unknown
+// number becomes 0, which the member rejects (WT-27).
 func watchType(n int32) zk.WatchType {
 	if n < 0 || n > int32(zk.WatchTypePersistentRecursive) {
 		return 0
@@ -98,15 +101,19 @@ func handleSetWatches(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 
 var errScheme = errors.New("wire: a client may not claim this scheme")
 
-// handleAuth adds a digest identity, which a password proves. It ignores the
-// scheme ip, because the server knows the address already. It rejects all other
-// schemes, since a client could claim anything in them (DM-111).
+// handleAuth executes an auth request, with which a client adds an identity to
+// its session. The result depends on the scheme:
+//
+//   - digest is accepted, because the identity is derived from a password.
+//   - ip is ignored, because the server already knows the client's address.
+//   - Any other scheme is rejected, because the client could claim any identity
+//     without proof (DM-111).
 func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	a := r.body.(*authPacket)
 	switch a.scheme {
 	case "digest":
 		err := c.listener.AddAuth(c.ctx, zk.Auth{Scheme: a.scheme, Cred: a.data})
-		if errors.Is(err, zk.ErrAuthFailed) { // the reply has only the code
+		if errors.Is(err, zk.ErrAuthFailed) { // Log the reason, because the reply has only the code.
 			c.srv.clientLog.warn("digest: "+err.Error(), c.addr)
 		}
 		return b, 0, err
@@ -119,8 +126,8 @@ func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, err
 }
 
-// handleWhoAmI lists the session's identities. Of a digest it shows the user,
-// and never the hash (DM-52).
+// handleWhoAmI returns the session's identities to the client. For a digest
+// identity it returns only the user name, and never the password hash (DM-52).
 func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	ids := c.listener.Identities()
 	b = zkproto.AppendInt(b, int32(len(ids)))
@@ -134,10 +141,14 @@ func handleWhoAmI(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	return b, 0, nil
 }
 
-// handleClose ends the session; its ephemerals are gone before the answer is sent (WP-27).
+// handleClose closes the session at the client's request. The session's
+// ephemeral znodes are deleted before the reply is sent (WP-27).
 func handleClose(c *conn, _ *request, b []byte) ([]byte, zk.Zxid, error) {
 	c.leaving.Store(true)
-	if c.session.Close() != nil { // the session may live on, so the client must close it on another member
+	if c.session.Close() != nil {
+		// The session may still be alive, so the client must close it on another
+		// member. ErrSessionMoved makes the server drop the connection without a
+		// reply.
 		return b, 0, zk.ErrSessionMoved
 	}
 	c.closed = true

@@ -15,9 +15,13 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// open handles the beginning of a connection: TLS, and then a four-letter word
-// or a connect request. It reports whether the client now has a ZooKeeper
-// session. For a zk.Remote it returns only when the connection has ended.
+// open handles the start of a connection. After the TLS handshake, if any, the
+// client sends either a four-letter command or a connect request. open reports
+// whether the client now has a ZooKeeper session, whose requests the caller
+// must serve.
+//
+// If the client is a zk.Remote, open serves the whole connection itself, and
+// returns false when the connection has ended.
 func (c *conn) open() bool {
 	err := c.startTLS()
 	var first []byte
@@ -26,8 +30,9 @@ func (c *conn) open() bool {
 	}
 	switch {
 	case err != nil:
-		// A client that hangs up without sending anything breaks no rule. Health checks
-		// probe the port like that.
+		// Do not log a client that disconnects without sending anything. That
+		// is not a protocol violation, and health checks probe the port this
+		// way.
 		if !errors.Is(err, io.EOF) && c.ctx.Err() == nil {
 			c.logNoRequest("no request", err)
 		}
@@ -60,7 +65,9 @@ func (c *conn) open() bool {
 	return c.connect(&q)
 }
 
-// connect opens a session, or attaches one (WP-13, WP-14).
+// connect handles the connect request q, by opening a new session or attaching
+// the client's existing session (WP-13, WP-14). It reports whether the client
+// now has a session.
 func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 	s, m := c.srv, c.srv.Member
 	s.stats.countConnect(q.Session)
@@ -77,8 +84,9 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		defer led()
 	}
 	cfg := zk.SessionConfig{
-		// A client that asks for 0 or less gets the shortest timeout. The
-		// member would take 0 to mean its default (WP-12).
+		// If the client requests a timeout of 0 or less, it must get the
+		// member's minimum timeout (WP-12). Pass at least 1 ms, because the
+		// member would interpret 0 as its default timeout.
 		Timeout: max(time.Duration(q.Timeout)*time.Millisecond, time.Millisecond),
 		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
 		MaxWatches: s.limits.Watches,
@@ -109,7 +117,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		res.Password = c.listener.Password()
 		res.ReadOnly = c.readOnly
 		c.until = time.Time{}
-		if late || s.state.now() != now { // the server began to drain, or lost its leader, during the handshake
+		if late || s.state.now() != now { // Shutdown began or the serving mode changed during the handshake.
 			c.end(errNoLeader)
 		}
 	} else if code := zk.CodeOf(err); code == zk.ErrOtherHistory {
@@ -123,7 +131,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 	binary.BigEndian.PutUint32(b, uint32(len(b)-4))
 	c.out = b
 	s.stats.sent.Add(1)
-	if err != nil { // the response has session 0, which tells the client that its session has expired (WP-14)
+	if err != nil { // The response has session ID 0, which tells the client that its session has expired (WP-14).
 		s.stats.refused.Add(1)
 		if zk.CodeOf(err) == zk.ErrAuthFailed {
 			c.logViolation("wrong password for session " + zk.SessionID(q.Session).String())
@@ -132,11 +140,12 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		c.linger()
 		return false
 	}
-	return true // the writer sends the response
+	return true // The writer goroutine will send the buffered response.
 }
 
-// identities returns what the connection itself proves of a client: its address
-// (DM-108) and its certificate (DM-109).
+// identities returns the identities that a client gets from its connection
+// alone, without an auth request: its IP address (DM-108), and the subject of
+// its verified TLS certificate (DM-109).
 func (c *conn) identities() (list []zk.Auth) {
 	if c.addr.IsValid() {
 		list = append(list, zk.Auth{Scheme: "ip", Cred: []byte(c.addr.String())})
@@ -147,8 +156,9 @@ func (c *conn) identities() (list []zk.Auth) {
 	return list
 }
 
-// prefixed is a connection whose first bytes were read already. Read returns
-// those again.
+// prefixed wraps a connection from which some bytes have already been read. Its
+// Read method returns those bytes first, and then continues with the
+// connection.
 type prefixed struct {
 	net.Conn
 	first []byte
@@ -163,8 +173,9 @@ func (p *prefixed) Read(b []byte) (int, error) {
 	return p.Conn.Read(b)
 }
 
-// serveWord answers a four-letter word, and ends the connection. It ignores
-// what follows the word, except for the mask of stmk (WP-60).
+// serveWord answers the four-letter command w, after which the connection is
+// closed. Any input after the command is ignored, except for the trace mask
+// that follows stmk (WP-60).
 func (c *conn) serveWord(w string) {
 	if w == telnetInterrupt {
 		return

@@ -11,34 +11,46 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// ZooKeeper's handshake names no ensemble. If a client has seen a zxid that this
-// ensemble has not used, a server cannot tell whether the client has only dialed
-// a stray address, or whether its history is gone. So the server hangs up, as
-// ZooKeeper does. A client that keeps coming back has nowhere else to go, and is
-// told that its session has expired (SS-17).
+// This file handles clients from another history, meaning clients that have
+// seen a zxid that this ensemble has never used. Either such a client has
+// dialed the wrong ensemble by accident, or the data that it has seen is gone,
+// for example after a rollback. The server cannot tell which, because
+// ZooKeeper's handshake does not identify the ensemble.
+//
+// At first, the server therefore just closes the connection, as ZooKeeper does,
+// so that the client can try another address. If the client keeps coming back,
+// it evidently has no other server, and is told that its session has expired
+// (SS-17).
 
-// otherHistoryPassword is the password in the response that tells such a client
-// so. Other responses for an expired session have zeros there. Only our Client
-// reads it.
+// otherHistoryPassword is sent in the password field of a connect response, to
+// say that the session has expired because the client is from another history.
+// Other responses for an expired session have zeros in that field. Only this
+// package's Client looks at the value.
 const otherHistoryPassword = "zk other history"
 
 const (
-	// catchUp is how long a connecting client waits for a member that is behind it,
-	// or has no leader. Then the server hangs up (SS-17, WP-16).
+	// catchUp is how long the server delays a connect request if the member has
+	// no leader, or has not yet applied the last zxid that the client has seen.
+	// After that time, the server closes the connection (SS-17, WP-16).
 	catchUp = 200 * time.Millisecond
 
-	// strangerVisits is how often a client from another history must connect before
-	// its session counts as expired. Twice is not enough, because an idle client
-	// may come by twice with the same zxid.
+	// strangerVisits is how many times a client from another history must
+	// connect with the same zxid before it is told that its session has
+	// expired. Twice is not enough, because an idle client may connect twice
+	// with the same zxid even though it has reached its own ensemble in
+	// between.
 	strangerVisits = 3
 
-	// maxStrangers bounds the strangers that a server remembers.
+	// maxStrangers is the maximum number of clients from another history that a
+	// server keeps track of.
 	maxStrangers = 1 << 16
 )
 
-// checkHistory returns nil if the member has applied the zxid that a client has
-// seen. After ErrOtherHistory the server says that the session has expired.
-// After any other error it hangs up without a response.
+// checkHistory checks that the member has applied the last zxid that the
+// connecting client has seen, and returns nil if the client may proceed. If it
+// returns ErrOtherHistory, the caller tells the client that its session has
+// expired. After other errors, the caller closes the connection without a
+// response.
 func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUp)
 	defer cancel()
@@ -47,8 +59,8 @@ func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) erro
 	if zk.CodeOf(err) != zk.ErrOtherHistory {
 		return err
 	}
-	// A client without a session may start afresh here, as long as the zxids
-	// that it sees do not go back.
+	// A client that asks for a new session may start over in this ensemble,
+	// provided that it will not see zxids go backwards.
 	if q.Session == 0 && seen <= s.Member.Applied() {
 		return nil
 	}
@@ -60,24 +72,30 @@ func (c *conn) checkHistory(ctx context.Context, q *zkproto.ConnectRequest) erro
 	return err
 }
 
-// strangers are the clients from another history that a server has sent away.
+// strangers tracks the connection attempts of clients that the server has
+// rejected because they are from another history, meaning that they have seen a
+// zxid that this ensemble has never used.
 type strangers struct {
 	mu     sync.Mutex // guards visits
 	visits map[stranger]visits
 }
 
-// stranger identifies such a client. It includes the zxid, which changes if the
-// client reaches its own ensemble in between.
+// stranger identifies a client from another history. The key includes the last
+// zxid that the client has seen, so that the count of its attempts starts over
+// if the client reaches its own ensemble in between and sees a newer zxid.
 type stranger struct{ session, zxid int64 }
 
-// visits says since when a stranger has been coming, and how often.
+// visits records when a client from another history first tried to connect, and
+// how many attempts it has made.
 type visits struct {
 	first time.Time
 	count int
 }
 
-// stranded counts a visit, and reports whether the client has found no other
-// server for its whole session timeout.
+// stranded records a connection attempt by a client from another history. It
+// reports whether the client appears to have no other server, which is the case
+// once it has made strangerVisits attempts, and a whole session timeout has
+// passed since the first.
 func (s *strangers) stranded(q *zkproto.ConnectRequest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -88,7 +106,7 @@ func (s *strangers) stranded(q *zkproto.ConnectRequest) bool {
 	v, known := s.visits[who]
 	if !known {
 		v.first = time.Now()
-		for other := range s.visits { // forget random ones if there are too many
+		for other := range s.visits { // If the map is full, evict arbitrary entries.
 			if len(s.visits) < maxStrangers {
 				break
 			}

@@ -13,19 +13,24 @@ import (
 	"github.com/zk/zk"
 )
 
-// ParseJAAS returns the passwords by user name from one section of a JAAS file,
-// for [SASL.Users]. An empty section means "Server", as in ZooKeeper:
+// ParseJAAS reads the users and passwords from a JAAS file, which is the Java
+// configuration format in which ZooKeeper keeps its SASL users. It returns a
+// map from user names to passwords, for use as [SASL.Users].
+//
+// ParseJAAS reads only the named section of the file. If section is empty, it
+// reads the section "Server", as ZooKeeper does:
 //
 //	Server {
 //		org.apache.zookeeper.server.auth.DigestLoginModule required
 //		user_alice="secret";
 //	};
 //
-// Like ZooKeeper, it ignores other sections, and options that do not begin with
-// "user_". It rejects a section that has no users or asks for Kerberos, an empty
-// password, and a password with a Java property such as ${name}.
+// Like ZooKeeper, ParseJAAS ignores options whose names do not begin with
+// "user_". It fails if the section has no users or asks for Kerberos, or if a
+// password is empty or refers to a Java property such as ${name}.
 //
-// An error matches zk.ErrBadArguments. It names the line, but no password.
+// All errors match [zk.ErrBadArguments]. An error message gives the line of the
+// mistake, but never contains a password.
 func ParseJAAS(file []byte, section string) (users map[string]string, err error) {
 	section = cmp.Or(section, "Server")
 	p := jaasParser{rest: strings.TrimPrefix(string(file), "\ufeff"), line: 1}
@@ -53,7 +58,8 @@ func ParseJAAS(file []byte, section string) (users map[string]string, err error)
 	return users, nil
 }
 
-// The kinds of tokens, besides the characters of jaasPunctuation.
+// These are the values of jaasParser.kind. In addition, each character in
+// jaasPunctuation is a token whose kind is that character.
 const (
 	jaasEnd  = 0
 	jaasText = 't' // a word or a quoted string
@@ -61,16 +67,19 @@ const (
 	jaasPunctuation = "{};="
 )
 
-// jaasParser keeps its first error. After that, every token is jaasEnd.
+// jaasParser parses a JAAS file one token at a time. It records only the first
+// error, and afterwards behaves as if it had reached the end of the input
+// (jaasEnd).
 type jaasParser struct {
 	rest string // the text after the current token
-	line int    // of the current token
-	kind byte   // of the current token
-	text string // of the current token, if it is jaasText
+	line int    // the line number of the current token
+	kind byte   // the kind of the current token
+	text string // the text of the current token, if its kind is jaasText
 	err  error
 }
 
-// fail records an error, unless there is one already, and ends the input.
+// fail records an error, unless an earlier error has been recorded, and
+// discards the rest of the input.
 func (p *jaasParser) fail(line int, format string, args ...any) {
 	if p.err == nil {
 		p.err = fmt.Errorf("wire: JAAS file, line %d: %s: %w", line, fmt.Sprintf(format, args...), zk.ErrBadArguments)
@@ -78,7 +87,9 @@ func (p *jaasParser) fail(line int, format string, args ...any) {
 	p.rest, p.kind = "", jaasEnd
 }
 
-// expect consumes a token of the kind, and returns its text.
+// expect consumes the current token and returns its text. If the token is not
+// of the given kind, expect records an error, in which what describes the
+// expected token.
 func (p *jaasParser) expect(kind byte, what string) string {
 	if p.kind != kind {
 		p.fail(p.line, "expected %s", what)
@@ -88,8 +99,8 @@ func (p *jaasParser) expect(kind byte, what string) string {
 	return text
 }
 
-// parseSection reads what follows the name of a section. It collects the users,
-// unless users is nil.
+// parseSection parses the body of a section, starting at its opening brace. It
+// adds the section's users to users, or only checks the syntax if users is nil.
 func (p *jaasParser) parseSection(users map[string]string) {
 	p.expect('{', "{")
 	for p.kind == jaasText {
@@ -115,8 +126,9 @@ func (p *jaasParser) parseSection(users map[string]string) {
 	}
 }
 
-// parseOption reads name=value. If the option names a user, and users is not
-// nil, it adds that user.
+// parseOption parses one option of the form name=value. If the option defines a
+// user and users is not nil, parseOption adds the user and its password to
+// users.
 func (p *jaasParser) parseOption(users map[string]string) {
 	line := p.line
 	name := p.expect(jaasText, "an option")
@@ -196,8 +208,8 @@ func (p *jaasParser) skipSpace() {
 	}
 }
 
-// scanString reads a quoted string with the escapes of Java's StreamTokenizer,
-// so that a password means what it meant to ZooKeeper.
+// scanString reads a quoted string. It interprets escape sequences as Java's
+// StreamTokenizer does, so that it yields the same password as ZooKeeper would.
 func (p *jaasParser) scanString() {
 	var text []byte
 	quote, s := p.rest[0], p.rest[1:]

@@ -9,53 +9,69 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Limits limit what clients can cost a server. For each, 0 means its default,
-// and a negative value means no limit.
+// Limits bounds the resources that clients can use on a [Server]. In each
+// field, 0 selects the default, and a negative value disables the limit.
+//
+// Frame, Requests, InFlight and Queued apply to ZooKeeper clients, including
+// those from [Dial], but not to the requests of clients from [Open].
 type Limits struct {
-	// Frame is the length of the longest request, in bytes; default 1,048,575, as
-	// in ZooKeeper. If a client announces a longer one, its connection is closed.
-	// The server takes memory as the bytes arrive, not as they are announced.
+	// Frame is the maximum size of a request, in bytes. The default is
+	// 1,048,575, as in ZooKeeper. If a client announces a larger request, the
+	// server closes its connection. The server allocates memory for a request
+	// only as its bytes arrive, rather than for the announced size.
 	Frame int
 
-	// PerAddress is how many connections one address may have; default 60. Further
-	// ones are closed within a second. A client from Open is told why.
+	// PerAddress is the maximum number of connections from one IP address. The
+	// default is 60. The server closes any further connection within a second.
+	// If the client was created with [Open], the server first tells it the
+	// reason.
 	PerAddress int
 
-	// Connections is how many there may be in all; default 10,000.
+	// Connections is the maximum number of connections from all clients
+	// together. The default is 10,000.
 	Connections int
 
-	// Requests is how many requests of one connection may wait for their answer;
-	// default 1,000. If there are more, the server reads nothing from that
-	// connection until some are answered.
+	// Requests is the maximum number of unanswered requests on one connection.
+	// The default is 1,000. When a connection reaches this limit, the server
+	// stops reading from it until some of its requests have been answered.
 	Requests int
 
-	// InFlight is how many requests of all connections may wait; default 16,384.
-	// If there are more, the server only reads from connections that have none.
+	// InFlight limits the number of unanswered requests on all connections
+	// together. The default is 16,384. When the limit is reached, the server
+	// reads only from connections that have no unanswered requests.
 	InFlight int
 
-	// Queued is how many bytes may wait on one connection; default 4 MiB. If its
-	// requests have more, the server stops reading from it. If the events that the
-	// client does not read have more, it closes the connection. Each further step
-	// of a multi counts as 256 bytes more.
+	// Queued limits the bytes that may be queued for one connection. The
+	// default is 4 MiB. The limit applies separately to requests and to watch
+	// events:
+	//
+	//   - If the unanswered requests exceed it, the server stops reading from
+	//     the connection. In a transaction (a multi), each step after the first
+	//     counts as 256 extra bytes.
+	//   - If the watch events that the client has not read exceed it, the
+	//     server closes the connection.
 	Queued int
 
-	// Handshake is how long a client may take from connecting to its first
-	// request, TLS included; default 10 s. After that it may be silent for its
-	// session's timeout.
+	// Handshake is the time that a client has to send its first request after
+	// it has connected, including the time for the TLS handshake. The default
+	// is 10 s. Once the client has a session, it may be silent for as long as
+	// its session timeout.
 	Handshake time.Duration
 
-	// Handshakes is how many TLS handshakes may be under way; default 250. Further
-	// connections are closed before theirs.
+	// Handshakes is the maximum number of TLS handshakes in progress at the
+	// same time. The default is 250. While the limit is reached, the server
+	// closes new TLS connections without a handshake.
 	Handshakes int
 
-	// Watches is how many watches one connection may have; default 250,000. Each
-	// counts once more for every 512 bytes of its path. A request that would set
-	// more is refused with zk.ErrLimitReached.
+	// Watches is the maximum number of watches on one connection. The default
+	// is 250,000. A watch on a long path counts as one additional watch for
+	// every 512 bytes of the path. A request that would exceed the limit is
+	// rejected with zk.ErrLimitReached.
 	Watches int
 }
 
-// withDefaults replaces zero by the default, and a negative limit by one that
-// is never reached.
+// withDefaults returns a copy of l in which each zero field has its default,
+// and each negative field has a value so large that it is never reached.
 func (l Limits) withDefaults() Limits {
 	set := func(v *int, d int) {
 		switch {
@@ -66,7 +82,7 @@ func (l Limits) withDefaults() Limits {
 		}
 	}
 	set(&l.Frame, zkproto.MaxFrame)
-	l.Frame = min(l.Frame, math.MaxInt32) // a frame's length is an int32
+	l.Frame = min(l.Frame, math.MaxInt32) // The protocol encodes a frame's length as an int32.
 	set(&l.PerAddress, 60)
 	set(&l.Connections, 10_000)
 	set(&l.Requests, 1000)
@@ -83,7 +99,8 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// clients returns PerAddress as ZooKeeper shows it, with 0 for no limit.
+// clients returns PerAddress in the form of ZooKeeper's maxClientCnxns setting,
+// where 0 means no limit.
 func (l *Limits) clients() int {
 	if l.PerAddress == math.MaxInt {
 		return 0

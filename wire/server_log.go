@@ -17,20 +17,22 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// throttledLog logs clients' violations, but only a few lines a second, so that
-// a client cannot flood the log.
+// throttledLog logs warnings about clients, such as protocol violations. It
+// writes at most a few lines per second, so that a client cannot flood the log.
 type throttledLog struct {
 	log *slog.Logger
 
 	mu      sync.Mutex // guards the fields below
 	since   time.Time  // when the current second began
-	lines   int        // in that second
-	dropped int64      // lines that were left out since the last one logged
+	lines   int        // the number of warnings in the current second
+	dropped int64      // warnings that were suppressed since the last one that was logged
 }
 
 const linesPerSecond = 5
 
-// warn logs a line about a client, unless this second has had enough of them.
+// warn logs the message what about the client at the address from. It drops the
+// message if linesPerSecond messages have already been logged in the current
+// second.
 func (n *throttledLog) warn(what string, from netip.Addr) {
 	n.mu.Lock()
 	if now := time.Now(); now.Sub(n.since) > time.Second {
@@ -52,22 +54,23 @@ func (n *throttledLog) warn(what string, from netip.Addr) {
 	n.log.Warn(what, attrs...)
 }
 
-// describeViolation returns the log message for a request that ends its
-// connection.
+// describeViolation returns the log message for a request whose failure makes
+// the server close the connection.
 func describeViolation(r *request, code zk.Code) string {
 	return fmt.Sprintf("request of type %d: %v", r.op, zooKeeperCode(code))
 }
 
-// describeStandIn returns the log message for a request whose client gets an
-// older code than the exact one. Only the log then has the reason.
+// describeStandIn returns the log message for a rejected request whose error
+// code was replaced with an older one for compatibility (see ErrorCodes). The
+// client does not learn the real reason, so the message includes it.
 func describeStandIn(r *request, why *zkproto.Refusal) string {
 	return fmt.Sprintf("request of type %d refused with code %d: %v", r.op, r.visible(why.Code),
 		strings.TrimSuffix(why.Code.Error()+": "+why.Reason, ": "))
 }
 
-// logLastRecentCode logs a hint if the connection has ended right after a code
-// that some clients do not know. Such a client hangs or crashes, and does not
-// say why.
+// logLastRecentCode logs a hint for the operator if the connection has ended
+// directly after the server sent an error code that older clients do not know.
+// Such clients hang or crash on these codes, without reporting why.
 func (c *conn) logLastRecentCode() {
 	if code := c.lastRecentCode.Load(); code != 0 {
 		const what = "the connection ended right after code %d (%v): if the client is an older kazoo or " +
@@ -76,7 +79,9 @@ func (c *conn) logLastRecentCode() {
 	}
 }
 
-// recoverPanic logs a panic, and ends only the connection on which it happened.
+// recoverPanic is deferred by a connection's goroutines. It logs a panic and
+// closes that connection, so that the process and the other connections keep
+// running.
 func (c *conn) recoverPanic() {
 	if p := recover(); p != nil {
 		c.srv.stats.panics.Add(1)
@@ -85,15 +90,15 @@ func (c *conn) recoverPanic() {
 	}
 }
 
-// logViolation counts and logs that a client has broken a rule. The caller ends
-// the connection.
+// logViolation counts and logs a protocol violation by the client. The caller
+// must close the connection.
 func (c *conn) logViolation(how string) {
 	c.srv.stats.violations.Add(1)
 	c.srv.clientLog.warn(how, c.addr)
 }
 
-// logNoRequest counts and logs that a client has sent no valid connect request.
-// The caller ends the connection.
+// logNoRequest counts and logs that a client has failed to send a valid connect
+// request. The caller must close the connection.
 func (c *conn) logNoRequest(what string, err error) {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		c.srv.stats.silent.Add(1)
@@ -101,9 +106,10 @@ func (c *conn) logNoRequest(what string, err error) {
 	c.logViolation(what + ": " + err.Error())
 }
 
-// countDisconnect counts and logs why a connection with a session has ended. A
-// client that was silent for its session timeout has broken a rule, whether the
-// session expired first or the read timed out (WP-17, SS-10).
+// countDisconnect updates the counters and logs the reason after a connection
+// with a session has ended. A client that sent nothing for a whole session
+// timeout is counted as a protocol violation, regardless of whether the
+// session's expiry or the read deadline ended the connection (WP-17, SS-10).
 func (c *conn) countDisconnect(why error) {
 	if !c.leaving.Load() {
 		c.srv.stats.dropped.Add(1)

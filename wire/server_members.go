@@ -14,22 +14,27 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Java's clients read the list of members in /zookeeper/config. They expect each
-// to have a numeric id and two different ports, as ZooKeeper's servers do. Our
-// members have a name and one port. So the server makes up the rest for clients,
-// and accepts those numbers in place of the names.
+// Java clients parse the list of members in the znode /zookeeper/config, and
+// expect each member to have a numeric ID and two different ports, as a
+// ZooKeeper server does. A zk member has a string ID and a single port. The
+// server therefore invents a numeric ID and a second port when it shows the
+// list to clients, and accepts the numeric IDs in requests in place of the real
+// ones.
 
-// configEntry is a line of the configuration.
+// configEntry describes one member, as parsed from its line in
+// /zookeeper/config.
 type configEntry struct {
 	id           string
-	number       int64  // the id that clients see
-	addr, client string // the host:port at which members and clients reach it; client may be ""
+	number       int64  // the numeric ID that clients see
+	addr, client string // the member's host:port for other members, and for clients (may be "")
 	voter        bool
 }
 
-// parseConfig parses the config znode. A member whose id is not a number gets
-// the CRC-32 of its id, which stays the same when other members come and go. If
-// that number is taken, it gets the next free one.
+// parseConfig parses the text of /zookeeper/config, and assigns each member the
+// numeric ID that clients see. If a member's real ID is not a number, its
+// numeric ID is the CRC-32 of the real ID, so that the number stays the same
+// when other members join or leave. If that number is already taken, the member
+// gets the next free number.
 func parseConfig(config string) (list []configEntry, version string) {
 	taken := map[int64]bool{}
 	for line := range strings.Lines(config) {
@@ -46,7 +51,8 @@ func parseConfig(config string) (list []configEntry, version string) {
 		if rest, ok = strings.CutSuffix(rest, ":observer"); !ok {
 			rest, s.voter = strings.CutSuffix(rest, ":participant")
 		}
-		// The address ends with its port twice.
+		// The stored text is host:port:port with the same port twice, so drop
+		// the second port.
 		if i := strings.LastIndexByte(rest, ':'); i > 0 && strings.HasSuffix(rest[:i], rest[i:]) {
 			rest = rest[:i]
 		}
@@ -66,8 +72,9 @@ func parseConfig(config string) (list []configEntry, version string) {
 	return list, version
 }
 
-// idOf returns the id of the member that a client names by its number or its
-// id. It returns an unknown name unchanged.
+// idOf returns the real ID of the member that a client has referred to as name,
+// which may be the real ID or the numeric ID. If no member matches, idOf
+// returns name unchanged.
 func idOf(list []configEntry, name string) string {
 	i := slices.IndexFunc(list, func(s configEntry) bool { return s.id == name })
 	if i < 0 {
@@ -79,8 +86,10 @@ func idOf(list []configEntry, name string) string {
 	return list[i].id
 }
 
-// forClients returns the text of the config znode as clients see it (WP-91). It
-// adds a comment with the id of each member whose id is not a number.
+// forClients converts the stored text of /zookeeper/config to the form that
+// clients see, with numeric IDs and two different ports (WP-91). For each
+// member whose real ID is not a number, it adds a comment line with the real
+// ID.
 func forClients(config string) string {
 	list, version := parseConfig(config)
 	if len(list) == 0 {
@@ -90,7 +99,7 @@ func forClients(config string) string {
 	for _, s := range list {
 		host, text, err := net.SplitHostPort(s.addr)
 		port, _ := strconv.Atoi(text)
-		if err != nil { // a custom Transport may have addresses without a port
+		if err != nil { // A custom Transport may use addresses without a port.
 			host = s.addr
 		} else if strings.Contains(host, ":") {
 			host = "[" + host + "]"
@@ -115,8 +124,9 @@ func forClients(config string) string {
 	return b.String() + "version=" + version
 }
 
-// clientStat returns a znode's Stat as clients see it. For the config znode,
-// the length is that of the text from forClients.
+// clientStat returns the Stat to send to a client for the znode at path. This
+// is st, except that the data length of /zookeeper/config is adjusted to match
+// the text that forClients produces.
 func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	if path == zkproto.ConfigPath && st.DataLength > 0 {
 		st.DataLength = len(forClients(configText(c.ctx, c.srv.Member)))
@@ -124,9 +134,9 @@ func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 	return st
 }
 
-// announce tells the ensemble where clients reach this server, so that the
-// clients of other members learn of it (WP-87). An address that the program has
-// set with Member.SetClientAddr takes precedence.
+// announce publishes this server's client address in the ensemble, so that
+// clients that are connected to other members learn of it (WP-87). If the host
+// has set an address with Member.SetClientAddr, that address takes precedence.
 func (s *Server) announce() {
 	addr := s.registry.clientAddr(s.Member.Addr())
 	if addr == "" {
@@ -137,8 +147,9 @@ func (s *Server) announce() {
 	}
 }
 
-// configText returns the config znode's text as it is stored. That is empty for
-// an ensemble that has never had a second member.
+// configText returns the stored text of /zookeeper/config, without the
+// conversion that forClients applies. The text is empty if the ensemble has
+// never had a second member.
 func configText(ctx context.Context, m *zk.Member) (text string) {
 	m.View(ctx, func(v *zk.View) error {
 		z, err := v.Get(zkproto.ConfigPath)

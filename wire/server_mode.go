@@ -10,7 +10,8 @@ import (
 	"github.com/zk/zk"
 )
 
-// serveMode says which requests the server accepts at present.
+// serveMode says which requests the server currently accepts: none, only reads,
+// or all.
 type serveMode uint8
 
 const (
@@ -19,12 +20,13 @@ const (
 	servingAll
 )
 
-// serveState has the mode, and knows whether the member has a leader.
+// serveState holds the server's current serveMode, and tracks whether the
+// member has a leader.
 type serveState struct {
 	mu      sync.Mutex // guards the fields below
 	mode    serveMode
-	changed chan struct{}      // closed when mode changes; nil unless Ready waits for that
-	led     context.Context    // ends soon after the member has lost its leader
+	changed chan struct{}      // closed when mode changes; nil unless Server.Ready is waiting
+	led     context.Context    // canceled shortly after the member has lost its leader
 	unled   context.CancelFunc // cancels led
 }
 
@@ -34,8 +36,8 @@ func (s *serveState) now() serveMode {
 	return s.mode
 }
 
-// watch returns the mode. Unless that is servingAll, it also returns a channel
-// that is closed at the next change.
+// watch returns the current mode. If the mode is not servingAll, it also
+// returns a channel that is closed when the mode next changes.
 func (s *serveState) watch() (serveMode, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +47,7 @@ func (s *serveState) watch() (serveMode, <-chan struct{}) {
 	return s.mode, s.changed
 }
 
-// set changes the mode, and reports whether it was another one before.
+// set sets the mode, and reports whether the mode has changed.
 func (s *serveState) set(mode serveMode) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -60,7 +62,8 @@ func (s *serveState) set(mode serveMode) bool {
 	return true
 }
 
-// setHasLeader notes whether the member has a leader.
+// setHasLeader records whether the member has a leader. Passing false cancels
+// the contexts that withLeader has returned.
 func (s *serveState) setHasLeader(is bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -73,8 +76,9 @@ func (s *serveState) setHasLeader(is bool) {
 	}
 }
 
-// withLeader returns a context that is canceled when the member loses its
-// leader, because a connecting client then does better on another member.
+// withLeader returns a child of ctx that is canceled when the member loses its
+// leader. The handshake uses it to give up early, because the connecting client
+// is then better off trying another member.
 func (s *serveState) withLeader(ctx context.Context) (context.Context, context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,22 +87,29 @@ func (s *serveState) withLeader(ctx context.Context) (context.Context, context.C
 	return ctx, func() { stop(); cancel() }
 }
 
-// readOnlyAfter is for how long there must be no leader before read-only service begins (SS-26).
+// readOnlyAfter is how long the member must have been without a leader before a
+// server with Server.ReadOnly begins to serve read-only clients (SS-26).
 const readOnlyAfter = 2 * time.Second
 
-// watchEvery is how often the server looks for suspended sessions.
+// watchEvery is the interval at which the server checks its connections for
+// suspended sessions (see conn.endIfSuspended).
 const watchEvery = 500 * time.Millisecond
 
-// trackLeader sets the mode for as long as the server runs. The server serves
-// all requests once the member has a leader and is up to date. Without a leader
-// it goes on for LeaderGrace, and then serves nothing. With ReadOnly it serves
-// reads from readOnlyAfter on.
+// trackLeader runs for the lifetime of the server, and sets the serving mode
+// according to whether the member has a leader:
+//
+//   - Once the member has a leader and is up to date, the server serves all
+//     requests.
+//   - If the member loses its leader, the server keeps serving for LeaderGrace,
+//     and then serves nothing.
+//   - If Server.ReadOnly is set, the server then serves reads, once the member
+//     has had no leader for readOnlyAfter.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {
 		grace = 2 * time.Second
 	}
-	known := make(chan bool, 1) // holds the latest news of whether there is a leader
+	known := make(chan bool, 1) // holds only the latest report of whether there is a leader
 	s.work.Go(func() {
 		for info, err := range s.Member.Roles(s.life) {
 			if err != nil {
@@ -123,8 +134,8 @@ func (s *Server) trackLeader() {
 	}
 	ready := make(chan error, 1)
 	asking := false                         // a call of Member.Ready is running
-	without := time.NewTimer(max(grace, 0)) // fires when the grace ends, and again when reads may be served
-	briefly := time.NewTimer(catchUp)       // fires when an outage has outlasted a transfer of leadership
+	without := time.NewTimer(max(grace, 0)) // fires after the grace period, then when reads may be served
+	briefly := time.NewTimer(catchUp)       // fires if there is no leader for longer than a handover takes
 	poll := time.NewTicker(watchEvery)
 	defer func() {
 		without.Stop()
@@ -137,7 +148,7 @@ func (s *Server) trackLeader() {
 		select {
 		case now := <-known:
 			if now == leader {
-				continue // only the role or the term has changed, as they often do in an election
+				continue // Only the role or the term has changed, which is common during an election.
 			}
 			leader = now
 			if leader {
@@ -188,9 +199,12 @@ func (s *Server) trackLeader() {
 	}
 }
 
-// Ready returns once the server serves reads and writes, which means that the
-// member has a leader and is up to date. An error says why it stopped waiting:
-// ctx has ended, ErrServerClosed, or the member has ended.
+// Ready blocks until the server serves both reads and writes, which requires
+// that the member has a leader and is up to date.
+//
+// If ctx is done first, Ready returns the context's error. If the server or its
+// member stops first, Ready returns the same error as [Server.Serve], such as
+// [ErrServerClosed].
 func (s *Server) Ready(ctx context.Context) error {
 	if s.Member == nil {
 		return errNoMember
@@ -216,8 +230,8 @@ func (s *Server) Ready(ctx context.Context) error {
 	}
 }
 
-// setMode changes what is served, and closes the connections that were opened in
-// another mode (OP-60, SS-30).
+// setMode switches the server to mode, and closes the connections whose
+// sessions were established in a different mode (OP-60, SS-30).
 func (s *Server) setMode(mode serveMode) {
 	if !s.state.set(mode) {
 		return
@@ -231,7 +245,9 @@ func (s *Server) setMode(mode serveMode) {
 	}
 }
 
-// endUnlessServed ends a connection whose session does not fit the mode.
+// endUnlessServed closes the connection if it has a session that the server
+// does not serve in the given mode. A read-only connection is served only in
+// servingReadOnly, and any other connection only in servingAll.
 func (c *conn) endUnlessServed(mode serveMode) {
 	c.mu.Lock()
 	hasSession, readOnly := c.listener != nil || c.upgraded, c.readOnly
@@ -241,9 +257,10 @@ func (c *conn) endUnlessServed(mode serveMode) {
 	}
 }
 
-// endIfSuspended ends the connection if its client is alive and the leader does
-// not confirm its session. The client may find a member that reaches the leader
-// (D15).
+// endIfSuspended closes the connection if the client is still sending requests,
+// but its session is suspended because the leader has not confirmed the
+// session's lease. The client then reconnects, and may find a member that can
+// reach the leader (D15).
 func (c *conn) endIfSuspended() {
 	c.mu.Lock()
 	session, readOnly := c.session, c.readOnly

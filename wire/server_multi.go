@@ -7,9 +7,10 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// decodeMulti decodes the steps of a multi. An opcode that is not allowed in a
-// multi makes the whole request malformed (DM-55, WP-33). It keeps the steps'
-// opcodes in r.body, for the reply.
+// decodeMulti decodes a multi, which is the protocol's name for a transaction.
+// It stores the steps in r.ops, and their opcodes in r.body for encoding the
+// reply. If a step has an opcode that is not allowed in a multi, the whole
+// request is malformed (DM-55, WP-33).
 func decodeMulti(d *zkproto.Decoder, r *request) {
 	var kinds []zkproto.Opcode
 	for {
@@ -47,9 +48,11 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 	r.body = kinds
 }
 
-// stepOpcode returns the opcode by which a create in a multi is handled. There
-// ZooKeeper goes by the flags first. The two flags for a time to live need
-// createTTL, and give OpError with any other opcode (WP-31).
+// stepOpcode returns the opcode to use for a create step in a multi. Inside a
+// multi, ZooKeeper lets the step's flags take precedence over its opcode, so
+// the result may differ from op. The two TTL flags are valid only with the
+// opcode createTTL, and stepOpcode returns OpError if they come with any other
+// opcode (WP-31).
 func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	switch {
 	case flags == zkproto.FlagContainer:
@@ -64,7 +67,8 @@ func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	return op
 }
 
-// appendFailedMulti appends an error for each step (DM-58, WP-32).
+// appendFailedMulti appends the body of the reply to a failed transaction,
+// which has an error code for each step (DM-58, WP-32).
 func appendFailedMulti(b []byte, r *request, codes []zk.Code) []byte {
 	for _, code := range codes {
 		b = appendStepError(b, r.visible(code))
@@ -72,7 +76,8 @@ func appendFailedMulti(b []byte, r *request, codes []zk.Code) []byte {
 	return zkproto.MultiEnd.Append(b)
 }
 
-// appendMulti appends the results of a multi that was applied (WP-31).
+// appendMulti appends the body of the reply to a successful transaction, which
+// has a result for each step (WP-31).
 func appendMulti(b []byte, r *request, results []zk.Result) []byte {
 	for i, op := range r.body.([]zkproto.Opcode) {
 		res := &results[i]
@@ -92,12 +97,14 @@ func appendMulti(b []byte, r *request, results []zk.Result) []byte {
 }
 
 // appendStepError appends the result of a step that has failed or was rolled
-// back. The protocol has its code in both the header and the body.
+// back. The protocol repeats the error code in both the header and the body of
+// the result.
 func appendStepError(b []byte, code zk.Code) []byte {
 	return zkproto.AppendInt(zkproto.MultiHeader{Op: zkproto.OpError, Code: code}.Append(b), int32(code))
 }
 
-// decodeMultiRead reads the parts of a multiRead; their watch flags are ignored (DM-55).
+// decodeMultiRead decodes the individual reads of a multiRead request into
+// r.body. Each read has a watch flag, which is ignored (DM-55).
 func decodeMultiRead(d *zkproto.Decoder, r *request) {
 	var reads []zk.ReadRequest
 	for {
@@ -116,8 +123,8 @@ func decodeMultiRead(d *zkproto.Decoder, r *request) {
 	r.body = reads
 }
 
-// handleMultiRead answers all reads from one state. Each succeeds or fails by
-// itself.
+// handleMultiRead executes all reads of a multiRead request against the same
+// state of the tree. Each read succeeds or fails independently.
 func handleMultiRead(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	reads := r.body.([]zk.ReadRequest)
 	results, z, err := c.listener.MultiRead(c.ctx, reads...)

@@ -12,26 +12,31 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// NamespaceStats counts the requests for one child of the root and everything
-// below it. A transaction counts where its first step is. Only reads of a
-// single znode count. At most 256 namespaces have counters, and a server does
-// not count those that it meets later.
+// NamespaceStats holds the request statistics of one namespace. A namespace is
+// a child of the root, such as /app, together with all znodes below it.
+//
+// A transaction is attributed to the namespace of its first step. A read is
+// counted only if it addresses a single znode. A server keeps statistics for
+// the first 256 namespaces that it sees, and ignores any further ones.
 type NamespaceStats struct {
-	Read          zk.Summary[int64] // bytes of answers to reads
-	Written       zk.Summary[int64] // bytes of writes that were applied
-	QuotaExceeded int64             // writes refused by a quota
+	Read          zk.Summary[int64] // the sizes of the replies to reads, in bytes
+	Written       zk.Summary[int64] // the sizes of the writes that were applied, in bytes
+	QuotaExceeded int64             // the number of writes that a quota has rejected
 }
 
-// maxNamespaces bounds the memory that clients can make the counters use.
+// maxNamespaces is the maximum number of namespaces that have counters. It
+// keeps clients from using up memory by accessing many different top-level
+// znodes.
 const maxNamespaces = 256
 
-// namespaces has the counters of each child of the root that clients have used.
+// namespaces holds the counters of each namespace, meaning each child of the
+// root, that clients have accessed.
 type namespaces struct {
-	mu  sync.Mutex // guards the map, and not what is in it
+	mu  sync.Mutex // guards the map, but not the counters in it
 	all map[string]*namespace
 }
 
-// namespace has the counters behind one NamespaceStats.
+// namespace holds the counters from which one NamespaceStats is built.
 type namespace struct {
 	read, written zk.Recorder[int64]
 	exceeded      atomic.Int64
@@ -43,7 +48,8 @@ func topOf(path string) string {
 	return top
 }
 
-// countReply counts a request whose reply has size bytes.
+// countReply adds the answered request r to the counters of its namespace. size
+// is the size of the reply in bytes.
 func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	switch {
 	case r.kind == kindWrite && len(r.ops) > 0 && r.call != nil:
@@ -69,8 +75,9 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	}
 }
 
-// of returns the counters of the namespace that a path is in. It returns nil
-// for the root, and for a new namespace once there are maxNamespaces.
+// of returns the counters of the namespace that contains path, and creates them
+// if necessary. It returns nil if path is the root, or if the namespace is new
+// and maxNamespaces has been reached.
 func (s *namespaces) of(path string) *namespace {
 	top := topOf(path)
 	if top == "" {
@@ -86,7 +93,7 @@ func (s *namespaces) of(path string) *namespace {
 		s.all = map[string]*namespace{}
 	}
 	n = &namespace{}
-	s.all[strings.Clone(top)] = n // the key is a copy, so that the map does not keep the whole path alive
+	s.all[strings.Clone(top)] = n // Clone the key, so that the map does not keep the whole path in memory.
 	return n
 }
 

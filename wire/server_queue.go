@@ -8,29 +8,31 @@ import (
 	"github.com/zk/zk"
 )
 
-// queue has the requests of a connection that are not answered yet. The
-// connection's lock guards it.
+// queue is the FIFO queue of a connection's unanswered requests. It is guarded
+// by conn.mu.
 type queue struct {
 	list   []request
 	first  int // the index in list of the oldest request
 	bytes  int // the sum of the requests' weights
-	unsent int // how many requests at the head need no submitting any more
+	unsent int // the position, from the head, at which submitLocked resumes submitting writes
 }
 
-// stepBytes is about what a step of a multi takes in memory with its result,
-// beyond the 17 bytes or more that it has in the frame.
+// stepBytes estimates the memory that one step of a transaction and its result
+// occupy on the server. This is in addition to the step's encoded size in the
+// frame, which can be as little as 17 bytes.
 const stepBytes = 256
 
-// weight is what a request counts towards Limits.Queued.
+// weight returns the number of bytes that r counts towards Limits.Queued.
 func (r *request) weight() int { return r.size + stepBytes*max(len(r.ops)-1, 0) }
 
 func (q *queue) len() int { return len(q.list) - q.first }
 
-// at returns the request that has i others before it.
+// at returns the request at position i, where position 0 is the oldest request.
 func (q *queue) at(i int) *request { return &q.list[q.first+i] }
 
-// push appends a copy of r. It reuses the front of a full list before it lets
-// the list grow.
+// push appends a copy of r. If the slice is full and more than half of it has
+// already been popped, push moves the remaining requests to the front instead
+// of growing the slice.
 func (q *queue) push(r *request) {
 	if q.first > len(q.list)/2 && len(q.list) == cap(q.list) {
 		n := copy(q.list, q.list[q.first:])
@@ -41,7 +43,8 @@ func (q *queue) push(r *request) {
 	q.bytes += r.weight()
 }
 
-// keepQueue is the largest capacity that the list of an empty queue keeps.
+// keepQueue is the largest capacity at which an empty queue keeps its slice for
+// reuse. A larger slice is freed.
 const keepQueue = 4
 
 // pop removes the oldest request, and returns it.
@@ -61,9 +64,10 @@ func (q *queue) pop() request {
 	return r
 }
 
-// eventQueue has the events that were not sent yet. The member puts them in under its locks.
+// eventQueue holds the watch events that have not yet been sent on a
+// connection. The member adds events while it holds its own locks.
 type eventQueue struct {
-	limit int // bytes
+	limit int // the maximum total size of the events, in bytes
 
 	mu    sync.Mutex // guards the fields below
 	list  []zk.Event
@@ -71,7 +75,8 @@ type eventQueue struct {
 	gone  bool // the connection has ended
 }
 
-// eventOverhead is what an event counts towards the limit, besides its path.
+// eventOverhead is the number of bytes that each event counts towards the
+// queue's limit, in addition to the length of its path.
 const eventOverhead = 64
 
 // add queues an event, and reports false if the queue is now over its limit.
@@ -86,7 +91,8 @@ func (q *eventQueue) add(ev zk.Event) bool {
 	return q.bytes <= q.limit
 }
 
-// take removes the events up to the zxid z, and returns them in order.
+// take removes and returns, in order, the queued events whose zxid is at most
+// z.
 func (q *eventQueue) take(z zk.Zxid) []zk.Event {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -103,7 +109,7 @@ func (q *eventQueue) take(z zk.Zxid) []zk.Event {
 	return list
 }
 
-// drop discards all events, and those that are added later.
+// drop discards all queued events, and makes add discard any later ones.
 func (q *eventQueue) drop() {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -14,32 +14,34 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// reconfigTime bounds one reconfig: a new voter has to catch up first.
+// reconfigTime is the timeout for one reconfig request. It has to allow time
+// for a new voter to catch up with the leader.
 const reconfigTime = 30 * time.Second
 
-// handleReconfig changes the ensemble's members. It checks the request in
-// ZooKeeper's order, except that it checks the permission before it changes
-// anything (OP-42).
+// handleReconfig executes a reconfig request, which changes the membership of
+// the ensemble, and replies with the new configuration. It validates the
+// request in the same order as ZooKeeper, except that it checks the client's
+// permission before it changes anything (OP-42).
 func handleReconfig(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, reconfigTime)
 	defer cancel()
 	self, z, err := c.reconfigure(ctx, r.body.(*reconfigRequest))
-	c.listener.Audit("reconfig", err) // the member's own record does not name the client
+	c.listener.Audit("reconfig", err) // The member's own audit record does not identify the client.
 	if err != nil {
 		return b, z, err
 	}
 	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
 	now, _ := parseConfig(string(data))
 	if self && slices.ContainsFunc(now, func(s configEntry) bool { return s.id == c.srv.Member.ID() }) {
-		err = zk.ErrUnavailable // this member was removed before it got the new configuration
+		err = zk.ErrUnavailable // This member was removed before it received the new configuration.
 	}
 	data = []byte(forClients(string(data)))
 	st.DataLength = len(data)
 	return zkproto.AppendStat(zkproto.AppendBuffer(b, data), st), z, err
 }
 
-// reconfigure checks q and carries it out. self reports whether q removes this
-// server's member.
+// reconfigure validates the reconfig request q and applies its changes. self
+// reports whether q removes the member on which this server runs.
 func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, z zk.Zxid, err error) {
 	if !c.srv.Reconfig {
 		return false, 0, zk.ErrReconfigDisabled
@@ -51,7 +53,7 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	case c.readOnly:
 		return false, z, zk.ErrNotReadOnly
 	case len(data) == 0 && c.srv.Member.Addr() == "":
-		return false, z, zk.ErrUnimplemented // the member is standalone, so no other could reach it
+		return false, z, zk.ErrUnimplemented // The member is standalone, so no other member could reach it.
 	case q.version != -1 && q.version != int64(st.Mzxid):
 		return false, z, zk.ErrBadVersion
 	}
@@ -74,9 +76,14 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	return slices.Contains(leave, m.ID()), 0, nil
 }
 
-// reconfigError returns the client's error for a change that has failed. Some codes
-// end a connection, because they usually mean that m cannot serve. While it can, they
-// are about the other server, and the client gets one of ZooKeeper's instead.
+// reconfigError converts the error of a failed membership change to the error
+// for the client.
+//
+// Some error codes make the server close the connection without a reply (see
+// closesSilently), because they usually mean that the local member m cannot
+// serve. If m is still running and has a leader, such a code must refer to the
+// member that was being changed. reconfigError then substitutes one of
+// ZooKeeper's codes, so that the client gets a reply.
 func reconfigError(m *zk.Member, err error) error {
 	switch code := zk.CodeOf(err); {
 	case !closesSilently(code), m.Err() != nil, m.RoleInfo().Leader == "":
@@ -87,10 +94,13 @@ func reconfigError(m *zk.Member, err error) error {
 	return &zk.Error{Op: "reconfig", Code: zk.ErrNoQuorumForConfig, Err: err}
 }
 
-// removeReplaced handles the servers that both leave and join, and returns the
-// rest of leave. It removes one that does not answer, to make room for its
-// successor. It keeps one that answers, because a removal would stop it. The
-// join then changes that one.
+// removeReplaced handles the members that a reconfig request lists as both
+// leaving and joining, and returns leave without their IDs.
+//
+// If such a member is unreachable, it is removed now, so that its replacement
+// can join under the same ID. If it is reachable, it is not removed, because
+// removal would stop it. Its entry in join then updates the existing member
+// instead.
 func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave []string) ([]string, error) {
 	joins := func(id string) bool { return slices.ContainsFunc(join, func(s serverLine) bool { return s.ID == id }) }
 	if !slices.ContainsFunc(leave, joins) {
@@ -105,9 +115,11 @@ func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave 
 	return slices.DeleteFunc(leave, joins), err
 }
 
-// changeMembers makes the changes one by one. A removal cannot be undone, so
-// every step that may be refused comes before the first removal. The member m
-// itself goes last, because it can do nothing afterwards.
+// changeMembers applies the changes of a reconfig request one at a time. A
+// removal cannot be undone, so the additions and updates, which may be
+// rejected, all come before the first demotion or removal. If the local member
+// m is itself demoted or removed, that step comes last, because a removed
+// member cannot make further changes.
 func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join []serverLine, leave []string) error {
 	var losing []string // the members to demote or remove
 	demoted := map[string]serverLine{}
@@ -144,9 +156,14 @@ func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join [
 	return nil
 }
 
-// orderLosses sorts the members to demote or remove: first those that do not
-// answer, and m last. Every step then has a quorum if the last one has. It
-// fails if the last one has none. The leader checks a single loss by itself.
+// orderLosses sorts losing, the IDs of the members to demote or remove, into a
+// safe order: unreachable members first, and the local member m last. In this
+// order, every intermediate configuration has a quorum if the final
+// configuration does.
+//
+// It fails with ErrNoQuorumForConfig if the final configuration would have no
+// quorum of reachable voters. If there is only one member to demote or remove,
+// it leaves that check to the leader.
 func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serverLine) error {
 	if len(losing) < 2 {
 		return nil
@@ -156,7 +173,7 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 		return err
 	}
 	rank := map[string]int{}
-	voters := map[string]bool{} // those that remain, and whether each answers
+	voters := map[string]bool{} // the voters of the final configuration, and whether each is reachable
 	for _, i := range members {
 		answers := i.Role != zk.RoleUnknown
 		if answers {
@@ -168,7 +185,7 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 	}
 	for _, s := range join {
 		if s.Voter {
-			voters[s.ID] = true // if it does not answer, adding it fails before any loss
+			voters[s.ID] = true // If it is unreachable, adding it fails before any member is demoted or removed.
 		}
 	}
 	rank[m.ID()] = 2
@@ -185,8 +202,10 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 	return nil
 }
 
-// changes returns the servers to add or change, and the ids to remove. If q has
-// a whole new list, they are the difference between that list and have (OP-43).
+// changes returns the members that the request adds or updates, and the IDs of
+// the members that it removes. have is the current configuration. If the
+// request contains a complete new member list, the changes are the difference
+// between that list and have (OP-43).
 func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })
@@ -212,7 +231,8 @@ func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave 
 		}
 		named[p.ID] = true
 		same := func(s configEntry) bool { return p.Peer == zk.Peer{ID: s.id, Addr: s.addr, Voter: s.voter} }
-		// The unchanged members of a whole list are skipped, so they need not be running.
+		// If the request has a complete member list, skip the members that are
+		// unchanged, so that they do not have to be running.
 		if q.members == "" || !slices.ContainsFunc(have, same) {
 			join = append(join, p)
 		}
@@ -227,17 +247,18 @@ func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave 
 	return join, leave, nil
 }
 
-// serverLine is a server as a client names it.
+// serverLine is a parsed "server.ID=..." line from a client's reconfig request.
 type serverLine struct {
 	zk.Peer
-	client string // host:port, or ""
+	client string // the host:port on which the member serves clients, or ""
 }
 
-// parseServer reads "server.ID=HOST:PORT:PORT:ROLE;[HOST:]PORT", of which "server.",
-// the role and what follows the semicolon may be missing.
+// parseServer parses a line of the form
+// "server.ID=HOST:PORT:PORT:ROLE;[HOST:]PORT". The prefix "server.", the role,
+// and the client address after the semicolon are optional.
 func parseServer(text string) (s serverLine, ok bool) {
 	text, client, _ := strings.Cut(text, ";")
-	client, _, _ = strings.Cut(client, ";") // a port for TLS may follow
+	client, _, _ = strings.Cut(client, ";") // Ignore a TLS port after a second semicolon.
 	if s.Peer, ok = parsePeer(text); !ok || strings.TrimSpace(client) == "" {
 		return s, ok
 	}
@@ -245,7 +266,7 @@ func parseServer(text string) (s serverLine, ok bool) {
 		client = ":" + client
 	}
 	host, port, _ := net.SplitHostPort(strings.TrimSpace(client))
-	if host == "" || net.ParseIP(host).IsUnspecified() { // a wildcard cannot be dialed
+	if host == "" || net.ParseIP(host).IsUnspecified() { // Clients cannot dial a wildcard address.
 		host, _, _ = net.SplitHostPort(s.Addr)
 	}
 	s.client = net.JoinHostPort(host, port)
@@ -257,7 +278,8 @@ func isPort(text string) bool {
 	return err == nil && n > 0
 }
 
-// parsePeer reads a server's line up to the semicolon.
+// parsePeer parses the part of a "server.ID=..." line before the semicolon,
+// which has the member's ID, address and role.
 func parsePeer(text string) (p zk.Peer, ok bool) {
 	id, rest, ok := strings.Cut(strings.TrimPrefix(strings.TrimSpace(text), "server."), "=")
 	if !ok || id == "" {

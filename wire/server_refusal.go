@@ -10,32 +10,42 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// ErrorCodes says which codes ZooKeeper's clients get for a refusal. kazoo 2.8
-// hangs on -120, -123, -124, -125 and -127, and node-zookeeper-client crashes.
-// Java's client knows them, but a server cannot tell it from those two.
+// ErrorCodes selects the error codes that a [Server] sends to ZooKeeper clients
+// when it rejects a request.
 //
-// If a client gets an older code instead, the log has the reason. Clients from
-// Dial and Open always get the exact error: it follows the answer, where others
-// do not look.
+// The choice matters because some clients cannot handle ZooKeeper's newer codes
+// -120, -123, -124, -125 and -127. When they receive one, kazoo 2.8 hangs and
+// node-zookeeper-client crashes. The Java client knows these codes, but a
+// server cannot tell the Java client from the other two.
+//
+// Whenever the server substitutes an older code, it logs the real reason.
+// Clients created with [Dial] or [Open] always get the exact error, because the
+// server appends it to the reply, where other clients ignore it.
 type ErrorCodes int
 
 const (
-	// ZooKeeperCodes answers as ZooKeeper does where that refuses too, such as with
-	// -125 at a hard quota. A limit that only zk has is -8, which every client knows.
+	// ZooKeeperCodes, the default, sends the same code as ZooKeeper for any
+	// request that ZooKeeper would reject too, such as -125 (quota exceeded) at
+	// a hard quota. A request that exceeds a limit that only zk has gets -8
+	// (bad arguments), which every client knows.
 	ZooKeeperCodes ErrorCodes = iota
 
-	// OldCodes sends only codes that every client knows. So kazoo survives a hard
-	// quota, but Java's client throws no QuotaExceededException.
+	// OldCodes sends only codes that every client knows. This keeps kazoo from
+	// hanging when it exceeds a hard quota, but it also means that the Java
+	// client never throws QuotaExceededException.
 	OldCodes
 
-	// ExactCodes is ZooKeeperCodes, but a full tree is -125 and a full queue or
-	// session is -127. Choose it only if all clients know these codes.
+	// ExactCodes is like ZooKeeperCodes, but uses newer codes for the limits
+	// that only zk has. It sends -125 (quota exceeded) if the tree is full, and
+	// -127 (throttled) if a queue is full or a session has reached one of its
+	// limits. Choose ExactCodes only if all of your clients know these codes.
 	ExactCodes
 )
 
-// standIns maps each of ZooKeeper's codes that some clients do not know to one
-// that all know (WP-29). ZooKeeper's other recent codes need none, because they
-// answer only requests that those clients never send.
+// standIns maps each ZooKeeper error code that some clients do not know to a
+// substitute that all clients know (WP-29). ZooKeeper's other recent codes need
+// no substitute, because they occur only in replies to requests that the older
+// clients never send.
 var standIns = map[zk.Code]zk.Code{
 	zk.ErrEphemeralOnLocalSession: zk.ErrBadArguments,
 	zk.ErrReconfigDisabled:        zk.ErrUnimplemented,
@@ -44,8 +54,9 @@ var standIns = map[zk.Code]zk.Code{
 	zk.ErrThrottled:               zk.ErrBadArguments,
 }
 
-// zooKeeperCode returns the nearest code that ZooKeeper 3.8 has, because its
-// clients do not know zk's own codes (D25).
+// zooKeeperCode maps one of zk's own error codes to the closest code of
+// ZooKeeper 3.8, because ZooKeeper clients do not know zk's codes (D25). It
+// returns ZooKeeper's codes unchanged.
 func zooKeeperCode(code zk.Code) zk.Code {
 	switch {
 	case code == zk.ErrTooLarge:
@@ -60,14 +71,17 @@ func zooKeeperCode(code zk.Code) zk.Code {
 	return code
 }
 
-// showsRecentClient reports whether only a client with all of ZooKeeper's codes
-// sends such a request. Earlier releases of zkctl do when they copy a tree.
+// showsRecentClient reports whether r is a request that only recent clients
+// send, which shows that its client knows all of ZooKeeper's error codes. For
+// example, earlier releases of zkctl send such requests when they copy a tree.
 func (r *request) showsRecentClient() bool {
 	steps, _ := r.body.([]zkproto.Opcode)
 	return r.op == zkproto.OpMultiRead || slices.Contains(steps, zkproto.OpCreate2)
 }
 
-// visible returns the code that r's client gets in place of code.
+// visible returns the error code to send to the client if r fails with code.
+// The result is always one of ZooKeeper's codes, and depends on the ErrorCodes
+// setting that applies to r.
 func (r *request) visible(code zk.Code) zk.Code {
 	ownLimit := code == zk.ErrNoSpace || code == zk.ErrThrottled || code == zk.ErrLimitReached
 	code = zooKeeperCode(code)
@@ -77,17 +91,18 @@ func (r *request) visible(code zk.Code) zk.Code {
 	return code
 }
 
-// explain returns the exact error to append to the reply to r. It returns nil
-// if the visible code is enough.
+// explain returns the detailed error to append to the reply if r has failed
+// with err. It returns nil if the reply should have only its error code.
 func (r *request) explain(err error) *zkproto.Refusal {
 	code := zk.CodeOf(err)
 	switch shown := r.visible(code); {
 	case errors.Is(err, zk.ErrLimitReached):
 		code = zk.ErrLimitReached
-	case code == zk.ErrThrottled: // the code alone does not say which queue is full
+	case code == zk.ErrThrottled: // Always add the reason, which says which queue is full.
 	case shown == code, shown == zk.ErrSystem:
-		// The code says it all, or this is an internal fault, whose cause may
-		// name files of the host.
+		// Add no details. Either the client already gets the exact code, or the
+		// error is an internal fault, whose message could reveal the server's
+		// file paths.
 		return nil
 	}
 	if t, ok := errors.AsType[*zk.TxnError](err); ok {
@@ -100,9 +115,10 @@ func (r *request) explain(err error) *zkproto.Refusal {
 	return why
 }
 
-// appendRefusal appends the exact error to the reply to a request that has
-// failed with err. Only our Client reads it. If other clients see a stand-in
-// code, appendRefusal logs the reason.
+// appendRefusal appends the detailed error, if there is one, to the reply to a
+// request that has failed with err. Only this package's Client reads that part
+// of a reply. If the reply's error code is replaced with an older code,
+// appendRefusal also logs the real reason, which other clients cannot see.
 func (c *conn) appendRefusal(b []byte, r *request, err error) []byte {
 	if shown := r.visible(zk.CodeOf(err)); standIns[shown] != 0 {
 		c.lastRecentCode.Store(int32(shown))

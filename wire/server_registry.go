@@ -13,16 +13,17 @@ import (
 	"sync"
 )
 
-// registry has a server's listeners and connections, and enforces the limits on
-// their number.
+// registry tracks a server's listeners and connections, and enforces the limits
+// on the number of connections. Each admitted connection holds a slot, which
+// counts towards those limits.
 type registry struct {
 	mu         sync.Mutex // guards the fields below
 	closing    bool
 	listeners  map[net.Listener]port
 	conns      map[*conn]struct{}
-	slots      int                // connections that count towards the limits
-	refusals   int                // connections beyond the limits that are being refused
-	perAddress map[netip.Addr]int // the slots of each address
+	slots      int                // the number of admitted connections
+	refusals   int                // connections over the limits that are currently being rejected
+	perAddress map[netip.Addr]int // the number of admitted connections from each IP address
 	drained    chan struct{}      // closed when the last slot is released; nil until stop
 }
 
@@ -32,8 +33,10 @@ func newRegistry() *registry {
 	}
 }
 
-// addListener reports false after stop. Otherwise it calls added before stop can
-// return, so that added may start work for which Close waits.
+// addListener registers l and calls added, or returns false if stop has already
+// been called. It calls added with r.mu held, so that stop cannot return in
+// between. added may therefore start goroutines that Server.Close has to wait
+// for.
 func (r *registry) addListener(l net.Listener, p port, added func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -51,8 +54,8 @@ func (r *registry) removeListener(l net.Listener) {
 	delete(r.listeners, l)
 }
 
-// portOf returns the number of a TCP port of the kind p, or -1 if there is
-// none.
+// portOf returns the TCP port number of a listener that accepts connections of
+// the kind p (plain or TLS), or -1 if there is no such listener.
 func (r *registry) portOf(p port) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -64,20 +67,23 @@ func (r *registry) portOf(p port) int {
 	return -1
 }
 
-// clientAddr is where clients reach the member that has the given address.
+// clientAddr returns the address at which clients can reach this server, or ""
+// if it cannot be determined. member is the address at which other members
+// reach the server's member.
 func (r *registry) clientAddr(member string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return reachable(member, r.listeners)
 }
 
-// reachable returns the address at which clients reach one of the listeners, or
-// "" if they cannot. It prefers a port without TLS. For a port on all
-// interfaces it takes the host from member, the address that other members
+// reachable returns an address that clients can dial to reach one of the
+// listeners, or "" if there is none. It prefers a listener that accepts
+// connections without TLS. If the listener is bound to all interfaces,
+// reachable takes the host from member, which is the address that other members
 // dial.
 func reachable(member string, listeners map[net.Listener]port) string {
 	host, _, err := net.SplitHostPort(member)
-	if err != nil { // the member has no address, or a custom Transport
+	if err != nil { // The member has no address, or uses a custom Transport.
 		return ""
 	}
 	var at *net.TCPAddr
@@ -93,12 +99,14 @@ func reachable(member string, listeners map[net.Listener]port) string {
 	if !at.IP.IsUnspecified() {
 		host = at.IP.String()
 	} else if at.IP.To4() != nil && strings.Contains(host, ":") {
-		return "" // members dial IPv6, and the port listens on IPv4 alone
+		return "" // The member's address is IPv6, but the listener accepts only IPv4.
 	}
 	return net.JoinHostPort(host, strconv.Itoa(at.Port))
 }
 
-// acquireSlot counts a connection, or says why it is refused.
+// acquireSlot counts a new connection from addr towards the connection limits.
+// It fails if the connection would exceed a limit, or if the server is
+// stopping.
 func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -115,8 +123,9 @@ func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) error {
 	return nil
 }
 
-// startRefusal runs refuse on a goroutine of work. It reports false instead
-// after stop, or if maxRefusals are running.
+// startRefusal runs refuse, which rejects a connection that is over the limits,
+// on a new goroutine in work. It does nothing and returns false if the server
+// is stopping, or if maxRefusals such goroutines are already running.
 func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,8 +142,8 @@ func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
 	return true
 }
 
-// releaseSlot undoes acquireSlot. The last one after stop ends the wait of
-// Shutdown.
+// releaseSlot undoes acquireSlot. If the server is stopping and this was the
+// last connection, it also wakes Shutdown.
 func (r *registry) releaseSlot(addr netip.Addr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,15 +158,16 @@ func (r *registry) releaseSlot(addr netip.Addr) {
 	}
 }
 
-// count returns how many connections hold a slot.
+// count returns the number of admitted connections.
 func (r *registry) count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.slots
 }
 
-// addConn reports false after stop. Otherwise it adds one to work before stop
-// can return, and so before Close waits.
+// addConn registers c and increments work, or returns false if stop has already
+// been called. It increments work with r.mu held, which guarantees that this
+// happens before Server.Close begins to wait on work.
 func (r *registry) addConn(c *conn, work *sync.WaitGroup) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -211,8 +221,8 @@ func (r *registry) isClosing() bool {
 	return r.closing
 }
 
-// stop closes the listeners and refuses further connections. It returns a
-// channel that is closed when no connection is left.
+// stop closes the listeners and makes the registry reject further connections.
+// It returns a channel that is closed once all existing connections have ended.
 func (r *registry) stop() <-chan struct{} {
 	r.mu.Lock()
 	r.closing = true
@@ -242,8 +252,8 @@ func addressOf(c net.Conn) netip.Addr {
 	return netip.Addr{}
 }
 
-// onceListener closes its listener only once, although both Serve and stop call
-// Close.
+// onceListener wraps a listener so that it is closed only once, even though
+// both Server.Serve and registry.stop call Close.
 type onceListener struct {
 	net.Listener
 	once sync.Once

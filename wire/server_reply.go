@@ -12,12 +12,14 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// maxZxid makes eventQueue.take return all events.
+// maxZxid is the highest possible zxid. Passing it to eventQueue.take returns
+// all events.
 const maxZxid = zk.Zxid(math.MaxInt64)
 
-// closesSilently reports whether an error ends the connection without a reply.
-// The client then connects again, here or elsewhere, and treats the outcome of
-// its request as unknown (WP-28, WP-34, WP-16).
+// closesSilently reports whether a request that fails with code makes the
+// server close the connection instead of sending a reply. The client then
+// reconnects, to this server or to another, and treats the outcome of its
+// request as unknown (WP-28, WP-34, WP-16).
 func closesSilently(code zk.Code) bool {
 	switch code {
 	case zk.ErrSessionMoved, zk.ErrClosed, zk.ErrUnavailable, zk.ErrSuspended, zk.ErrNotMember, zk.ErrWiped,
@@ -28,7 +30,8 @@ func closesSilently(code zk.Code) bool {
 }
 
 // appendBody appends the body of the reply to r, and returns the zxid and the
-// code for its header. It runs a read now. A write is complete already.
+// error code for the reply's header. If r is a read, appendBody executes it. If
+// r is a write, it must already have completed.
 func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk.Code) {
 	o, start := operations[r.op], len(b)
 	var err error
@@ -50,19 +53,23 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	code = zk.CodeOf(err)
 	switch {
 	case r.op == zkproto.OpMulti && len(r.ops) > 0:
-		// Each step gets the error too, because the C client aborts if a multi
-		// has no results, whatever the header says.
+		// Report the error for each step of the transaction too, because
+		// ZooKeeper's C client aborts if the reply to a multi has no results,
+		// even if the header has an error code.
 		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{code}, len(r.ops)))
 	case r.op != zkproto.OpSASL:
-		b = b[:start] // an error has no body (WP-20)
+		b = b[:start] // An error reply has no body (WP-20).
 	}
 	return c.appendRefusal(b, r, err), zxid, code
 }
 
-// reply appends the reply to the oldest request, and reports whether the
-// connection goes on. It puts the events up to the reply's zxid in front of it.
-// So a client hears of a change before it can read it, and never hears of a
-// later change before an earlier reply (WT-20, CG-9).
+// reply appends the reply to r, the oldest request in the queue, to the output
+// buffer. It returns false if the connection is ending.
+//
+// Before the reply, it inserts the pending watch events whose zxids are at most
+// the reply's zxid. This way, a client receives the event for a change before
+// any reply that reflects the change, and never receives the event for a later
+// change ahead of an earlier reply (WT-20, CG-9).
 func (c *conn) reply(r *request) bool {
 	if o := operations[r.op]; o != nil && o.slow && !c.flush() {
 		return false
@@ -93,7 +100,7 @@ func (c *conn) reply(r *request) bool {
 	}
 	c.last = zxid
 	shown := zxid
-	if r.op == zkproto.OpAuth || r.op == zkproto.OpSASL { // ZooKeeper answers these with zxid 0 (WP-40)
+	if r.op == zkproto.OpAuth || r.op == zkproto.OpSASL { // ZooKeeper answers these with zxid 0 (WP-40).
 		shown = 0
 	}
 	binary.BigEndian.PutUint32(c.out[start:], uint32(len(c.out)-start-4))
@@ -111,11 +118,15 @@ func (c *conn) reply(r *request) bool {
 	return true
 }
 
-// applied returns the zxid for a reply that has none of its own, such as that
-// to a ping. It is usually the last one that the member has applied. But while
-// writes of this connection are under way it stays the same, so that later
-// events do not overtake their replies. applied holds the lock throughout, so
-// that no write is submitted before the member has answered.
+// applied returns the zxid to put in a reply that has no zxid of its own, such
+// as the reply to a ping. This is usually the last zxid that the member has
+// applied.
+//
+// While this connection has writes in flight, applied returns the last zxid
+// that was sent to the client instead. A newer zxid would release watch events
+// that must not be sent before the replies to those writes. c.mu is held
+// throughout, so that no write can be submitted between the check and the call
+// of Member.Applied.
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +136,8 @@ func (c *conn) applied() zk.Zxid {
 	return c.srv.Member.Applied()
 }
 
-// appendEvents appends events that precede no reply to c.out.
+// appendEvents appends watch events to the output buffer. The writer calls it
+// when no request is waiting for a reply.
 func (c *conn) appendEvents(events []zk.Event) {
 	if len(events) == 0 {
 		return
@@ -137,7 +149,8 @@ func (c *conn) appendEvents(events []zk.Event) {
 	}
 }
 
-// appendEvent appends an event's frame (WP-22, WT-17, WT-18).
+// appendEvent encodes the watch event ev as a frame, and appends the frame to b
+// (WP-22, WT-17, WT-18).
 func (c *conn) appendEvent(b []byte, ev *zk.Event) []byte {
 	e := zkproto.WatcherEvent{Kind: zkproto.EventKind(ev.Type), State: zkproto.StateConnected, Path: ev.Path}
 	size := zkproto.ReplyHeaderSize + 12 + len(ev.Path)
@@ -149,7 +162,10 @@ func (c *conn) appendEvent(b []byte, ev *zk.Event) []byte {
 	return e.Append(b)
 }
 
-// receiveEvent takes an event from the member. It is called under the member's locks.
+// receiveEvent is the callback through which the member delivers the session's
+// events. It queues a watch event for the writer, and closes the connection if
+// the session has ended or the client has too many unread events. The member
+// calls it while holding its own locks, so it must not block.
 func (c *conn) receiveEvent(ev zk.Event) {
 	if ev.Type == zk.EventSession {
 		if !c.leaving.Load() {

@@ -13,55 +13,60 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// kind says how a request goes through its connection.
+// kind classifies a request by how the connection orders it relative to other
+// requests (see conn).
 type kind uint8
 
 const (
-	kindPlain kind = iota // neither looks at the state nor changes it
-	kindRead              // runs at the head of the queue; later writes wait for it
-	kindWrite             // is submitted to the member before it reaches the head
+	kindPlain kind = iota // neither reads nor changes the tree
+	kindRead              // executes at the head of the queue; later writes wait for it
+	kindWrite             // can be submitted to the member before it reaches the head
 )
 
-// request is one request of a client, decoded.
+// request is a decoded request from a client.
 type request struct {
 	xid  int32
 	op   zkproto.Opcode
 	kind kind
-	last bool      // the connection ends after its reply
-	code zk.Code   // if not 0, the request is answered with this code and does not run
-	size int       // of its frame
-	at   time.Time // when it arrived
-	ops  []zk.Op   // of a write
-	call *zk.Call  // of a write that was submitted
+	last bool      // the connection is closed after the reply
+	code zk.Code   // if not 0, the request is rejected with this code instead of being executed
+	size int       // the length of the request's frame
+	at   time.Time // when the request arrived
+	ops  []zk.Op   // for a write, its operations
+	call *zk.Call  // for a write, its result; nil until the write is submitted
 
-	codes ErrorCodes // which codes its client gets
+	codes ErrorCodes // which error codes the client gets
 
 	path   string
-	number int32 // a version, a type of watch, a mode
+	number int32 // a numeric argument, such as a watch type or a watch mode
 	watch  bool
 	body   any // the arguments of a less common request, such as *authPacket
 }
 
-// operation is what the server knows of an opcode.
+// operation describes how the server decodes, executes and answers the requests
+// that have one opcode.
 type operation struct {
-	name   string // what the cons command shows (WP-65)
+	name   string // the name that the cons command shows (WP-65)
 	kind   kind
-	last   bool // the connection ends after its reply
-	slow   bool // it may block, so the writer sends earlier replies first
+	last   bool // the connection is closed after the reply
+	slow   bool // the request may block, so the writer flushes earlier replies first
 	decode func(d *zkproto.Decoder, r *request)
 
-	// read runs a request, and appends the body of its reply. It returns the zxid
-	// of the state that it has read, or 0 if it has read none.
+	// read executes a request whose kind is not kindWrite, and appends the body
+	// of the reply to b. It returns the zxid of the state that it has read, or
+	// 0 if it has not read the tree.
 	read func(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 
-	// wrote appends the body of the answer to a write that was applied.
+	// wrote appends the body of the reply to a successful write. It is nil if
+	// that reply has no body.
 	wrote func(b []byte, r *request, results []zk.Result) []byte
 }
 
-// operations is the table of section 4 of docs/internals/spec/wire-protocol.md. The
-// server answers any other opcode with -6, and closes the connection. That
-// includes check outside a multi, deleteContainer, and ZooKeeper's internal
-// opcodes (WP-23, DM-44, DM-53).
+// operations lists the opcodes that the server supports, as in section 4 of
+// docs/internals/spec/wire-protocol.md. The server answers any other opcode
+// with ErrUnimplemented (-6), and closes the connection. The unsupported
+// opcodes include check outside a multi, deleteContainer, and the opcodes that
+// ZooKeeper uses internally (WP-23, DM-44, DM-53).
 var operations = map[zkproto.Opcode]*operation{
 	zkproto.OpPing:            {name: "PING", read: handlePing},
 	zkproto.OpCreate:          {name: "CREA", kind: kindWrite, decode: decodeCreate, wrote: appendPath},
@@ -93,16 +98,17 @@ var operations = map[zkproto.Opcode]*operation{
 	zkproto.OpCloseSession:    {name: "CLOS", kind: kindRead, slow: true, last: true, read: handleClose},
 }
 
-// decodeRequest decodes a frame of at least 8 bytes. It sets the request's code
-// to -6 for an unknown opcode, and to -5 for a malformed body (WP-5, WP-6,
-// WP-23). It ignores bytes after the body.
+// decodeRequest decodes a frame, which must have at least 8 bytes, and ignores
+// any bytes after the request's body. It reports failures in the request's code
+// field, which is ErrUnimplemented (-6) for an unknown opcode and
+// ErrMarshalling (-5) for a malformed body (WP-5, WP-6, WP-23).
 func decodeRequest(frame []byte) (r request) {
 	d := zkproto.NewFrameDecoder(frame)
 	var h zkproto.RequestHeader
 	h.Decode(d)
 	r.xid, r.op, r.size = h.Xid, h.Op, len(frame)
 	if r.op == zkproto.OpPing {
-		r.xid = zkproto.XidPing // the reply to a ping has this xid, whatever the request had (WP-22)
+		r.xid = zkproto.XidPing // The reply to a ping always has this xid, whatever the request had (WP-22).
 	}
 	o := operations[r.op]
 	if o == nil {
@@ -120,9 +126,10 @@ func decodeRequest(frame []byte) (r request) {
 	return r
 }
 
-// auditRejected adds a write to the audit log that the server rejects before
-// the session sees it. It also adds an unknown opcode, which may have been a
-// write.
+// auditRejected writes an audit record for a write that the server has rejected
+// itself. Such a write never reaches the session, which normally does the
+// auditing. A request with an unknown opcode is recorded too, because it may
+// have been meant as a write.
 func (c *conn) auditRejected(r *request, why error) {
 	name := ""
 	switch r.op {
@@ -149,14 +156,14 @@ func (c *conn) auditRejected(r *request, why error) {
 		name = "opcode " + strconv.Itoa(int(r.op))
 	}
 	var attrs []slog.Attr
-	if len(r.ops) == 1 { // the request was decoded, so the record can name its znode
+	if len(r.ops) == 1 { // The request was decoded, so the record can include the znode's path.
 		attrs = append(attrs, slog.String("path", r.ops[0].Path()), slog.String("mode", r.ops[0].Mode().String()))
 	}
 	c.listener.Audit(name, why, attrs...)
 }
 
-// ephemeral reports whether a write asks for an ephemeral in one of the ways
-// that upgrade a local session (SS-23, DM-67).
+// ephemeral reports whether r creates an ephemeral znode with one of the
+// opcodes that trigger the upgrade of a local session (SS-23, DM-67).
 func (r *request) ephemeral() bool {
 	switch r.op {
 	case zkproto.OpCreate, zkproto.OpCreate2, zkproto.OpMulti:
@@ -171,7 +178,8 @@ func decodePathWatch(d *zkproto.Decoder, r *request) { r.path, r.watch = d.Text(
 
 func decodePathNumber(d *zkproto.Decoder, r *request) { r.path, r.number = d.Text(), d.Int() }
 
-// decodePrefix decodes getEphemerals. A blank prefix matches all paths (DM-49).
+// decodePrefix decodes the path prefix of a getEphemerals request. A blank
+// prefix matches all paths (DM-49).
 func decodePrefix(d *zkproto.Decoder, r *request) {
 	r.path = d.NullableText()
 	if strings.TrimSpace(r.path) == "" {
@@ -179,7 +187,8 @@ func decodePrefix(d *zkproto.Decoder, r *request) {
 	}
 }
 
-// decodeAddWatch accepts the modes 0, persistent, and 1, recursive (WT-5).
+// decodeAddWatch decodes an addWatch request. Its mode must be 0 for a
+// persistent watch, or 1 for a persistent recursive watch (WT-5).
 func decodeAddWatch(d *zkproto.Decoder, r *request) {
 	decodePathNumber(d, r)
 	if r.number != 0 && r.number != 1 {
@@ -187,15 +196,19 @@ func decodeAddWatch(d *zkproto.Decoder, r *request) {
 	}
 }
 
-// unknownMode stands for an invalid combination of opcode and flags. The state
-// refuses it before it checks anything else (DM-17).
+// unknownMode is the create mode that the server uses for an invalid
+// combination of opcode and flags. The state machine rejects this mode before
+// it checks anything else (DM-17).
 const unknownMode = zk.CreateMode(1 << 15)
 
-// maxTTL is 2^40 ms: more than any TTL may be (DM-19).
+// maxTTL is 2^40 ms, which is just above the longest valid TTL (DM-19).
+// createOp caps a client's TTL at this value, so that an excessive TTL is still
+// rejected.
 const maxTTL = 1 << 40
 
-// createOp converts a create request to a zk.Op. It leaves an invalid request
-// for the state to refuse, with ZooKeeper's code (DM-17 to DM-22).
+// createOp converts a create request to a zk.Op. It does not reject an invalid
+// request itself, but returns an Op that the state machine will reject with the
+// same error code as ZooKeeper (DM-17 to DM-22).
 func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	mode, ttl := unknownMode, int64(-1)
 	switch q.Flags {
@@ -208,7 +221,8 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 	case zkproto.FlagEphemeralSequential:
 		mode = zk.Ephemeral | zk.Sequential
 	case zkproto.FlagContainer:
-		// The Create of go-zookeeper asks for a container this way.
+		// Accept the container flag with a plain create opcode, because that is
+		// how go-zookeeper's Create method asks for a container.
 		if op == zkproto.OpCreate || op == zkproto.OpCreate2 {
 			mode = zk.Container
 		}
@@ -217,7 +231,7 @@ func createOp(q *zkproto.CreateRequest, op zkproto.Opcode) zk.Op {
 		if q.Flags == zkproto.FlagPersistentSequentialTTL {
 			mode = zk.Sequential
 		}
-		ttl = 0 // the state refuses a TTL of 0, and only createTTL replaces it below
+		ttl = 0 // A TTL of 0 is rejected later. Only for createTTL is it replaced below.
 	}
 	switch {
 	case op == zkproto.OpCreateContainer:
@@ -259,9 +273,9 @@ func decodeSetACL(d *zkproto.Decoder, r *request) {
 	r.ops = []zk.Op{zk.OpSetACL(path, plainAddresses(acl), version)}
 }
 
-// plainAddresses rewrites the IPv4 addresses in acl to their usual form.
-// ZooKeeper accepts numbers with leading zeros or a sign, which Go rejects
-// (DM-108).
+// plainAddresses normalizes the IPv4 addresses in the entries of acl that have
+// the scheme ip. This is needed because ZooKeeper accepts numbers with leading
+// zeros or a sign in an address, whereas Go rejects them (DM-108).
 func plainAddresses(acl []zk.ACL) []zk.ACL {
 	for i, e := range acl {
 		if e.Scheme != "ip" || strings.Count(e.ID, ".") != 3 {
@@ -288,7 +302,8 @@ func plainAddresses(acl []zk.ACL) []zk.ACL {
 	return acl
 }
 
-// watchSet is the body of setWatches and setWatches2.
+// watchSet is the body of a setWatches or setWatches2 request, with which a
+// client restores its watches after reconnecting.
 type watchSet struct {
 	since zk.Zxid
 	set   zk.WatchSet
@@ -303,20 +318,20 @@ func decodeSetWatches(d *zkproto.Decoder, r *request) {
 	r.body = &w
 }
 
-// authPacket is the body of auth.
+// authPacket is the body of an auth request.
 type authPacket struct {
 	scheme string
 	data   []byte
 }
 
 func decodeAuth(d *zkproto.Decoder, r *request) {
-	d.Int() // the packet begins with a type, which is ignored (WP-41)
+	d.Int() // Skip the packet's type field, which is ignored (WP-41).
 	a := authPacket{scheme: d.NullableText()}
 	a.data = append(a.data, d.Buffer()...)
 	r.body = &a
 }
 
-// reconfigRequest is the body of reconfig.
+// reconfigRequest is the body of a reconfig request.
 type reconfigRequest struct {
 	joining, leaving, members string
 	version                   int64

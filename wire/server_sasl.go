@@ -18,24 +18,32 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// SASL lets clients authenticate with the mechanism DIGEST-MD5, which gives
-// them the identity sasl:USER. The zero value rejects every attempt.
+// SASL configures password authentication for a [Server], with the SASL
+// mechanism DIGEST-MD5. A client that has authenticated gets the identity
+// sasl:USER, which ACLs can refer to. With the zero value, every attempt to
+// authenticate fails.
 //
-// DIGEST-MD5 does not encrypt, and an eavesdropper can try passwords against
-// what it has recorded. Use TLS on a network that you do not trust.
-// With GODEBUG=fips140=only every attempt fails, and the log says why.
+// DIGEST-MD5 does not encrypt the connection, and an eavesdropper who has
+// recorded a login can guess passwords offline. Use TLS on a network that you
+// do not trust.
+//
+// GODEBUG=fips140=only forbids MD5. With that setting, every attempt to
+// authenticate fails, and the server logs the reason.
 type SASL struct {
-	// Users has the passwords by user name, as [ParseJAAS] returns them. A
-	// user with an empty password cannot authenticate.
+	// Users maps user names to passwords. [ParseJAAS] can read this map from
+	// ZooKeeper's JAAS file. A user with an empty password cannot authenticate.
 	Users map[string]string
 
-	// SuperUsers may do everything, whatever access control lists say, like
-	// ZooKeeper's zookeeper.superUser. The user "super" always may.
+	// SuperUsers lists the users who bypass all access control lists, like
+	// ZooKeeper's zookeeper.superUser setting. A user named "super" always has
+	// this privilege, even if it is not listed.
 	SuperUsers []string
 
-	// Required rejects the requests of a client that has not authenticated
-	// with zk.ErrAuthRequired, and closes its connection. It is ZooKeeper's
-	// sessionRequireClientSASLAuth, and needs Users.
+	// Required makes authentication mandatory, like ZooKeeper's
+	// sessionRequireClientSASLAuth setting. If a client sends a request before
+	// it has authenticated, the server rejects the request with
+	// zk.ErrAuthRequired and closes the connection. If Required is set, Users
+	// must not be empty.
 	Required bool
 }
 
@@ -44,35 +52,44 @@ var (
 	errNoMD5   = errors.New("the scheme sasl needs MD5, which GODEBUG=fips140=only forbids")
 )
 
-// ZooKeeper's clients use these names, whatever the host is called.
+// ZooKeeper clients always use this DIGEST-MD5 realm and URI, regardless of the
+// server's host name.
 const (
 	saslRealm = "zk-sasl-md5"
 	saslURI   = "zookeeper/" + saslRealm
 )
 
-// maxDigestResponse is the limit of RFC 2831.
+// maxDigestResponse is the size limit, in bytes, that RFC 2831 sets for a
+// DIGEST-MD5 response.
 const maxDigestResponse = 4096
 
-// saslExchange is the server's side of RFC 2831 on one connection. The
-// connection's reader owns it. So the reader knows whether it may submit a
-// write, even if the client has not waited for the reply to its last token.
+// saslExchange holds the server's side of the DIGEST-MD5 exchange (RFC 2831) on
+// one connection.
+//
+// The connection's reader goroutine verifies each token as it arrives, instead
+// of leaving that to the writer. A client may send a write without waiting for
+// the reply to its last token, and the reader must know by then whether the
+// client has authenticated.
 type saslExchange struct {
-	nonce         string // empty until the challenge was made
+	nonce         string // empty until the server has issued its challenge
 	authenticated bool
 }
 
-// saslStep is the token of a sasl request, and the result of checking it.
+// saslStep is one round of a SASL exchange. It holds the token from the
+// client's request, and the result of verifying that token.
 type saslStep struct {
-	token    string // of the client
+	token    string // the client's token
 	response []byte // the server's token
-	user     string // who the client claims to be; empty before it has said so
+	user     string // the user name that the client claims; empty until it has sent one
 	err      error
 }
 
 func decodeSASL(d *zkproto.Decoder, r *request) { r.body = &saslStep{token: d.NullableText()} }
 
-// checkSASL advances the exchange if r is part of it. Otherwise it rejects r if
-// the client has to authenticate first (WP-45, WP-48).
+// checkSASL is called by the reader for every request. If r is a sasl request,
+// checkSASL verifies its token. Otherwise, it marks r as rejected if SASL is
+// required and the client has not authenticated yet. Auth requests are exempt
+// from that check (WP-45, WP-48).
 func (c *conn) checkSASL(r *request) {
 	if step, ok := r.body.(*saslStep); ok {
 		step.err = c.sasl.advance(c.srv.SASL.Users, step)
@@ -82,8 +99,10 @@ func (c *conn) checkSASL(r *request) {
 	}
 }
 
-// handleSASL gives the session its identity once the client has proved it. A
-// rejection has a null token, because Java's client reads one anyway.
+// handleSASL replies to a sasl request, whose token checkSASL has already
+// verified. If the client has proved its password, handleSASL adds the user's
+// identities to the session. The reply to a failed request still contains a
+// null token, because the Java client reads a token even after an error.
 func handleSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	step := r.body.(*saslStep)
 	if step.err != nil {
@@ -104,7 +123,8 @@ func handleSASL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	return zkproto.AppendBuffer(b, step.response), 0, nil
 }
 
-// identities returns those of a user who has authenticated.
+// identities returns the identities that an authenticated user gets: sasl:USER,
+// and also the super identity if the user is a superuser.
 func (s *SASL) identities(user string) []zk.Auth {
 	auth := []zk.Auth{{Scheme: "sasl", Cred: []byte(user)}}
 	if user == "super" || slices.Contains(s.SuperUsers, user) {
@@ -113,7 +133,8 @@ func (s *SASL) identities(user string) []zk.Auth {
 	return auth
 }
 
-// advance takes the client's next token, and fills in the rest of step.
+// advance processes the client's next token, step.token, and sets step.response
+// and step.user. It returns an error if authentication has failed.
 func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 	switch {
 	case len(users) == 0:
@@ -127,7 +148,10 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 		step.response = fmt.Appendf(nil, `realm=%q,nonce=%q,qop="auth",charset=utf-8,algorithm=md5-sess`, saslRealm,
 			x.nonce)
 		return nil
-	case fips140.Enforced(): // not before the challenge: confirmUpgrade admits everyone if there is none
+	case fips140.Enforced():
+		// FIPS mode forbids MD5, but this check must come after the challenge
+		// has been issued. If the first step failed, confirmUpgrade would assume
+		// that SASL is off, and would admit every client.
 		return errNoMD5
 	}
 	fields, err := parseDigestResponse(step.token)
@@ -143,8 +167,9 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 		fields["realm"] != saslRealm || !strings.EqualFold(fields["digest-uri"], saslURI) {
 		return errors.New("the response does not fit the challenge")
 	}
-	// The RFC hashes text as ISO 8859-1 where it can, and so does Java. Kazoo
-	// always hashes UTF-8.
+	// Try two encodings of the user name and the password. RFC 2831 and Java
+	// hash them as ISO 8859-1 where possible, whereas kazoo always hashes them
+	// as UTF-8.
 	password := users[step.user]
 	for _, secret := range [...]string{
 		toLatin1(step.user) + ":" + saslRealm + ":" + toLatin1(password),
@@ -161,11 +186,13 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 	return errors.New("unknown user or wrong password")
 }
 
-// digestProof computes the response-value of RFC 2831, 2.1.2.1. The secret is
-// "user:realm:password". The server's own proof has no method.
+// digestProof computes the response-value that section 2.1.2.1 of RFC 2831
+// defines, with which each side proves that it knows the password. secret has
+// the form "user:realm:password". method is "AUTHENTICATE" for the client's
+// proof, and empty for the server's proof.
 func digestProof(secret, method string, fields map[string]string) string {
 	a1 := fmt.Appendf(nil, "%s:%s:%s", md5.Sum([]byte(secret)), fields["nonce"], fields["cnonce"])
-	if id, ok := fields["authzid"]; ok { // authzid is hashed but, as in ZooKeeper, does not change the identity
+	if id, ok := fields["authzid"]; ok { // As in ZooKeeper, authzid is hashed but does not change the identity.
 		a1 = append(a1, ":"+id...)
 	}
 	a2 := []byte(method + ":" + fields["digest-uri"])
@@ -175,7 +202,8 @@ func digestProof(secret, method string, fields map[string]string) string {
 
 var errDigestSyntax = errors.New("the response is malformed")
 
-// parseDigestResponse reads a list of name=value, where a value may be quoted.
+// parseDigestResponse parses a DIGEST-MD5 message, which is a comma-separated
+// list of name=value pairs whose values may be quoted.
 func parseDigestResponse(text string) (map[string]string, error) {
 	if len(text) >= maxDigestResponse {
 		return nil, errDigestSyntax

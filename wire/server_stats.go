@@ -13,71 +13,88 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// Stats has a server's counters, for any metrics system. Latencies are measured
-// from the arrival of a request to its answer. Requests, Namespaces, Throttled, Large
-// and EventBytes leave out the clients of [Open], whose events count as BytesSent.
+// Stats is a snapshot of a Server's counters, which you can export to any
+// metrics system. Latencies are measured from the arrival of a request until
+// its reply.
+//
+// The fields Requests, Namespaces, Throttled, Large and EventBytes do not
+// include Go clients created with [Open]. The watch events that are sent to
+// those clients are counted in BytesSent instead.
 type Stats struct {
-	Connections    int   // now, those without a session included
-	Outstanding    int64 // requests that wait for their answer
-	Received, Sent int64 // frames, events included
+	Connections    int   // currently open connections, including those without a session
+	Outstanding    int64 // requests that have not been answered yet
+	Received, Sent int64 // protocol messages (frames), including watch events
 	MinLatency     time.Duration
 	AvgLatency     time.Duration
 	MaxLatency     time.Duration
 	Uptime         time.Duration
 
-	Rejected int64 // connections closed at once, for a limit
-	Refused  int64 // sessions that could not be attached: expired, or the password was wrong
-	// RuleBreakers counts the connections that were closed because the client
-	// broke the protocol, read too slowly, or sent nothing.
+	Rejected int64 // connections that were closed on arrival because of a limit
+	Refused  int64 // failed attempts to resume a session: it had expired, or the password was wrong
+	// RuleBreakers counts the connections that the server has closed because
+	// the client violated the protocol, read too slowly, or sent nothing for
+	// too long.
 	RuleBreakers int64
-	SlowReaders  int64 // of those, the ones that did not take their events
-	AuthFailed   int64 // identities refused
-	Large        int64 // answers of more than 1 MiB, which Java's client does not take
-	Panics       int64 // faults of this package, each of which cost one connection
+	SlowReaders  int64 // the RuleBreakers that did not read their watch events fast enough
+	AuthFailed   int64 // rejected attempts to authenticate
+	Large        int64 // replies of more than 1 MiB, which the Java client rejects
+	Panics       int64 // recovered panics, each of which closed one connection
 
-	Connects  int64 // requests for a session
-	Attaches  int64 // of those, the ones for a session that was there already
-	Dropped   int64 // connections with a session that ended before the client had closed it
-	Silent    int64 // connections that ended because no session was asked for in time
-	TooLong   int64 // connections closed because of a request that is longer than Limits.Frame
-	Throttled int64 // requests refused because a queue was full
-	Unserved  int64 // requests for a session that were turned away, because the member had no leader
+	Connects  int64 // requests to open or resume a session
+	Attaches  int64 // the Connects that asked to resume an existing session
+	Dropped   int64 // connections that ended although the client had not closed its session
+	Silent    int64 // connections that were closed because the client did not request a session in time
+	TooLong   int64 // connections that were closed because a request exceeded Limits.Frame
+	Throttled int64 // requests that were rejected because a queue was full
+	Unserved  int64 // requests for a session that were rejected because the member had no leader
 
-	HandshakesRefused int64 // TLS handshakes refused because too many were under way
+	HandshakesRefused int64 // TLS handshakes that were rejected because of Limits.Handshakes
 	HandshakesFailed  int64 // TLS handshakes that began and failed, for any reason
 
-	BytesReceived, BytesSent, EventBytes int64 // of requests, their answers, and events
+	BytesReceived, BytesSent, EventBytes int64 // total bytes of requests, replies and watch events
 
-	Reads, Updates zk.Summary[time.Duration] // latencies: sync and watches count as reads, auth and close as updates
-	Requests       map[string]int64          // answered requests, by the names that mntr has for them
-	Namespaces     map[string]NamespaceStats // by their names
+	// Reads and Updates summarize the latencies of requests. Syncs and requests
+	// that manage watches count as reads. Adding credentials and closing a
+	// session count as updates.
+	Reads, Updates zk.Summary[time.Duration]
+
+	// Requests counts the answered requests by type. The keys are the names
+	// that ZooKeeper's mntr command uses, such as "get_data".
+	Requests map[string]int64
+
+	// Namespaces holds the statistics of each child of the root, by the child's
+	// name.
+	Namespaces map[string]NamespaceStats
 }
 
-// counters has the figures behind Stats. Any goroutine may update them.
+// counters holds the live counters from which Stats is built. It is safe for
+// concurrent use.
 type counters struct {
 	outstanding, received, sent                                    atomic.Int64
 	rejected, refused, violations, slow, authFailed, large, panics atomic.Int64
 	connects, attaches, dropped, silent, tooLong, throttled        atomic.Int64
 	unserved, handshakesRefused, handshakesFailed                  atomic.Int64
-	handshakes                                                     atomic.Int64 // TLS handshakes under way
+	handshakes                                                     atomic.Int64 // TLS handshakes in progress
 	bytesIn, bytesOut, eventBytes                                  atomic.Int64
 	reads, updates                                                 zk.Recorder[time.Duration]
-	// requests counts the answered requests, at the index slot(opcode).
+	// requests counts the answered requests of each opcode. The function slot
+	// maps an opcode to its index.
 	requests   [128]atomic.Int64
 	namespaces namespaces
 
-	remoteOutstanding atomic.Int64 // requests of zk.Remotes, which Limits.InFlight does not count
+	remoteOutstanding atomic.Int64 // unanswered requests of zk.Remotes; exempt from Limits.InFlight
 
 	mu        sync.Mutex // guards the fields below
 	latency   latency
 	responses sizes
 }
 
-// slot returns an opcode's index in counters.requests. The opcodes in
-// requestNames all differ in their low seven bits.
+// slot returns the index of op in counters.requests. Using the low seven bits
+// is enough, because the opcodes in requestNames all differ in those bits.
 func slot(op zkproto.Opcode) int { return int(op) & 127 }
 
-// latency sums up durations.
+// latency tracks the minimum, the maximum and the mean of a series of
+// durations.
 type latency struct {
 	count    int64
 	sum      time.Duration
@@ -90,7 +107,7 @@ func (l *latency) add(d time.Duration) {
 	}
 	l.max = max(l.max, d)
 	l.sum += d
-	if l.sum < 0 { // it has overflowed, so the mean starts again
+	if l.sum < 0 { // The sum has overflowed, so restart the mean.
 		l.sum, l.count = d, 0
 	}
 	l.count++
@@ -103,8 +120,8 @@ func (l *latency) avg() time.Duration {
 	return l.sum / time.Duration(l.count)
 }
 
-// sizes has the last, the smallest and the largest of some lengths. Each is -1
-// before the first.
+// sizes tracks the last, the smallest and the largest of a series of lengths.
+// All three are -1 until the first length is added.
 type sizes struct{ last, min, max int }
 
 func (s *sizes) add(n int) {
@@ -115,7 +132,8 @@ func (s *sizes) add(n int) {
 	s.max = max(s.max, n)
 }
 
-// countConnect counts a connect request. session is 0 if it asks for a new one.
+// countConnect counts a connect request. session is the ID of the session that
+// the client wants to resume, or 0 if it asks for a new session.
 func (k *counters) countConnect(session int64) {
 	k.connects.Add(1)
 	if session != 0 {
@@ -123,7 +141,8 @@ func (k *counters) countConnect(session int64) {
 	}
 }
 
-// countReply counts an answer, and reports whether it is a large one.
+// countReply updates the counters for a reply of size bytes, and reports
+// whether the reply is larger than 1 MiB.
 func (k *counters) countReply(r *request, code zk.Code, took time.Duration, size int) (large bool) {
 	k.sent.Add(1)
 	k.bytesIn.Add(int64(4 + r.size))
@@ -162,7 +181,8 @@ func (k *counters) reset() {
 	k.responses = sizes{-1, -1, -1}
 }
 
-// responseSizes returns the sizes of the answers since the last reset.
+// responseSizes returns the last, the smallest and the largest size of a reply
+// since the last reset.
 func (k *counters) responseSizes() sizes {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -214,7 +234,7 @@ func (k *counters) snapshot(connections int, uptime time.Duration) Stats {
 	}
 }
 
-// requestNames are what mntr calls the requests in its keys op_count_NAME.
+// requestNames maps each opcode to the NAME in its mntr metric, op_count_NAME.
 var requestNames = map[zkproto.Opcode]string{
 	zkproto.OpPing:            "ping",
 	zkproto.OpCreate:          "create",
@@ -246,10 +266,17 @@ var requestNames = map[zkproto.Opcode]string{
 	zkproto.OpCloseSession:    "close_session",
 }
 
-// Figures yields ZooKeeper's metrics by their names, as far as zk has something
-// for them to show. They are those of mntr, for programs that show figures in
-// another way. A value is a string, an int64, a float64, a zk.Summary of times
-// or numbers, or a map from namespaces to numbers or their summaries.
+// Figures returns an iterator over the metrics that ZooKeeper's mntr command
+// reports, for programs that export them in another format. It yields each
+// metric under ZooKeeper's name for it, and omits the metrics that have no
+// equivalent in zk.
+//
+// Each value is one of the following:
+//
+//   - a string, an int64 or a float64
+//   - a [zk.Summary] of durations or of numbers
+//   - a map from namespaces (the children of the root) to numbers, or to
+//     summaries of numbers
 func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
 		if s.Member != nil {
@@ -259,7 +286,8 @@ func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	}
 }
 
-// Commands lists ZooKeeper's AdminServer commands by their names, in order.
+// Commands returns the names of the ZooKeeper AdminServer commands that
+// [Server.Command] supports, in sorted order.
 func (s *Server) Commands() (names []string) {
 	for _, c := range commands() {
 		names = append(names, c.name())
@@ -267,9 +295,13 @@ func (s *Server) Commands() (names []string) {
 	return names
 }
 
-// Command answers a command of ZooKeeper's AdminServer, under any of its names,
-// with the fields of its JSON. "command" and "error" are always there. Commands
-// that change something do so only if change is set. The server need not serve.
+// Command executes a command of the AdminServer, which is ZooKeeper's HTTP
+// interface for monitoring, and returns the fields of the command's JSON
+// response. name may be the command's name or any of its aliases. The result
+// always has the fields "command" and "error".
+//
+// A command with side effects, such as resetting the statistics, is executed
+// only if change is true. Command can be used without calling Serve.
 func (s *Server) Command(ctx context.Context, name string, args map[string][]string, change bool) map[string]any {
 	c, ok := findCommand(name)
 	switch {

@@ -21,17 +21,19 @@ const (
 	portBoth
 )
 
-// tlsRecord is the first byte of a TLS handshake. A plain client does not send
-// it, because a frame whose length begins with it would be far too long
-// (WP-51).
+// tlsRecord is the first byte of a TLS handshake, which distinguishes a TLS
+// client from a plain one. A plain connection never starts with this byte,
+// because as the start of a length prefix it would announce an impossibly long
+// frame (WP-51).
 const tlsRecord = 0x16
 
 var errHandshakes = errors.New("too many TLS handshakes at once")
 
-// startTLS does the TLS handshake if the client speaks TLS. On a port that
-// accepts both, the first byte decides.
+// startTLS performs the TLS handshake if the client uses TLS. On a port that
+// accepts both TLS and plain connections, it tells them apart by the client's
+// first byte.
 func (c *conn) startTLS() error {
-	if t, ok := socket.AsTLS(c.nc); ok { // the program has passed a listener of package tls to Serve
+	if t, ok := socket.AsTLS(c.nc); ok { // The listener that was passed to Serve is itself a TLS listener.
 		return c.handshakeTLS(t)
 	}
 	if c.port == portPlain {
@@ -54,7 +56,8 @@ func (c *conn) startTLS() error {
 	return c.handshakeTLS(t)
 }
 
-// handshakeTLS does the handshake, unless too many others are under way.
+// handshakeTLS performs the TLS handshake on t. It fails without a handshake if
+// Limits.Handshakes other handshakes are already in progress.
 func (c *conn) handshakeTLS(t socket.Secured) error {
 	s := c.srv
 	defer s.stats.handshakes.Add(-1)
@@ -87,9 +90,10 @@ func subjectOf(nc net.Conn) []byte {
 	return st.PeerCertificates[0].RawSubject
 }
 
-// send writes frames. Over TLS it begins a new record for each, as ZooKeeper
-// does. kazoo waits for its socket to be readable before each frame, and would
-// miss one that came in the same record as the last.
+// send writes a sequence of encoded frames to nc. Over TLS it starts a new TLS
+// record for each frame, as ZooKeeper does. kazoo depends on this: it waits for
+// its socket to become readable before it reads each frame, so it would miss a
+// frame that arrived in the same record as the previous frame.
 func send(nc net.Conn, frames []byte) error {
 	if _, ok := socket.AsTLS(nc); !ok {
 		_, err := nc.Write(frames)

@@ -14,26 +14,32 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// The sessions of a zk.Remote share the port with ZooKeeper's clients, and so its
-// TLS, SASL and limits. A Remote asks to attach a session that cannot exist.
-// Other servers answer that it has expired. Ours confirms, and hands the
-// connection to the member (RS-1).
+// A zk.Remote speaks its own protocol, but connects to the same port as
+// ZooKeeper clients, so that the port's TLS, SASL and limits apply to it too.
+// To upgrade a connection to its protocol, a Remote sends a ZooKeeper connect
+// request with the session ID and the password below, which no real session can
+// have.
+//
+// A server that does not support the upgrade answers that the session has
+// expired. This server confirms the upgrade instead, and passes the connection
+// to the member (RS-1).
 const (
 	upgradeSession  = 0x7f7a6b2d75700001
 	upgradePassword = "zk remote session"
 )
 
-// The password in the server's confirmation begins with one of these bytes.
-// After saslOptional and saslRequired a challenge follows, and the client's
-// next frame is its response.
+// The server's response to an upgrade request uses the password field to carry
+// a status, whose first byte is one of these constants. After saslOptional and
+// saslRequired, the rest of the field is a SASL challenge, and the client's
+// next frame is its response to that challenge.
 const (
 	saslNone = iota
 	saslOptional
 	saslRequired
-	overLimit // the reason follows, and the server closes the connection
+	overLimit // too many connections: the reason follows, and the server closes the connection
 )
 
-// writeFrame writes body with its length in front.
+// writeFrame writes body to nc as one frame, with a length prefix.
 func writeFrame(nc net.Conn, body []byte) error {
 	_, err := nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	return err
@@ -44,12 +50,13 @@ func isUpgrade(q *zkproto.ConnectRequest) bool {
 	return q.Session == upgradeSession && string(q.Password) == upgradePassword
 }
 
-// serveUpgrade confirms the request of a zk.Remote, and hands the connection to
-// the member. It returns when the connection has ended.
+// serveUpgrade serves a connection from a zk.Remote. It confirms the client's
+// request to switch protocols, and then passes the connection to the member. It
+// returns when the connection has ended.
 func (c *conn) serveUpgrade() {
 	s := c.srv
 	c.mu.Lock()
-	c.upgraded = true // this comes before the check, so that a later loss of the leader ends the connection
+	c.upgraded = true // Set this before checking the mode, so that a later mode change closes the connection.
 	c.mu.Unlock()
 	if s.state.now() != servingAll {
 		s.stats.unserved.Add(1)
@@ -75,22 +82,27 @@ func (c *conn) serveUpgrade() {
 	s.log.Debug("connection closed", "client", c.addr, "why", err)
 }
 
-// answerUpgrade sends the connect response for a zk.Remote. Its password
-// carries the offer of SASL, or the refusal.
+// answerUpgrade sends the connect response to a zk.Remote. The response's
+// password field carries a status byte, followed by the SASL challenge or the
+// reason for a rejection.
 func (c *conn) answerUpgrade(password []byte) error {
 	res := zkproto.ConnectResponse{Timeout: 1, Session: upgradeSession, Password: password, HasReadOnly: true}
 	return writeFrame(c.nc, res.Append(nil))
 }
 
-// These bound the cost of refusing connections that are beyond the limits.
+// These constants limit the resources that the server spends on rejecting
+// connections that exceed its limits: how many it handles at the same time, how
+// long it waits for each, and how large a connect request it reads.
 const (
 	maxRefusals  = 16
 	refusalTime  = time.Second
 	refusalFrame = 128
 )
 
-// refuse ends a connection that is beyond the limits. It tells a Remote why.
-// ZooKeeper's protocol has no way to say it (WP-70).
+// refuse closes a connection that exceeds the server's connection limits. If
+// the client is a zk.Remote, refuse first sends it the reason. A ZooKeeper
+// client gets no reason, because ZooKeeper's protocol has no way to send one
+// (WP-70).
 func (c *conn) refuse(why error) {
 	defer c.end(why)
 	defer c.recoverPanic()
@@ -106,8 +118,10 @@ func (c *conn) refuse(why error) {
 	}
 }
 
-// confirmUpgrade answers a zk.Remote, and runs SASL if the server has users. It
-// returns the identities that the client has proved, and whether it may go on.
+// confirmUpgrade sends a zk.Remote the confirmation of its upgrade request, and
+// then performs the SASL exchange if the server has SASL users. It returns the
+// identities that the client has authenticated as, and whether the connection
+// may proceed.
 func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	sasl, step, offer := &c.srv.SASL, &saslStep{}, []byte{saslNone}
 	if c.sasl.advance(sasl.Users, step) == nil {
@@ -133,8 +147,9 @@ func (c *conn) confirmUpgrade() (auth []zk.Auth, ok bool) {
 	return sasl.identities(step.user), writeFrame(c.nc, step.response) == nil
 }
 
-// upgradedConn is a connection as the member gets it, after the upgrade. It adds
-// the client's requests to the server's counters.
+// upgradedConn wraps the connection of a zk.Remote when the server passes it to
+// the member. The member serves the requests from then on, and upgradedConn
+// adds that traffic to the server's counters.
 type upgradedConn struct {
 	prefixed
 	of *conn
@@ -142,10 +157,12 @@ type upgradedConn struct {
 
 var _ socket.Meter = (*upgradedConn)(nil)
 
-// NetConn lets the member close the connection without waiting for TLS.
+// NetConn returns the underlying socket, so that the member can close the
+// connection without blocking on the TLS shutdown.
 func (c *upgradedConn) NetConn() net.Conn { return c.of.raw }
 
-// NeedsNoGuard tells socket.Guard that it has seen the connection below.
+// NeedsNoGuard tells socket.Guard not to wrap this connection, because the
+// underlying connection has already been passed through socket.Guard.
 func (c *upgradedConn) NeedsNoGuard() {}
 
 func (c *upgradedConn) Read(p []byte) (int, error) {

@@ -28,9 +28,10 @@ const (
 var errNoAnswer = fmt.Errorf("zkcertmagic: %w: handshakes must not wait for a quorum", zk.ErrUnavailable)
 
 // outage is a circuit breaker that keeps TLS handshakes fast while the ensemble
-// does not answer. After one storage call has timed out, the calls made for
-// later handshakes fail immediately, except for one call every probeInterval,
-// which tests whether the ensemble is back.
+// does not answer. It applies only to the storage calls that go through its
+// limit method. After one of these calls has timed out, later ones fail
+// immediately, except for one call every probeInterval, which tests whether the
+// ensemble is back.
 type outage struct {
 	mu        sync.Mutex // guards the field below
 	nextProbe time.Time  // when a call may next try the ensemble; zero if there is no outage
@@ -69,9 +70,10 @@ func (o *outage) limit(ctx context.Context, fn func(context.Context) error) erro
 
 // end records that the ensemble has answered, which ends the outage.
 //
-// Ordinary reads call end too, because Exists reports true for every key during
-// an outage. If the outage did not end, Exists would keep reporting
-// certificates that Load cannot find, and CertMagic would not obtain them.
+// Storage.get calls end too, even outside a handshake, because during an outage
+// Exists tells handshakes that every key exists. If the outage did not end,
+// Exists would keep reporting certificates that Load cannot find, and CertMagic
+// would not obtain them.
 func (o *outage) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -69,8 +69,9 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 //
 //  1. The member hands over its vote, as Member.Shutdown would. This takes at
 //     most 30 s.
-//  2. It waits for its own workers that are stopping, and for the stopping
-//     workers of other members that need this member for a quorum.
+//  2. It waits for the queue workers and cron jobs that are stopping on this
+//     member, and for those that are stopping on other members and need this
+//     member for a quorum.
 //
 // Once the streams have ended, other members can no longer dial this member, so
 // this member dials the connections that they need to reach it. Its requests

@@ -86,9 +86,10 @@ func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 // caller to supply the body is not the instance's fault, so the wait is
 // normally measured from the last Read of the body.
 //
-// An earlier wait for "100 Continue" is added to the result. A reverse proxy
-// notices that its caller has disconnected only after that wait, when it reads
-// the body, so the wait would otherwise never be counted.
+// If the attempt first waited for "100 Continue", the result is moved back by
+// the length of that wait, so that the wait counts too. A reverse proxy notices
+// that its caller has disconnected only after that wait, when it reads the
+// body, so the wait would otherwise never be counted.
 func (b *bodySource) waitingSince(began time.Time) time.Time {
 	if b.loan == nil {
 		return began

@@ -30,13 +30,14 @@ var errHung = errors.New("no response")
 // an instance responds, the response is returned, whatever its status code.
 //
 // If a request fails after the dial but without a response, the instance may
-// have processed it. The request is then sent to another instance only if
-// net/http's rules consider that safe, which requires both of these:
+// have processed it. The request is then sent to another instance only if that
+// is safe, which requires both of these:
 //
 //   - The method is GET, HEAD, OPTIONS or TRACE, or the request has an
 //     Idempotency-Key header. Such a key helps only if your instances share the
 //     keys that they have seen.
-//   - The request has no body, or has a GetBody function.
+//   - The whole body can still be sent: the request has no body, or it has a
+//     GetBody function, or no attempt has begun to read its body.
 //
 // A request is sent to at most three instances. In addition, net/http itself
 // repeats the request if a keep-alive connection breaks. Each instance may
@@ -120,9 +121,9 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	for in, err := range t.Provider.Picks(req.Context()) {
 		addr, ok := in.DialAddr(req.URL.Scheme == "https")
 		if err == nil && !ok {
-			// Report the unusable instance, so that the Provider stops picking
-			// it. Otherwise its share of the requests would be spread unevenly
-			// over the other instances.
+			// Report the unusable instance, so that the Provider tries it last
+			// for a while. Otherwise its share of the requests would be spread
+			// unevenly over the other instances.
 			t.Provider.NoteError(in)
 			continue
 		}
@@ -199,8 +200,9 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 	base := t.baseOr(t.direct)
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
-		// Limit the retries only for requests without a body, because net/http
-		// gives up if it cannot write a body.
+		// Use repeatLimiter only for requests without a body. It skips an idle
+		// connection by closing it, and net/http gives up instead of retrying
+		// if it cannot write a body to a connection.
 		if req.Body == nil || req.Body == http.NoBody {
 			base = repeatLimiter{base}
 		}

@@ -37,8 +37,8 @@ const maxFenceName = 2048
 // # After a restore
 //
 // A database that is restored from a backup has lost the tokens that were
-// stored since the backup. It does not reject older tokens until the current
-// holders have called Check again.
+// stored since the backup. Until the current holders have called Check again,
+// it can therefore accept the token of a former holder.
 //
 // If the clocks were set back before the ensemble was restored or replaced by a
 // new one, the ensemble's tokens are lower than the stored ones, and all checks

@@ -40,9 +40,9 @@ func (r *relay) queue(row *row) *recipes.Queue[[]byte] {
 // buildOps sets each row's ops to the zk operations that enqueue its job, and
 // returns one error, possibly nil, for each row.
 //
-// Building the operations can require reads from the ensemble, so those rows
-// are prepared concurrently. A row without a Key or ID needs no reads, except
-// that the first row of each queue may have to prepare the queue.
+// Building the operations can require reads from the ensemble, so the rows that
+// need reads are prepared concurrently. A row without a Key or ID needs no
+// reads, except that the first row of each queue may have to prepare the queue.
 func (r *relay) buildOps(ctx context.Context, rows []*row) []error {
 	errs := make([]error, len(rows))
 	prepared := map[*recipes.Queue[[]byte]]bool{}

@@ -65,9 +65,9 @@ const minMarker = 96
 // rejection, and retries the job every second. With thousands of rejected jobs,
 // the interval grows to at most a minute. [Outbox.Backlog] reports these jobs.
 //
-// A rejected job delays only later jobs with the same queue and order key. If
-// the queue has reached its MaxItems, the job delays all later jobs of that
-// queue.
+// A rejected job delays only later jobs with the same queue and order key,
+// unless its queue has reached its MaxItems. In that case, the queue's other
+// later jobs wait too.
 //
 // # Crashes and failovers
 //
@@ -112,12 +112,13 @@ const minMarker = 96
 //
 // # Row-level security
 //
-// Relay treats it as a failed query if PostgreSQL's row-level security could
-// hide a job. To check this, Relay evaluates the policies' conditions itself
-// before each read. Its database role therefore needs the privileges to
-// evaluate them, and their results must not change at random. Under row-level
-// security, Relay also makes the server replan the prepared statements of the
-// connection that it uses.
+// If PostgreSQL's row-level security could hide a job from Relay, it logs the
+// cause and lets the next instance try, as it does after a failed query. To
+// detect this, Relay evaluates the policies' conditions itself before each
+// read. Its database role therefore needs the privileges to evaluate them, and
+// their results must not change at random. Under row-level security, Relay also
+// makes the server replan the prepared statements of the connection that it
+// uses.
 //
 // If the outbox is a view without security_invoker, the policies that apply to
 // the view's owner are checked, and they must not contain a subquery. Relay

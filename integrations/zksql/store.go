@@ -30,7 +30,7 @@ type row struct {
 	payload []byte
 	opt     recipes.EnqueueOptions // Delay is the part of the delay that remains
 	stored  sql.NullString         // the error column; NULL unless the row is held
-	blocked bool                   // an older held row of the same lane is not part of this read
+	blocked bool                   // must wait for a held row of its lane that is not in this read
 	linesUp bool                   // must wait behind its queue's held rows, which get free space first
 
 	ops     []zk.Op // the operations that enqueue the job; empty for a duplicate

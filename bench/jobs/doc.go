@@ -1,17 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package jobs compares zk's job queue with NATS JetStream and River, in one run:
+// Package jobs contains benchmarks that compare zk's job queue with NATS
+// JetStream and River. This command measures all three in one run:
 //
 //	cd bench/jobs && go test -run '^$' -bench Jobs -benchtime 1x -postgres 'host=/tmp dbname=bench'
 //
-// Without -postgres it skips River. With it, it creates the schema zk_bench in
-// that database, and drops it afterwards. The package is a module of its own,
-// because nothing else needs NATS or River.
+// River needs PostgreSQL, so it is skipped without the -postgres flag. With the
+// flag, the benchmark creates the schema zk_bench in the given database, and
+// drops the schema afterwards.
 //
-// With -bench Prefetch it prints what prefetching and batches gain. Add
-// /WORDS to choose rows, as for a profile.
+// With -bench Prefetch, the command prints how much faster jobs are with
+// prefetching and with batched enqueues. To run only some rows of that table,
+// for example for a profile, write -bench Prefetch/WORDS, where WORDS matches
+// the names of the rows.
 //
-// With -bench Idle, on Linux, it prints what zk, bare raft and NATS cost without
-// work. The flags -idle and -pause set its times. TMPDIR must be on a disk, because
-// Linux counts no writes to a tmpfs.
+// With -bench Idle, which needs Linux, the command prints the resources that
+// zk, raft on its own and NATS use while they have no work. The flag -idle sets
+// how long the benchmark measures, and -pause sets how long it waits after the
+// start and after its writes. TMPDIR must be on a disk, because Linux does not
+// count writes to a tmpfs.
+//
+// The package is a separate module, because nothing else needs NATS or River.
 package jobs

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package apitest holds the black-box tests of package zk, one file for each
-// subject. They use only the public API, mostly on ensembles in virtual time.
+// Package apitest contains the black-box tests of package zk, with one file for
+// each subject. The tests use only the public API, and most of them run on
+// ensembles in simulated time.
 package apitest

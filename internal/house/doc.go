@@ -1,7 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package house checks that the module is built the way docs/internals/README.md says:
-// which file may import what, which files are pure, what an importer links in,
-// what the public API is, and that links and citations resolve. It has only
-// tests, which read the sources and skip packages that do not exist.
+// Package house checks that the module follows the structure that
+// docs/internals/README.md describes. It has only tests, which read the source
+// files and check:
+//
+//   - which packages each file may import
+//   - that the files which must be pure are pure
+//   - what a program links in when it imports zk
+//   - that the public API matches its listing
+//   - that links and citations resolve
+//
+// The tests skip packages that do not exist.
 package house

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package manual is the tests of README.md and of the pages in docs: they run
-// what a page shows, and measure what it says.
+// Package manual contains the tests of README.md and of the pages in docs. The
+// tests run the code that a page shows, and measure the behaviour that the page
+// describes.
 package manual

@@ -1,80 +1,105 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sim runs whole ensembles in testing/synctest bubbles, under seeded
-// faults and seeded work, and checks what happened. One seed also runs on real
-// files in real time.
+// Package sim is zk's simulator. Its tests run whole ensembles in simulated
+// time, inside testing/synctest bubbles. They inject faults and generate a
+// workload, both from a random seed, and then check that zk has kept its
+// guarantees. One seed also runs on real files in real time. This command runs
+// a long simulation:
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -sim.seeds 1000 -sim.seconds 300
 //
-// Members crash, pause, are partitioned wholly or in part, and lose replies. They
-// have slow and stalled disks, and wrong clocks that jump.
-// On some seeds they join and leave, or have no vote. Meanwhile
-// clients use registers, transactions, sessions, TTL znodes, watches, feeds and
-// the recipes.
+// # Faults and workload
 //
-// Porcupine checks the histories of operations. Grants of locks and semaphores
-// are compared by their times and tokens. What a history cannot express is
-// sampled:
+// In the main simulation, members crash, pause, lose replies, and are
+// partitioned from some or all of the others. Their disks become slow or stall,
+// and their clocks are wrong and jump. With some seeds, members also join and
+// leave, or are observers. At the same time, simulated callers use znodes as
+// registers, and use transactions, sessions, TTL znodes, watches, change feeds
+// and the recipes.
 //
-//   - leases against the deletion of ephemerals
-//   - caches and event-driven mirrors against the tree at their zxids
-//   - znodes against what their owners set last
-//   - timestamps and sequence numbers against zxids
-//   - members against each other
+// With even seeds, half of the sessions belong to Go clients instead of
+// members. The clients' connections also break, stall and lose replies. One
+// client has a high latency, and one has a low bandwidth.
+// TestClientsOnPoorLinks additionally sends values that are so large that
+// transferring one over such a link takes longer than a session's lease.
 //
-// Once everything is healed, writes must succeed, and so must every waiter of a
-// recipe. Each checker has a test that feeds it invalid histories.
+// # Checks
 //
-// On even seeds, half of the sessions belong to processes that are not members.
-// Their connections break, stall and lose replies too. One is far away, and one
-// has a low-bandwidth link. TestClientsOnPoorLinks adds values that take such links
-// longer than a lease lasts.
+// The simulation records histories of operations, and checks them with the
+// linearizability checker Porcupine. It checks the grants of locks and
+// semaphores by comparing their times and fencing tokens. For properties that a
+// history cannot express, it takes samples and compares:
 //
-// TestMembershipChangesLoseNoWrite simulates the members themselves. They
-// bootstrap an ensemble and join it with correct and incorrect settings. They
-// are replaced, moved, killed, paused and started from older copies of their
-// disks, while others are down, slow or partitioned. Its clients only write,
-// and every member must have every write. Whole trees are compared at equal
-// zxids and at the end.
+//   - the leases of sessions with the deletion of their ephemeral znodes
+//   - caches, and copies of the tree that are built from watch events, with the
+//     tree at the same zxid
+//   - znodes with the values that their owners last wrote
+//   - timestamps and sequence numbers with zxids
+//   - the members with each other
+//
+// After all faults have been healed, writes must succeed, and so must every
+// call that is waiting in a recipe. To show that the checkers can detect a
+// violation, each of them has a test that feeds it invalid histories.
+//
+// # Other simulations
+//
+// TestMembershipChangesLoseNoWrite simulates the life cycle of members. Members
+// bootstrap an ensemble, and join it with both correct and incorrect settings.
+// They are replaced, moved, killed, paused and restarted from older copies of
+// their disks, while other members are down, slow or partitioned. The callers
+// in this test only write, and every member must end up with every write. The
+// test compares the members' whole trees at equal zxids, and again at the end.
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -run MembershipChanges -sim.members 500 -sim.events 10
 //
-// TestLastingFaults heals only a majority of the voters, and leaves the other
-// members degraded. The healthy ones and a client must make progress all the time.
+// TestLastingFaults heals the faults of only a majority of the voters, and
+// leaves the other members degraded. The healthy members and a client must keep
+// making progress throughout.
 //
 //	go test ./internal/sim -run LastingFaults -sim.lasting 2000 -timeout 2h -v
 //
-// The files gray*_test.go make one disk or link slow at a time, and measure what
-// that costs.
+// The tests in the files gray*_test.go slow down one disk or one network link
+// at a time, and measure the effect on the ensemble.
 //
-// TestDiscoveryBootstrapsOneEnsemble starts instances that know only what
-// discovery returns.
+// TestDiscoveryBootstrapsOneEnsemble starts instances that know each other only
+// through discovery, and checks that they form a single ensemble.
 //
-// TestNeighboursReuseAddresses runs two ensembles with the same ids, whose pods take
-// over each other's addresses while the DNS is stale.
+// TestNeighboursReuseAddresses runs two ensembles that use the same member IDs.
+// Pods of one ensemble take over addresses of the other while the DNS records
+// are stale.
 //
-// TestOrchestrator operates a service as Kubernetes does. It draws rolling
-// updates, scaling, evictions and emptied volumes during pauses, partitions and
-// full disks. It checks one ensemble, acknowledged writes, one holder, growing
-// tokens, and recovery.
+// TestOrchestrator operates a service in the way that Kubernetes does. It
+// randomly performs rolling updates, scales the service, evicts pods and
+// empties volumes, while there are pauses, partitions and full disks. It checks
+// that there is only one ensemble, that no acknowledged write is lost, that a
+// lock has only one holder, that fencing tokens increase, and that the service
+// recovers.
 //
-// TestLargeFleet makes the same checks on 50 pods that start together, lose their
-// leader and their quorum, grow and shrink. It also counts their dials.
-// TestWholeFleetIsReplaced replaces all pods one by one. TestLeaderWork compares
-// what a member costs the leader in a small fleet and in a large one.
+// TestLargeFleet makes the same checks as TestOrchestrator on 50 pods, which
+// start together, lose their leader and their quorum, and are scaled up and
+// down. It also counts how often the pods dial each other.
+// TestWholeFleetIsReplaced replaces all pods one by one. TestLeaderWork
+// compares the leader's cost for each member in a small ensemble with that cost
+// in a large ensemble.
 //
 //	ZK_TEST_LONG=1 go test ./internal/sim -run LargeFleet -sim.pods 300 -v
 //
-// TestQuorumRecovery and its neighbours lose a majority of the voters, and form a
-// new quorum from the survivors. Meanwhile members crash, return or are
-// partitioned, and two operators call at once.
+// In TestQuorumRecovery and the related tests, an ensemble loses a majority of
+// its voters, and a new quorum is formed from the surviving members. During the
+// recovery, members crash, come back or are partitioned, and two operators
+// request a recovery at the same time.
 //
-// TestOperatorMistakes bootstraps ensembles, changes their lists and recovers their
-// quorums, for an operator who repeats and abandons steps, empties directories and
-// uses old lists. It checks the holders of a lock and the acknowledged writes.
+// TestOperatorMistakes simulates an operator who bootstraps ensembles, changes
+// their lists of peers and recovers their quorums. The operator makes mistakes,
+// such as repeating or abandoning steps, emptying data directories and using
+// outdated lists. The test checks who holds a lock, and which acknowledged
+// writes survive.
 //
-// A seed fixes the faults and the work, but not how goroutines interleave, nor
-// raft's own jitter. So a seed is worth running many times. Diagnose a failure
-// from the log and the histories that it saves, in the directory that it names
-// or that -artifacts sets.
+// # Diagnosing a failure
+//
+// A seed determines the faults and the workload, but neither the order in which
+// goroutines run nor raft's own random timeouts. The same seed can therefore
+// behave differently each time, and is worth running many times. To diagnose a
+// failure, read the log and the histories that the failed test saves. The test
+// prints the name of their directory, which you can also set with -artifacts.
 package sim

@@ -8,8 +8,10 @@ import (
 	"time"
 )
 
-// BareConn does the least that zk asks of a connection. It has no deadlines and no
-// addresses, and Close does nothing but wait until Until ends.
+// BareConn wraps a connection so that it offers only the minimum that zk
+// requires of a transport's connections. It ignores deadlines, and has no
+// addresses. Its Close method blocks until the context Until is done, and only
+// then closes the wrapped connection.
 type BareConn struct {
 	net.Conn
 	Until context.Context

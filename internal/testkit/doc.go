@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package testkit has the checks that the tests of many packages share.
+// Package testkit provides assertions and other small helpers that the tests of
+// many packages share.
 package testkit

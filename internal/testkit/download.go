@@ -7,9 +7,10 @@ import (
 	"path/filepath"
 )
 
-// IsDownload reports whether root holds the root module as the go command downloads
-// it, which is without the nested modules. A git checkout never counts as that, so
-// whatever is missing from a checkout fails its tests.
+// IsDownload reports whether the directory root holds a copy of the root module
+// that the go command has downloaded. Such a copy lacks the nested modules, so
+// tests cannot check them there. IsDownload returns false for any git checkout,
+// so that a file that is missing from a checkout still fails the tests.
 func IsDownload(root string) bool {
 	for _, name := range []string{".git", "internal/e2e/go.mod"} {
 		if _, err := os.Stat(filepath.Join(root, name)); err == nil {

@@ -10,13 +10,15 @@ import (
 	"time"
 )
 
-// SocketOptions describes a TCP connection.
+// SocketOptions holds the options of a TCP socket that [WantSocket] checks.
 type SocketOptions struct {
 	SmallSegments, NoDelay bool
 	KeepAlive, UserTimeout time.Duration
 }
 
-// The options of zk's own connections, and of those that package net makes.
+// These are the options that tests expect on a connection that zk has accepted,
+// that a member has dialed, and that a client has dialed. PlainSocket has the
+// options of a connection that package net has made without zk.
 var (
 	AcceptedSocket = SocketOptions{true, true, 15 * time.Second, 3500 * time.Millisecond}
 	MemberSocket   = SocketOptions{true, true, 2 * time.Second, 3500 * time.Millisecond}
@@ -24,7 +26,8 @@ var (
 	PlainSocket    = SocketOptions{false, true, 15 * time.Second, 0}
 )
 
-// WantSocket checks what the kernel says of the TCP connection below c.
+// WantSocket reads the options of the TCP socket that underlies c from the
+// kernel, and fails the test unless they equal want.
 func WantSocket(tb testing.TB, name string, c net.Conn, want SocketOptions) {
 	tb.Helper()
 	switch c := c.(type) {

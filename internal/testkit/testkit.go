@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Must ends the test unless err is nil.
+// Must fails the test immediately if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -15,9 +15,10 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Poll returns a function that calls ok at intervals until it is true, and ends
-// the test if that takes longer than limit. In a synctest bubble both times are
-// simulated.
+// Poll returns a function that waits for a condition. The function calls ok
+// once every interval until ok returns true. If that takes longer than limit,
+// it fails the test immediately with the message what. In a synctest bubble,
+// interval and limit are in simulated time.
 func Poll(interval, limit time.Duration) func(t testing.TB, what string, ok func() bool) {
 	return func(t testing.TB, what string, ok func() bool) {
 		t.Helper()

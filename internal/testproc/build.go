@@ -10,8 +10,9 @@ import (
 	"testing"
 )
 
-// Build compiles the main package in a directory, or in one Go file, and
-// returns the path of the program. The test removes it when it ends.
+// Build compiles a main package, and returns the path of the executable. The
+// argument source is either the package's directory or a single Go file. The
+// executable is deleted when the test ends.
 func Build(tb testing.TB, source string) (program string) {
 	tb.Helper()
 	program, err := BuildIn(tb.TempDir(), source)
@@ -21,14 +22,16 @@ func Build(tb testing.TB, source string) (program string) {
 	return program
 }
 
-// BuildIn is [Build] for a TestMain. It puts the program into dir, and names it
-// after the directory of its source.
+// BuildIn is like [Build], but needs no testing.TB, so that TestMain can call
+// it. It writes the executable into dir, and names it after the directory that
+// contains the source code.
 func BuildIn(dir, source string) (program string, err error) {
 	if source, err = filepath.Abs(source); err != nil {
 		return "", err
 	}
-	// A package is built in its own directory, with the requirements of its own
-	// module. A lone file is built with those of the test's module.
+	// A package is built in its own directory, so that it uses the dependencies
+	// of its own module. A single file is built in the test's directory, and
+	// uses the dependencies of the test's module.
 	workDir, target, name := source, ".", filepath.Base(source)
 	if filepath.Ext(source) == ".go" {
 		workDir, target, name = "", source, filepath.Base(filepath.Dir(source))

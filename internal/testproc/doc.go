@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package testproc builds, starts, awaits and kills the processes of tests and
-// benchmarks. It also finds ports for them, and serves their DNS names.
+// Package testproc manages the child processes of tests and benchmarks: it
+// builds and starts them, waits for them, and kills them. It also finds free
+// ports for those processes, and runs a DNS server that resolves their names.
 //
-// A process never outlives its test. On Linux that holds even if the test
-// binary is killed. Every function that takes a [testing.TB] fails the test
-// instead of waiting longer than [Timeout].
+// A child process never outlives its test. On Linux, this holds even if the
+// test binary is killed. Every function that takes a [testing.TB] fails the
+// test instead of waiting longer than [Timeout].
 package testproc

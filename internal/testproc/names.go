@@ -8,9 +8,12 @@ import (
 	"strings"
 )
 
-// ServeNames runs a DNS server on loopback, at addr, until stop is called.
-// lookUp returns the data of a name's records of one type, and false if there
-// is no such name. The name comes without its last dot.
+// ServeNames starts a DNS server on a loopback address, which it returns as
+// addr. The server runs until stop is called.
+//
+// For each query, the server calls lookUp with the name, in lower case and
+// without its trailing dot, and with the record type. lookUp must return the
+// data of each matching record, or false if the name does not exist.
 func ServeNames(lookUp func(name string, kind uint16) ([][]byte, bool)) (addr string, stop func(), err error) {
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -32,9 +35,10 @@ func ServeNames(lookUp func(name string, kind uint16) ([][]byte, bool)) (addr st
 	return conn.LocalAddr().String(), func() { conn.Close(); <-done }, nil
 }
 
-// answer replies to a message with one question, and to no other.
+// answer returns the DNS response to a query that has one question. It returns
+// nil if the query ends before the question is complete.
 func answer(query []byte, lookUp func(name string, kind uint16) ([][]byte, bool)) []byte {
-	const header, after = 12, 4 // what stands before the name, and after it
+	const header, after = 12, 4 // bytes before the question's name, and after it
 	end, labels := header, []string(nil)
 	for end < len(query) && query[end] != 0 {
 		next := end + 1 + int(query[end])
@@ -60,9 +64,9 @@ func answer(query []byte, lookUp func(name string, kind uint16) ([][]byte, bool)
 	}
 	reply = append(reply, query[header:end+after]...)
 	for _, data := range records {
-		reply = append(reply, 0xc0, header) // the name that was asked for
+		reply = append(reply, 0xc0, header) // a pointer to the name in the question
 		reply = binary.BigEndian.AppendUint16(reply, kind)
-		reply = append(reply, 0, 1, 0, 0, 0, 0) // class IN, and a TTL of 0 so that nobody caches it
+		reply = append(reply, 0, 1, 0, 0, 0, 0) // class IN, and a TTL of 0 to prevent caching
 		reply = append(binary.BigEndian.AppendUint16(reply, uint16(len(data))), data...)
 	}
 	return reply

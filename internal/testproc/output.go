@@ -9,12 +9,13 @@ import (
 	"sync"
 )
 
-// output collects what a process prints. It never blocks the process.
+// output collects what a process prints on one of its output streams. Its
+// buffer is unbounded, so it never blocks the process.
 type output struct {
 	mu      sync.Mutex // guards all fields
 	unread  bytes.Buffer
 	closed  bool
-	changed chan struct{} // closed at the next change; nil if no reader waits
+	changed chan struct{} // closed at the next Write or close; nil if no reader is waiting
 }
 
 func (o *output) Write(b []byte) (int, error) {
@@ -45,7 +46,8 @@ func (o *output) String() string {
 	return o.unread.String()
 }
 
-// readLine waits for the next line. It returns io.EOF after the last one.
+// readLine waits for the next line and returns it. It returns io.EOF once the
+// output is closed and all lines have been read.
 func (o *output) readLine(ctx context.Context) (string, error) {
 	for {
 		line, changed, err := o.takeLine()
@@ -60,7 +62,9 @@ func (o *output) readLine(ctx context.Context) (string, error) {
 	}
 }
 
-// takeLine consumes a line. If none is complete, it returns a channel to wait on.
+// takeLine removes the next line from the buffer and returns it, without
+// blocking. If there is no complete line yet, it returns a channel that is
+// closed when the output changes.
 func (o *output) takeLine() (line string, changed <-chan struct{}, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -8,10 +8,15 @@ import (
 	"syscall"
 )
 
-// dieWithParent has the kernel kill cmd's process when this process dies. The
-// kernel watches the thread that starts cmd, so the calling goroutine keeps its
-// thread until it calls release. Without release, Go would end the thread, and
-// so kill the children that other goroutines had started on it in this way.
+// dieWithParent configures cmd so that the kernel kills its process when the
+// current process dies.
+//
+// Linux sends the signal when the thread that started cmd exits, even if the
+// rest of the process lives on. dieWithParent therefore locks the calling
+// goroutine to its thread, until the goroutine calls release. The call to
+// release is required: if the goroutine exited while still locked, Go would
+// terminate the thread, and the kernel would kill any children that other
+// goroutines had started on that thread in the same way.
 func dieWithParent(cmd *exec.Cmd) (release func()) {
 	runtime.LockOSThread()
 	if cmd.SysProcAttr == nil {

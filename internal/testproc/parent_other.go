@@ -6,5 +6,6 @@ package testproc
 
 import "os/exec"
 
-// dieWithParent does nothing: only Linux kills a process when its parent dies.
+// dieWithParent does nothing on this platform, because only Linux can kill a
+// process when its parent dies.
 func dieWithParent(*exec.Cmd) (release func()) { return func() {} }

@@ -11,18 +11,21 @@ import (
 	"testing"
 )
 
-// These ports are below the ephemeral range. The system could give an ephemeral
-// port to a connection before the server listens there.
+// Tests take their ports from this range, which is below the range of ephemeral
+// ports. If a test chose an ephemeral port, the operating system could give
+// that port to an outgoing connection before the test's server listens on it.
 const (
 	firstPort = 20_000
 	portCount = 10_000
 )
 
-// A port is unused until its server starts, and again while that restarts. So test
-// programs reserve ports in blocks, by listening on a block's first port until they exit.
+// A test's port is unused until its server starts, and again while the server
+// restarts, so another test binary could take it. To prevent that, each test
+// binary reserves whole blocks of ports. It reserves a block by listening on
+// the block's first port until the binary exits.
 const (
 	blockSize = 100
-	maxBlocks = 10 // of one program
+	maxBlocks = 10 // the most blocks that one test binary reserves
 )
 
 // portPool hands out the ports of the blocks that it has reserved.
@@ -49,7 +52,9 @@ func (p *portPool) next() (int, error) {
 	return p.blocks[block].Addr().(*net.TCPAddr).Port + offset, nil
 }
 
-// reserveBlock picks at random, because the servers of a program that has just exited may still be stopping.
+// reserveBlock reserves a free block of ports, and returns the listener on the
+// block's first port. It tries the blocks in random order, because the servers
+// of a test binary that has just exited may still be using that binary's ports.
 func reserveBlock() (l net.Listener, err error) {
 	for _, block := range rand.Perm(portCount / blockSize) {
 		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", firstPort+block*blockSize)); err == nil {
@@ -59,9 +64,10 @@ func reserveBlock() (l net.Listener, err error) {
 	return nil, fmt.Errorf("no block of ports is free: %w", err)
 }
 
-// FreePort returns an unused port of host, for a server that must know its
-// address before it starts. No other test program gets that port while this one
-// runs. This one gets it again only after hundreds of others.
+// FreePort returns a port that is unused on host, for a server that must know
+// its address before it starts. While the calling test binary runs, FreePort
+// does not give the same port to any other test binary. It returns the port to
+// the same binary again only after hundreds of other ports.
 func FreePort(host string) (port int, err error) {
 	for range maxBlocks * blockSize {
 		if port, err = ports.next(); err != nil {

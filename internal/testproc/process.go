@@ -12,15 +12,18 @@ import (
 	"time"
 )
 
-// Timeout bounds each wait for a process. Only a hung process takes that long.
+// Timeout limits each wait for a process. It is so long that only a process
+// that hangs reaches it.
 const Timeout = time.Minute
 
 // pollInterval is how often [Process.Await] checks its condition.
 const pollInterval = 10 * time.Millisecond
 
-// Process is a started command. Its methods are safe for concurrent use.
+// Process is a child process that has been started. Its methods are safe for
+// concurrent use.
 type Process struct {
-	// Stdin is a pipe to the process, unless the command had its own input.
+	// Stdin is a pipe to the standard input of the process. It is nil if the
+	// command's Stdin was already set.
 	Stdin io.WriteCloser
 
 	cmd            *exec.Cmd
@@ -28,8 +31,8 @@ type Process struct {
 	done           chan struct{}
 }
 
-// Start starts cmd, and kills it when the test ends. A test that fails logs
-// what the process has printed.
+// Start starts cmd, and kills the process when the test ends. If the test has
+// failed, the output of the process is added to the test's log.
 func Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	tb.Helper()
 	p, err := Launch(cmd)
@@ -45,8 +48,9 @@ func Start(tb testing.TB, cmd *exec.Cmd) *Process {
 	return p
 }
 
-// Launch is [Start] without a test: the caller must kill the process. Those of
-// cmd's standard streams that are nil are connected to the Process.
+// Launch is like [Start], but is not tied to a test, so the caller must kill
+// the process. Each of cmd's Stdin, Stdout and Stderr that is nil is connected
+// to the returned Process.
 func Launch(cmd *exec.Cmd) (_ *Process, err error) {
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	if cmd.Stdin == nil {
@@ -61,8 +65,10 @@ func Launch(cmd *exec.Cmd) (_ *Process, err error) {
 		cmd.Stderr = &p.stderr
 	}
 	if cmd.WaitDelay == 0 {
-		// A descendant that keeps the output open fails Wait, but must not
-		// block Kill for ever.
+		// If the process exits while one of its own children keeps the output
+		// pipes open, cmd.Wait would block forever, and so would Kill. This
+		// delay is longer than Timeout, so that Process.Wait still fails the
+		// test in that case.
 		cmd.WaitDelay = 2 * Timeout
 	}
 	started := make(chan error)
@@ -89,7 +95,8 @@ type Result struct {
 	Code           int // -1 if a signal ended the process
 }
 
-// Run runs cmd to its end. Its input is empty, unless cmd has one.
+// Run runs cmd, waits for it to exit, and returns its output and exit code. The
+// standard input is empty unless cmd.Stdin is set.
 func Run(tb testing.TB, cmd *exec.Cmd) Result {
 	tb.Helper()
 	p, err := Launch(cmd)
@@ -104,8 +111,8 @@ func Run(tb testing.TB, cmd *exec.Cmd) Result {
 	return Result{p.Stdout(), p.Stderr(), code}
 }
 
-// Output runs cmd to its end, and returns its standard output. The test fails
-// unless the exit code is 0.
+// Output runs cmd, waits for it to exit, and returns its standard output. It
+// fails the test unless the exit code is 0.
 func Output(tb testing.TB, cmd *exec.Cmd) string {
 	tb.Helper()
 	r := Run(tb, cmd)
@@ -118,13 +125,15 @@ func Output(tb testing.TB, cmd *exec.Cmd) string {
 // Pid returns the ID of the process.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Stdout returns the standard output so far, without the lines already read.
+// Stdout returns what the process has printed on its standard output so far,
+// except for the lines that ReadLine or Line has already returned.
 func (p *Process) Stdout() string { return p.stdout.String() }
 
-// Stderr returns the standard error so far.
+// Stderr returns what the process has printed on its standard error so far.
 func (p *Process) Stderr() string { return p.stderr.String() }
 
-// String describes the command, its state and its output, for a failure.
+// String describes the command, its state and its output, for use in failure
+// messages.
 func (p *Process) String() string {
 	state := "running"
 	select {
@@ -139,7 +148,8 @@ func (p *Process) String() string {
 // once the process has exited and all its lines are read.
 func (p *Process) ReadLine(ctx context.Context) (string, error) { return p.stdout.readLine(ctx) }
 
-// Line is [Process.ReadLine] for a line that must come.
+// Line is like [Process.ReadLine], but fails the test if the output ends, or if
+// no line arrives within [Timeout].
 func (p *Process) Line(tb testing.TB) string {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
@@ -151,8 +161,8 @@ func (p *Process) Line(tb testing.TB) string {
 	return line
 }
 
-// Await polls until ready returns true. It fails if the process exits first, or
-// if ctx is canceled.
+// Await calls ready repeatedly until it returns true. It returns an error if
+// the process exits, or ctx is done, before that happens.
 func (p *Process) Await(ctx context.Context, ready func() bool) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -161,7 +171,7 @@ func (p *Process) Await(ctx context.Context, ready func() bool) error {
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %s", context.Cause(ctx), p)
 		case <-p.done:
-			if ready() { // the condition may be about its last output
+			if ready() { // the final output of the process may have met the condition
 				return nil
 			}
 			return fmt.Errorf("the process has exited: %s", p)
@@ -171,17 +181,19 @@ func (p *Process) Await(ctx context.Context, ready func() bool) error {
 	return nil
 }
 
-// Done is closed once the process has exited and its output is complete.
+// Done returns a channel that is closed once the process has exited and all its
+// output has been collected.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// ExitCode waits for [Process.Done], without a time limit. It returns -1 if a
-// signal ended the process.
+// ExitCode waits for [Process.Done] without a time limit, and returns the exit
+// code of the process. It returns -1 if a signal ended the process.
 func (p *Process) ExitCode() int {
 	<-p.done
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Wait is [Process.ExitCode] for a process that must exit.
+// Wait is like [Process.ExitCode], but fails the test if the process does not
+// exit within [Timeout].
 func (p *Process) Wait(tb testing.TB) int {
 	tb.Helper()
 	select {

@@ -10,15 +10,21 @@ import (
 	"strings"
 )
 
-// roleEnv holds the name of a role, "=", and its argument as JSON.
+// roleEnv is the environment variable that tells a test binary to run a role
+// instead of its tests. Its value is the role's name, followed by "=" and the
+// role's argument in JSON.
 const roleEnv = "ZK_TEST_ROLE"
 
 var roles = map[string]func(arg []byte) error{}
 
-// Role registers a function that the test binary can run instead of its tests.
-// It returns a function that makes the command for such a process; the argument
-// travels as JSON. Call Role from a variable's initializer, and [RunRole] from
-// TestMain.
+// Role lets a test start its own test binary as a helper process. It registers
+// run under the given name, as a function that the binary can run instead of
+// its tests. It returns a function that builds the command for such a process.
+// The argument of that function is encoded as JSON, and passed to run in the
+// new process.
+//
+// Call Role in the initializer of a package-level variable, and call [RunRole]
+// from TestMain.
 func Role[T any](name string, run func(T) error) (command func(T) *exec.Cmd) {
 	roles[name] = func(text []byte) error {
 		var arg T
@@ -42,8 +48,9 @@ func Role[T any](name string, run func(T) error) (command func(T) *exec.Cmd) {
 	}
 }
 
-// RunRole runs the [Role] that this process was started for, and exits. It
-// returns if the process was started to run tests.
+// RunRole checks whether this process was started by a command from [Role]. If
+// so, it runs the role's function and exits the process. Otherwise it returns,
+// so that TestMain can run the tests.
 func RunRole() {
 	name, arg, ok := strings.Cut(os.Getenv(roleEnv), "=")
 	if !ok {

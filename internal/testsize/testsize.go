@@ -7,20 +7,24 @@ import (
 	"testing"
 )
 
-// Default reports whether this is an everyday run: ZK_TEST_LONG is "" or "0".
+// Default reports whether this is a default test run, which means that
+// ZK_TEST_LONG is unset, empty or "0".
 //
-// Call it, like the other functions, from a test and not from an initializer: go
-// test repeats a cached test only if a variable has changed that was read while
-// the tests ran.
+// Call Default and the other functions of this package from a test, not from an
+// initializer. The go command tracks only the environment variables that are
+// read while the tests run, so it would otherwise reuse a cached result after
+// ZK_TEST_LONG has changed.
 func Default() bool {
 	v := os.Getenv("ZK_TEST_LONG")
 	return v == "" || v == "0"
 }
 
-// Long reports whether this run has the long sizes. -short turns them off.
+// Long reports whether this run uses the long sizes, which it does if
+// ZK_TEST_LONG is set and the -short flag is not.
 func Long() bool { return !Default() && !testing.Short() }
 
-// Pick returns the value for the size of this run.
+// Pick returns long if this run uses the long sizes (see [Long]), and quick
+// otherwise.
 func Pick[T any](quick, long T) T {
 	if Long() {
 		return long
@@ -28,8 +32,9 @@ func Pick[T any](quick, long T) T {
 	return quick
 }
 
-// Scale is [Pick] for a value that has a third, smallest size in an everyday run,
-// such as a number of costly seeds.
+// Scale is like [Pick], but returns a third, smallest value, byDefault, in a
+// default run. Use it for an expensive quantity, such as the number of seeds of
+// a slow test.
 func Scale[T any](byDefault, quick, long T) T {
 	if Default() {
 		return byDefault
@@ -37,8 +42,8 @@ func Scale[T any](byDefault, quick, long T) T {
 	return Pick(quick, long)
 }
 
-// LongOnly skips a test unless this run has the long sizes. why says what makes
-// the test slow.
+// LongOnly skips the test unless this run uses the long sizes. The argument why
+// explains what makes the test slow.
 func LongOnly(t testing.TB, why string) {
 	t.Helper()
 	if !Long() {
@@ -46,8 +51,8 @@ func LongOnly(t testing.TB, why string) {
 	}
 }
 
-// SkipByDefault skips a test unless ZK_TEST_LONG is set. Unlike [LongOnly] it lets
-// the test run with -short, so that CI runs it for every change.
+// SkipByDefault skips the test unless ZK_TEST_LONG is set. Unlike [LongOnly],
+// it lets the test run with -short, so that CI runs the test for every change.
 func SkipByDefault(t testing.TB, why string) {
 	t.Helper()
 	if Default() {
@@ -55,8 +60,9 @@ func SkipByDefault(t testing.TB, why string) {
 	}
 }
 
-// LongUnless marks the rows of a table as long, except those for which quick is
-// true. It skips a long row unless this run has the long sizes.
+// LongUnless selects which rows of a table-driven test run in every test run.
+// Call it in each row's subtest. If quick is true, the row always runs.
+// Otherwise the row is skipped unless this run uses the long sizes.
 func LongUnless(t testing.TB, quick bool) {
 	t.Helper()
 	if !quick {

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Neighbours is a program that has serf and memberlist beside zk. It runs an
-// instance for each address in its arguments. They find each other's members
-// through serf, and the program fails unless they form one ensemble.
+// Neighbours is a test program that uses zk together with serf and memberlist
+// in one binary. It starts a serf agent and a zk member for each address in its
+// arguments. The members discover each other through serf, and the program
+// fails unless they form a single ensemble.
 package main
 
 import (
@@ -76,7 +77,8 @@ func run(addrs []string) error {
 	return nil
 }
 
-// gossip starts an agent that announces a member's address.
+// gossip starts a serf agent that announces addr, the address of a zk member,
+// in its tag "zk".
 func gossip(addr string) (*serf.Serf, error) {
 	quiet := log.New(io.Discard, "", 0)
 	list := memberlist.DefaultLocalConfig()

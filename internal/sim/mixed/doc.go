@@ -1,7 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package mixed tests ensembles of today's members and those of an earlier release,
-// under faults that last, and each one's Go client with the other's members. It links
-// both into one program, in simulated time. It also gives both state machines the same
-// random transactions, and compares their digests, results and events.
+// Package mixed tests that the current code works together with earlier
+// releases. It links both versions into one test program, which runs in
+// simulated time, and has three kinds of test:
+//
+//   - Ensembles with members of both versions run under long-lasting faults.
+//   - The Go client of each version talks to members of the other version.
+//   - The state machines of both versions apply the same random transactions,
+//     and their digests, results and events are compared.
 package mixed

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package processes repeats some of the simulator's situations in real time, with a
-// process for each member, files and TCP.
+// Package processes repeats some of the simulator's scenarios without
+// simulation. Each member is a separate process that uses real files, TCP and
+// real time.
 package processes

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package adaptertest has what the tests in integrations share. They run in
-// simulated time. It is in the root module, so that all of them can import it.
+// Package adaptertest provides the fixtures and checks that the tests of the
+// adapters in the directory integrations share. Those tests run in simulated
+// time. The package is part of the root module, so that the tests in all of the
+// adapters' modules can import it.
 package adaptertest
 
 import (
@@ -15,8 +17,10 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Ensemble is a cluster whose instances are either its members or its clients.
-// All have the identity of Auth.
+// Ensemble is a test cluster that hands out the instances of a simulated
+// service. Depending on how [Run] has set it up, the instances are either the
+// cluster's members or Go clients of those members. All instances use the
+// credentials that [Auth] returns.
 type Ensemble struct {
 	*zktest.Cluster
 	T   *testing.T
@@ -25,10 +29,12 @@ type Ensemble struct {
 	clients bool
 }
 
-// Auth returns the identity of all instances.
+// Auth returns the credentials that all instances of an [Ensemble] use.
 func Auth() []zk.Auth { return []zk.Auth{{Scheme: "digest", Cred: []byte("certs:secret")}} }
 
-// Run calls fn twice: with instances that are members, and that are clients.
+// Run calls fn in two subtests, each with a new [Ensemble] that has the given
+// number of members. The ensemble's instances are members in the first subtest,
+// and Go clients in the second.
 func Run(t *testing.T, members int, fn func(e *Ensemble)) {
 	t.Run("member", func(t *testing.T) { run(t, members, false, fn) })
 	t.Run("client", func(t *testing.T) { run(t, members, true, fn) })
@@ -41,7 +47,10 @@ func run(t *testing.T, members int, clients bool, fn func(e *Ensemble)) {
 	})
 }
 
-// Instance returns a member, or a new client with that name which knows no other.
+// Instance returns an instance of the simulated service. If the ensemble's
+// instances are members, it returns the member with the given index. Otherwise
+// it returns a new client with the given name, which connects only to that
+// member.
 func (e *Ensemble) Instance(name string, member int) zk.SessionSource {
 	if !e.clients {
 		return e.Member(member)
@@ -51,21 +60,23 @@ func (e *Ensemble) Instance(name string, member int) zk.SessionSource {
 	return client
 }
 
-// SessionOf returns the present session of an instance.
+// SessionOf returns the current session of an instance.
 func (e *Ensemble) SessionOf(instance zk.SessionSource) *zk.Session {
 	s, err := instance.Session(e.Ctx)
 	testkit.Must(e.T, err)
 	return s
 }
 
-// ExpireSessions ends the present session of each instance, one after the other.
+// ExpireSessions expires the current session of each instance, one after the
+// other.
 func (e *Ensemble) ExpireSessions(instances ...zk.SessionSource) {
 	for _, instance := range instances {
 		testkit.Must(e.T, e.Expire(e.Ctx, e.SessionOf(instance)))
 	}
 }
 
-// WantErr marks the test as failed unless err is want.
+// WantErr marks the test as failed unless err matches want, as reported by
+// [errors.Is].
 func WantErr(t *testing.T, what string, err, want error) {
 	t.Helper()
 	if !errors.Is(err, want) {

@@ -11,20 +11,22 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The instances of a Fleet that have trouble. The others follow them.
+// These constants are indexes into Fleet.Instances. The first two instances
+// have network problems, and all later instances are healthy.
 const (
-	Flapping = iota // loses its link in Fleet.Flap
-	Slow            // has a round trip of 600 ms, and 64 KiB a second
-	Healthy         // the first of the others
+	Flapping = iota // its link is stalled by Fleet.Flap
+	Slow            // its link has a round trip of 600 ms, and carries 64 KiB a second
+	Healthy         // the first healthy instance
 )
 
-// Fleet is 50 clients of three members.
+// Fleet is a simulated service whose 50 instances are Go clients of an ensemble
+// of three members.
 type Fleet struct {
 	*Ensemble
 	Instances [50]zk.SessionSource
 }
 
-// RunFleet calls fn with a fleet.
+// RunFleet starts a [Fleet], and calls fn with it.
 func RunFleet(t *testing.T, fn func(f *Fleet)) {
 	run(t, 3, true, func(e *Ensemble) {
 		f := &Fleet{Ensemble: e}
@@ -39,9 +41,10 @@ func RunFleet(t *testing.T, fn func(f *Fleet)) {
 
 func host(i int) string { return fmt.Sprint("instance", i) }
 
-// Flap stalls the link of the instance Flapping three times: for a moment, until
-// its lease has ended, and until its session has expired. It returns when that
-// instance has a new session.
+// Flap stalls the network link of the instance with the index Flapping three
+// times. The first stall is brief, the second lasts until the session's lease
+// has run out, and the third lasts until the session has expired. Flap returns
+// once the instance has a new session.
 func (f *Fleet) Flap() {
 	s := f.SessionOf(f.Instances[Flapping])
 	for _, outage := range []time.Duration{s.Timeout() / 10, s.Timeout() * 3 / 4, 2 * s.Timeout()} {

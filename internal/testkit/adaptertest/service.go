@@ -13,32 +13,37 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// Service has the registries of a service's servers and of its callers.
+// Service is the fixture for testing a service discovery adapter. The service's
+// servers register in the registry Servers, and its callers look them up in the
+// registry Callers.
 type Service struct {
 	*Ensemble
 	Servers, Callers *recipes.Registry[struct{}]
 
-	// An adapter's tests set these.
-	Start func(name string)                 // runs a server, and registers it in Servers
-	Call  func() (server string, err error) // returns who has answered
-	Load  func() (stop func())              // keeps calling, and no call may fail
+	// Each adapter's tests implement the following functions with that adapter.
+	Start func(name string)                 // starts a server, and registers it in Servers
+	Call  func() (server string, err error) // makes one call, and returns the name of the server
+	Load  func() (stop func())              // keeps making calls until stopped; none may fail
 }
 
-// NewService returns a service whose servers and callers are at member 0.
+// NewService returns a Service whose servers and callers both use member 0,
+// either directly or as its clients.
 func NewService(e *Ensemble) Service {
 	servers, callers := e.Instance("servers", 0), e.Instance("callers", 0)
 	return Service{Ensemble: e, Servers: Registry(servers), Callers: Registry(callers)}
 }
 
-// Registry returns the registry as an instance sees it.
+// Registry returns the test's service registry, accessed through the given
+// instance.
 func Registry(instance zk.SessionSource) *recipes.Registry[struct{}] {
 	return recipes.NewRegistry[struct{}](instance, "/services")
 }
 
-// Spread checks that calls go to the named servers, and equally often.
+// Spread makes four calls for each of the named servers, and fails the test
+// unless the calls are spread evenly over those servers.
 func (s *Service) Spread(names ...string) {
 	s.T.Helper()
-	_, err := s.Call() // the first call connects
+	_, err := s.Call() // sets up the connections, and is not counted
 	testkit.Must(s.T, err)
 	got := map[string]int{}
 	for range 4 * len(names) {
@@ -53,8 +58,9 @@ func (s *Service) Spread(names ...string) {
 	}
 }
 
-// CheckExpiry checks that no call fails when the sessions of the caller and of a
-// server expire. adapt sets the functions of a Service.
+// CheckExpiry checks that no call through an adapter fails when the sessions of
+// the caller and of a server expire. The function adapt must return the Service
+// with its Start, Call and Load functions set.
 func CheckExpiry(t *testing.T, adapt func(Service) *Service) {
 	Run(t, 1, func(e *Ensemble) {
 		s := adapt(NewService(e))
@@ -74,8 +80,11 @@ func CheckExpiry(t *testing.T, adapt func(Service) *Service) {
 	})
 }
 
-// CheckRefusal checks that a call names the refusal of an ACL, and succeeds once that is over.
-// A caller that knows its servers keeps calling them during the next refusal.
+// CheckRefusal checks how an adapter behaves while an ACL forbids reading the
+// registry. At first, a call must fail with an error that contains the text of
+// zk.ErrNoAuth. Calls must succeed once the ACL allows reading again. If
+// reading is then forbidden a second time, the caller must keep calling the
+// servers that it already knows.
 func CheckRefusal(t *testing.T, adapt func(Service) *Service) {
 	Run(t, 1, func(e *Ensemble) {
 		s := adapt(NewService(e))
@@ -100,8 +109,9 @@ func CheckRefusal(t *testing.T, adapt func(Service) *Service) {
 	})
 }
 
-// CheckFleet is CheckExpiry with a server on each instance of a Fleet, of which one
-// flaps. The caller is on the slow link.
+// CheckFleet is like [CheckExpiry], but runs a server on each instance of a
+// [Fleet]. No call may fail while [Fleet.Flap] stalls the link of one of those
+// instances. The caller runs on the instance that has the slow link.
 func CheckFleet(t *testing.T, adapt func(Service) *Service) {
 	RunFleet(t, func(f *Fleet) {
 		s := adapt(Service{Ensemble: f.Ensemble, Callers: Registry(f.Instances[Slow])})
@@ -112,7 +122,7 @@ func CheckFleet(t *testing.T, adapt func(Service) *Service) {
 		}
 		stopLoad := s.Load()
 		f.Flap()
-		time.Sleep(10 * time.Second) // until the caller has heard of the new registration
+		time.Sleep(10 * time.Second) // lets the caller learn that the server has registered again
 		stopLoad()
 		s.Spread(names...)
 	})

@@ -13,7 +13,8 @@ import (
 	"github.com/zk/zk/internal/testkit"
 )
 
-// Wants ends the test unless err is each of the targets.
+// Wants fails the test immediately unless err matches every one of the targets,
+// as reported by [errors.Is].
 func Wants(t *testing.T, err error, targets ...error) {
 	t.Helper()
 	for _, target := range targets {
@@ -23,7 +24,8 @@ func Wants(t *testing.T, err error, targets ...error) {
 	}
 }
 
-// Next receives one event, and fails if none arrives in time.
+// Next returns the next event from ch. It fails the test if ch is closed, or if
+// no event arrives within three minutes.
 func Next(t *testing.T, ch <-chan zk.Event) zk.Event {
 	t.Helper()
 	select {
@@ -38,10 +40,12 @@ func Next(t *testing.T, ch <-chan zk.Event) zk.Event {
 	return zk.Event{}
 }
 
-// Eventually waits for a condition, a minute at most.
+// Eventually polls a condition until it is true, and fails the test if that
+// takes more than a minute.
 var Eventually = testkit.Poll(10*time.Millisecond, time.Minute)
 
-// LastError runs through a sequence and returns its last error.
+// LastError iterates over all of seq, and returns the error that seq yielded
+// last, which may be nil.
 func LastError[T any](seq iter.Seq2[T, error]) (err error) {
 	for _, e := range seq {
 		err = e
@@ -49,8 +53,10 @@ func LastError[T any](seq iter.Seq2[T, error]) (err error) {
 	return err
 }
 
-// Printed is an event as the traces write it: its number and its path, or the
-// state that a session ended in.
+// Printed formats an event in the notation that tests use for expected events.
+// An event on a znode is written as its numeric type and its path, as in
+// "3:/a". A session event is written as "session:" followed by the session's
+// state.
 func Printed(ev zk.Event) string {
 	if ev.Type == zk.EventSession {
 		return "session:" + ev.State.String()

@@ -15,29 +15,31 @@ import (
 	"github.com/zk/zk/internal/testkit"
 )
 
-// Conn is a connection of a stand-in for a network listener. It uses only the
-// public API. Its client gets one queue of events and replies, in an order that
-// it can rely on.
+// Conn simulates one client connection of a protocol server, such as the
+// ZooKeeper port, using only zk's public API. Like a real server, it merges the
+// session's watch events and the replies to its writes into one ordered stream
+// for the client (see [Conn.Pump]).
 type Conn struct {
 	Session  *zk.Session
 	Listener *zk.Listener
-	Done     chan *zk.Call // of writes, in their order
-	held     []*zk.Call    // answers whose events may not have been taken yet
+	Done     chan *zk.Call // receives completed writes, in order
+	held     []*zk.Call    // completed writes whose replies may have to wait for events
 
 	mu     sync.Mutex
-	Events []zk.Event // delivered, not sent yet
+	Events []zk.Event // events from the session that are not in Sent yet
 
 	Sent []Message
 }
 
-// Message is what a client receives: an event or a reply.
+// Message is an event or a reply that a [Conn] has sent to its simulated
+// client.
 type Message struct {
 	Zxid  zk.Zxid
 	Event bool
 	Text  string
 }
 
-// Connect opens a session on m for a new connection.
+// Connect opens a new session on m, and returns a Conn that serves it.
 func Connect(t *testing.T, ctx context.Context, m *zk.Member, cfg zk.SessionConfig) *Conn {
 	t.Helper()
 	c := &Conn{Done: make(chan *zk.Call, 1024)}
@@ -48,7 +50,8 @@ func Connect(t *testing.T, ctx context.Context, m *zk.Member, cfg zk.SessionConf
 	return c
 }
 
-// Attach connects to a session that exists.
+// Attach attaches the existing session with the given ID and password to m, and
+// returns a Conn that serves it.
 func Attach(ctx context.Context, m *zk.Member, id zk.SessionID, password []byte,
 	cfg zk.SessionConfig,
 ) (*Conn, error) {
@@ -62,17 +65,25 @@ func Attach(ctx context.Context, m *zk.Member, id zk.SessionID, password []byte,
 	return c, nil
 }
 
-// Hear queues an event. It is the session's Events function.
+// Hear queues an event for the next call to Pump. It is the function that the
+// session has as SessionConfig.Events.
 func (c *Conn) Hear(ev zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.Events = append(c.Events, ev)
 }
 
-// Pump sends what is pending. Events are delivered before the writes of their
-// zxid are acknowledged. So a reply may go out once the events that were
-// pending after it are out, and an event only after the replies that were
-// pending before it.
+// Pump moves the pending events and replies to c.Sent, in the order in which a
+// client must receive them.
+//
+// A member delivers the events of a write before it completes the write. Pump
+// therefore collects the completed writes both before and after it collects the
+// events:
+//
+//   - A reply is safe to send once the events that were collected after it have
+//     been sent, because those include all events of its write.
+//   - An event is sent only after the replies with lower zxids, which may have
+//     arrived as late as the second collection.
 func (c *Conn) Pump() {
 	take := func() {
 		for {
@@ -113,7 +124,8 @@ func (c *Conn) answer() {
 	c.Sent = append(c.Sent, Message{call.Zxid, false, text})
 }
 
-// Received pumps, and takes the texts of what was sent.
+// Received calls Pump, and returns the texts of all messages in c.Sent,
+// separated by spaces. It then clears c.Sent.
 func (c *Conn) Received() string {
 	c.Pump()
 	var got []string
@@ -132,7 +144,8 @@ func (c *Conn) Expect(t *testing.T, what, want string) {
 	}
 }
 
-// Read reads a znode with a watch, and checks the code.
+// Read reads the znode at path and sets a watch on it. It fails the test unless
+// the read's error has the code want, where 0 means success.
 func (c *Conn) Read(t *testing.T, ctx context.Context, path string, want zk.Code) {
 	t.Helper()
 	if _, _, _, err := c.Listener.Read(ctx, path, true); !HasCode(err, want) {
@@ -140,7 +153,8 @@ func (c *Conn) Read(t *testing.T, ctx context.Context, path string, want zk.Code
 	}
 }
 
-// Exists watches a path, and checks whether it has a znode.
+// Exists sets a watch on path, and fails the test unless the znode's existence
+// is as given by want.
 func (c *Conn) Exists(t *testing.T, ctx context.Context, path string, want bool) {
 	t.Helper()
 	if _, ok, _, err := c.Listener.Stat(ctx, path, true); ok != want || err != nil {
@@ -148,7 +162,8 @@ func (c *Conn) Exists(t *testing.T, ctx context.Context, path string, want bool)
 	}
 }
 
-// List lists children with a watch, and checks the code.
+// List lists the children of path and sets a watch on them. It fails the test
+// unless the listing's error has the code want, where 0 means success.
 func (c *Conn) List(t *testing.T, ctx context.Context, path string, want zk.Code) {
 	t.Helper()
 	if _, _, _, err := c.Listener.List(ctx, path, true); !HasCode(err, want) {
@@ -156,12 +171,14 @@ func (c *Conn) List(t *testing.T, ctx context.Context, path string, want zk.Code
 	}
 }
 
-// HasCode matches an error with a code, 0 with none.
+// HasCode reports whether err matches code. The code 0 matches only a nil
+// error.
 func HasCode(err error, code zk.Code) bool {
 	return code == 0 && err == nil || code != 0 && errors.Is(err, code)
 }
 
-// KeepAlive keeps a client's session alive for d.
+// KeepAlive blocks for d, and keeps the session alive in the meantime, as a
+// client's pings would.
 func (c *Conn) KeepAlive(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(c.Session.Timeout() / 4) {
 		c.Listener.Touch()

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package rig has the helpers of tests that drive members through the public
-// API. A helper that takes a test fails it on an error.
+// Package rig provides helpers for tests that drive members through the public
+// API. A helper that takes a *testing.T fails the test if it meets an error.
 //
-// It imports package zk, so the packages below the root can use it only in
-// their external tests. Package testkit has what every test can import.
+// Because rig imports package zk, a package that zk itself imports can use rig
+// only in its external tests (package x_test). The helpers that every test can
+// import are in package testkit.
 package rig

@@ -13,20 +13,25 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Bubble runs fn on an ensemble in virtual time; whatever the ensemble leaves
-// behind fails the test.
+// Bubble starts an ensemble with the given number of members in a synctest
+// bubble, where time is simulated, and calls fn with it. The test fails if the
+// ensemble leaks anything, such as a goroutine.
 func Bubble(t *testing.T, members int, cfg zktest.Config, fn func(*testing.T, context.Context, *zktest.Cluster)) {
 	t.Helper()
 	zktest.Run(t, members, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 		defer cancel()
-		time.Sleep(time.Second) // members make themselves known to the first leader, which takes zxids
+		// The members first register with the new leader. Wait for those
+		// writes, because they use up zxids.
+		time.Sleep(time.Second)
 		fn(t, ctx, c)
 	})
 }
 
-// Quiesce waits until the members of a Bubble have equal states, and have acted on them.
-// Cluster.Quiesce alone may return a moment before the replies, events and log lines are out.
+// Quiesce waits until all members of a [Bubble] have the same state, and have
+// finished reacting to it. Use it instead of Cluster.Quiesce, which may return
+// just before the members have sent their replies, delivered their events and
+// written their log lines.
 func Quiesce(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 	t.Helper()
 	testkit.Must(t, c.Quiesce(ctx))
@@ -49,7 +54,7 @@ func Leader(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return i
 }
 
-// SessionAs opens a session with those identities.
+// SessionAs opens a session on m with the given credentials.
 func SessionAs(t *testing.T, ctx context.Context, m *zk.Member, auth ...zk.Auth) *zk.Session {
 	t.Helper()
 	s, err := m.NewSession(ctx, zk.SessionConfig{Auth: auth})
@@ -66,7 +71,8 @@ func Open(t *testing.T, cfg zk.Config) *zk.Member {
 	return m
 }
 
-// Settled returns the leader once no member is a candidate.
+// Settled waits until no member is a candidate in an election, and then returns
+// the index of the leader.
 func Settled(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	t.Helper()
 	Eventually(t, "an election is still running", func() bool {
@@ -80,15 +86,18 @@ func Settled(t *testing.T, ctx context.Context, c *zktest.Cluster) int {
 	return Leader(t, ctx, c)
 }
 
-// Single opens a volatile ensemble of one and a session.
+// Single opens a member with cfg, for tests that need only an in-memory
+// ensemble of one. It returns the test's context, the member and a new session
+// on the member.
 func Single(t *testing.T, cfg zk.Config) (context.Context, *zk.Member, *zk.Session) {
 	t.Helper()
 	m := Open(t, cfg)
 	return t.Context(), m, Session(t, t.Context(), m)
 }
 
-// RemoteSession opens a session from the host name, through the given members
-// or any.
+// RemoteSession starts a Go client on the simulated host with the given name,
+// and returns the client's session. The client connects to the members with the
+// given indexes, or to any member if none are given.
 func RemoteSession(t *testing.T, ctx context.Context, c *zktest.Cluster, name string, members ...int) *zk.Session {
 	t.Helper()
 	r, err := c.Client(ctx, name, members...)

@@ -1,12 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package samples compares messages with stored bytes. A round trip cannot
-// notice a change that both ends make, but a peer of an earlier release would.
+// Package samples lets tests check that the encoding of a message has not
+// changed, by comparing it with sample bytes that are stored in a file. A test
+// that only encodes and decodes a message cannot detect a change that was made
+// to both the encoder and the decoder, although such a change would break
+// communication with an earlier release.
 //
-// To append a field, change the message's Pin calls to Earlier, and leave their
-// values alone. Then Pin a value with the field under a new name, and run the test
-// with -update. That flag adds samples, and never changes one. A message cannot
-// grow if a released decoder rejects trailing bytes.
+// To append a field to a message:
+//
+//  1. Change the message's existing calls to [Message.Pin] into calls to
+//     [Message.Earlier], and leave their values as they are.
+//  2. Add a call to Pin with a new sample name, and with a value in which the
+//     new field is set.
+//  3. Run the test with -update. That flag stores new samples, and never
+//     changes an existing sample.
+//
+// You cannot append a field to a message if a released decoder rejects trailing
+// bytes in that message.
 package samples
 
 import (
@@ -24,7 +34,8 @@ import (
 
 var update = flag.Bool("update", false, "store the samples that are new")
 
-// File has one sample in each line: a name, and bytes in hex.
+// File is a file of samples. Each line of the file holds the name of a sample,
+// followed by the sample's bytes in hexadecimal.
 type File struct {
 	t      *testing.T
 	path   string
@@ -33,7 +44,8 @@ type File struct {
 	used   map[string]bool
 }
 
-// Open reads a file of samples. The test fails unless it uses all of them.
+// Open reads the file of samples at path. When the test ends, it fails if the
+// file has a sample that the test has not used.
 func Open(t *testing.T, path string) *File {
 	t.Helper()
 	text, err := os.ReadFile(path)
@@ -57,7 +69,8 @@ func Open(t *testing.T, path string) *File {
 	return f
 }
 
-// Get returns a sample.
+// Get returns a copy of the sample with the given name. It fails the test if
+// there is no such sample.
 func (f *File) Get(name string) []byte {
 	f.t.Helper()
 	b, ok := f.stored[name]
@@ -68,7 +81,9 @@ func (f *File) Get(name string) []byte {
 	return bytes.Clone(b)
 }
 
-// Pin checks that the sample has these bytes, and returns the sample.
+// Pin checks that encoded equals the sample with the given name, and returns
+// the sample. If the sample does not exist and the test runs with -update, Pin
+// first stores encoded as the new sample.
 func (f *File) Pin(name string, encoded []byte) []byte {
 	f.t.Helper()
 	if _, ok := f.stored[name]; !ok && *update {
@@ -85,26 +100,31 @@ func (f *File) Pin(name string, encoded []byte) []byte {
 	return want
 }
 
-// Message checks the samples of one type.
+// Message checks the encoder and the decoder of the message type T against the
+// samples in a [File].
 type Message[T any] struct {
 	file   *File
 	encode func([]byte, T) []byte
 	decode func(*codec.Reader) T
 }
 
-// Of returns the Message with this encoder and decoder.
+// Of returns a Message that checks the given encoder and decoder against the
+// samples in f.
 func Of[T any](f *File, encode func([]byte, T) []byte, decode func(*codec.Reader) T) Message[T] {
 	return Message[T]{f, encode, decode}
 }
 
-// Pin checks that v is encoded as the sample, and that the sample is decoded as v.
+// Pin checks that encoding v produces the sample with the given name, and that
+// decoding the sample produces v.
 func (m Message[T]) Pin(name string, v T) {
 	m.file.t.Helper()
 	m.file.Pin(name, m.encode(nil, v))
 	m.checkDecoded(name, v)
 }
 
-// Earlier is Pin for a sample that lacks the fields which were appended later.
+// Earlier is like Pin, but for a sample that was stored before further fields
+// were appended to the message. It checks that the encoding of v begins with
+// the sample, and that decoding the sample produces v.
 func (m Message[T]) Earlier(name string, v T) {
 	m.file.t.Helper()
 	if got, want := m.encode(nil, v), m.file.Get(name); !bytes.HasPrefix(got, want) {

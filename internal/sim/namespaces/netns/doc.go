@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package netns makes network namespaces for tests. It needs Linux, root and nsenter.
+// Package netns creates network namespaces for tests. It needs Linux, root
+// privileges and the program nsenter.
 package netns

@@ -10,13 +10,14 @@ import (
 	"github.com/zk/zk/internal/testproc"
 )
 
-// Namespace is a network namespace. It has no name, so the kernel removes it and its
-// links with its last process, even if the test is killed.
+// Namespace is an unnamed network namespace, which a helper process keeps
+// alive. Because the namespace has no name, the kernel removes it and its
+// network interfaces when its last process exits, even if the test is killed.
 type Namespace struct{ holder *testproc.Process }
 
-// New returns a namespace in which no link is up.
+// New creates a network namespace in which no network interface is up.
 func New() (Namespace, error) {
-	cmd := exec.Command("cat") // it waits for input that never comes
+	cmd := exec.Command("cat") // blocks on its input, and so keeps the namespace alive
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	holder, err := testproc.Launch(cmd)
 	return Namespace{holder}, err
@@ -25,7 +26,8 @@ func New() (Namespace, error) {
 // Close ends the process that keeps the namespace alive.
 func (ns Namespace) Close() { ns.holder.Kill() }
 
-// ID is what the commands of iproute2 take after "netns".
+// ID returns the ID of the process that keeps the namespace alive. Pass it
+// after the keyword "netns" to name the namespace in an iproute2 command.
 func (ns Namespace) ID() int { return ns.holder.Pid() }
 
 // Enter returns a command that runs cmd in the namespace.

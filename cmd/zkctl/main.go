@@ -37,9 +37,9 @@
 // the file is corrupt, has an ACL that the server rejects, or has a znode that
 // is too large.
 //
-// Both commands never write to /zookeeper, and keep ephemeral znodes and their
-// ancestors. If an ephemeral znode exists at a path that the file contains,
-// they restore all other znodes, and exit with code 5.
+// Neither command writes to /zookeeper, and both keep ephemeral znodes and
+// their ancestors. If an ephemeral znode is in the way, they skip the file's
+// znodes at that path and below, restore the rest, and exit with code 5.
 //
 // Sequential znodes that are created afterwards get higher numbers than the
 // restored ones. After zkctl restore, their numbers are also higher than those

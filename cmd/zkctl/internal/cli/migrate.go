@@ -193,7 +193,8 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 // zkctl serve has already taken over the data of the same ZooKeeper, copying
 // the files again would undo what clients have written since. In that case,
 // needsFiles returns false if the files have nothing newer, and otherwise asks
-// the user to confirm.
+// the user to confirm. With --verify, which copies nothing, migrate always goes
+// on.
 func (g *jobCommands) needsFiles(ctx context.Context, m *transfer.Migration, files *zkdata.Tree) (bool, error) {
 	c, err := g.conn.Session(ctx)
 	if err != nil {

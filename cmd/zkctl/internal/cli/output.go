@@ -84,7 +84,8 @@ func (p *printer) Progress(text string) {
 }
 
 // during runs step, a function that cannot report its own progress. Until step
-// returns, it shows the text what together with the elapsed time.
+// returns, during shows a progress line with the given description and the
+// elapsed time.
 func (p *printer) during(what string, step func()) {
 	done := make(chan struct{})
 	go func() {

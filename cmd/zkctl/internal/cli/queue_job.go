@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// fact is one "name = value" line of output. factsText prints the line only if
-// the field set is true.
+// fact is one optional "name = value" line of output. factsText leaves the line
+// out unless fact.set is true.
 type fact struct {
 	name  string
 	value any

@@ -135,9 +135,9 @@ type Session struct {
 	Ephemerals []string `json:"ephemerals,omitempty"`
 }
 
-// parseConnections parses a server's response to the word cons, and stores each
-// connection's details in the Session that the function of returns for its
-// session ID. The response has lines such as:
+// parseConnections parses a server's response to the four-letter word cons, and
+// fills in the connection details of each session. It gets the Session to
+// update by calling of(id). The response has lines such as:
 //
 //	/127.0.0.1:5000[1](queued=0,...,sid=0x1,...,est=1700000000000,to=10000,...)
 func parseConnections(text, server string, of func(id string) *Session) {
@@ -168,9 +168,9 @@ func parseConnections(text, server string, of func(id string) *Session) {
 	}
 }
 
-// parseDump parses the response to the word dump, which lists the sessions and
-// their ephemeral znodes. It calls the function of with each session ID, and
-// adds the znodes to the Session that it gets back.
+// parseDump parses the response to the four-letter word dump, which lists the
+// sessions and their ephemeral znodes. For each session ID, it calls of(id) to
+// get the Session, and adds the znodes to that Session.
 func parseDump(text string, of func(id string) *Session) {
 	_, owners, _ := strings.Cut(text, "Sessions with Ephemerals")
 	var s *Session

@@ -106,8 +106,8 @@ func (f *Config) defaultClientHost() string {
 }
 
 // Check validates the flags, fills in defaults, and reads the files that the
-// flags name. It must be called before Serve. The function given reports
-// whether the user has set the flag with a certain name.
+// flags name. It must be called before Serve. Check calls given(name) to find
+// out whether the user has set a flag.
 func (f *Config) Check(given func(string) bool) error {
 	if f.ZooCfg == "" {
 		return f.checkValues(given)

@@ -88,8 +88,9 @@ func (r *zooReader) takeBool(key, flag string) (zoocfg.Setting, bool) {
 	return s, on
 }
 
-// takeInt is like takeFor for an integer setting whose minimum is least. It
-// returns true only if the setting applies and its value is valid.
+// takeInt is like takeFor for an integer setting. The argument least is the
+// smallest valid value. takeInt returns true only if the setting applies and
+// its value is valid.
 func (r *zooReader) takeInt(key, flag string, least int) (int, bool) {
 	s, ok := r.takeFor(key, flag)
 	if !ok {

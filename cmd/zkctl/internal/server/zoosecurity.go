@@ -24,9 +24,9 @@ func concernsSecurity(key string) bool {
 }
 
 // replaceByFlags handles security settings of zoo.cfg for which zkctl serve
-// needs flags instead, such as Java key stores. given reports whether the user
-// has passed those flags. If so, each setting in list causes a warning, and
-// otherwise an error.
+// needs flags instead, such as Java key stores. If given is true, the user has
+// passed those flags, and each setting in list causes a warning. Otherwise each
+// setting causes an error.
 func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
 	for _, s := range list {
 		if given {

@@ -22,8 +22,14 @@ type processInfo struct {
 // processTree tracks the processes that the current process starts after the
 // tree was created, and all their descendants.
 type processTree struct {
-	older map[int]string // start times by pid of descendants that predate the tree, and are excluded
-	known map[int]string // start times by pid of those seen last, to find them after their parent dies
+	// older maps the pid of each descendant that predates the tree to its start
+	// time. These processes are not part of the tree.
+	older map[int]string
+
+	// known maps the pid of each process that was in the tree at the last scan
+	// to its start time, so that the process is still found after its parent
+	// has died.
+	known map[int]string
 }
 
 func newProcessTree() (*processTree, error) {

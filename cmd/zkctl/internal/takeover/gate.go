@@ -70,8 +70,8 @@ type Gate struct {
 }
 
 // Pass blocks until the member may serve clients, and then returns nil. It
-// keeps waiting while the ensemble is unavailable. Besides the context's error,
-// Pass returns an error in these cases:
+// keeps waiting while the ensemble is unavailable, until ctx is done. The
+// reasons for which Pass fails include these:
 //
 //   - ZooKeeper's files cannot be read or restored. The other members then keep
 //     waiting.
@@ -194,8 +194,9 @@ func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 // awaitOthers makes a member without ZooKeeper files wait to hear from the
 // other voters, so that it does not serve an empty tree before a member with
 // files has started the takeover. It sets g.unopposed once all other voters
-// have shown that they have no files, or once a majority has and the time in
-// patience has passed.
+// have shown that they have no files. If only a majority of the voters is known
+// to have none, it first waits for the rest, for as long as the constant
+// patience allows.
 func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	if !g.announced {
 		if err := g.Announce(ctx); err != nil {

@@ -91,9 +91,9 @@ func (r record) speakerFor(server string) string {
 }
 
 // withoutFiles returns the IDs of the voters that contribute no ZooKeeper
-// files. These are the voters that have not offered any, and those that have
-// offered the files of the same server as another member, because each server
-// counts only once.
+// files, usually because they have not offered any. If several members have
+// offered the files of the same ZooKeeper server, only one of them counts as
+// contributing (see speakerFor).
 func (r record) withoutFiles(voters []zk.MemberInfo) []string {
 	return idsOf(voters, func(v zk.MemberInfo) bool {
 		o := r.Offers[v.ID]

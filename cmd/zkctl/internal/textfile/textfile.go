@@ -20,8 +20,9 @@ import (
 type File struct{ Name, Text string }
 
 // Read reads and decodes a file that contains settings or keys. Byte-order
-// marks and carriage returns have no meaning in such a file, so Read removes
-// all byte-order marks, and converts all carriage returns to line feeds.
+// marks and carriage returns have no meaning in such a file, so the result
+// contains neither. A carriage return in the middle of a line becomes a line
+// feed.
 //
 // If name is a pipe, it is read only once, and later calls return the same
 // text.

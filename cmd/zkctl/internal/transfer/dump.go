@@ -27,8 +27,8 @@ import (
 // being copied.
 type Record = backup.Record
 
-// Dump is an in-memory copy of a subtree, which is normally a consistent
-// snapshot.
+// Dump is an in-memory copy of a subtree. The copy is normally a consistent
+// snapshot, and the field Consistent reports whether it is.
 //
 // ZooKeeper's protocol cannot read a subtree atomically. A Dump therefore sets
 // a watch that reports which znodes change while the subtree is being read. It
@@ -181,7 +181,10 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
-		maps.Copy(dirty, later) // while dirty is small, it keeps the busy znodes of earlier rounds too
+		// Read the newly changed znodes in the next round. As long as one
+		// request can read them all, dirty also keeps the znodes that have
+		// changed in earlier rounds.
+		maps.Copy(dirty, later)
 	}
 	return lost, err
 }

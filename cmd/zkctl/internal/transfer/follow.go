@@ -83,10 +83,11 @@ type follower struct {
 	missed    bool            // events were lost, so a new sweep must start
 }
 
-// noteLoss handles the loss of watch events, whose cause is why. It does
-// nothing if why is nil. Otherwise it schedules a sweep, which compares all
-// znodes again. It returns why only if the session with the source has expired,
-// because the watch must then be set again.
+// noteLoss handles the loss of watch events. Its argument is the error that
+// caused the loss, or nil if no events were lost. After a loss, noteLoss
+// schedules a sweep, which compares all znodes again. It returns the error only
+// if the session with the source has expired, because the watch must then be
+// set again.
 func (f *follower) noteLoss(why error) error {
 	if why == nil {
 		return nil

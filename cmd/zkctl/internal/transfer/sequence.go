@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/wire"
 )
 
-// slowCount is the number of sequence numbers at which skipping them one by one
-// starts to take seconds. From this number on, the user is warned.
+// slowCount is the threshold for warning the user that advancing sequence
+// counters will be slow. Skipping this many sequence numbers one by one takes
+// seconds.
 const slowCount = 100_000
 
 // skipSequenceNumbers advances the target's sequence counters, so that new

@@ -22,9 +22,9 @@ import (
 //
 // The copy asks a server which kind it is only if an ACL depends on the answer.
 
-// hasACL reports whether a znode already has the ACL want, given that the
-// target returns shown as its ACL. It allows for the spellings of an x509
-// subject that a member hides.
+// hasACL reports whether a znode already has the wanted ACL. The argument shown
+// is the ACL that the target has returned for the znode. The comparison takes
+// into account that a member hides some spellings of an x509 subject.
 func (t Target) hasACL(ctx context.Context, shown, want []backup.ACL) (bool, error) {
 	shown, want = distinct(shown), distinct(want)
 	if slices.Equal(shown, want) {

@@ -70,9 +70,9 @@ func (p *Limiter) Reserve(znodes int) (at time.Time) {
 	return at
 }
 
-// Allowance returns how many znodes may be read within the duration d, up to a
-// maximum of some. It allows at least one znode if any are wanted, so that the
-// caller always makes progress.
+// Allowance takes the number of znodes that the caller wants to read, and
+// returns how many of them may be read within the duration d. It allows at
+// least one znode if any are wanted, so that the caller always makes progress.
 func (p *Limiter) Allowance(d time.Duration, some int) int {
 	if p == nil {
 		return some

@@ -278,8 +278,8 @@ func (t *Tree) apply(kind int32, session int64, j *zkproto.Decoder) error {
 	return j.Err()
 }
 
-// intOr reads an optional integer at the end of a log entry. It returns the
-// value of missing if the entry has no such integer.
+// intOr reads an optional integer at the end of a log entry. If the entry has
+// no such integer, intOr returns the default that the caller has passed.
 func intOr(j *zkproto.Decoder, missing int32) int32 {
 	if len(j.Rest()) < 4 {
 		return missing

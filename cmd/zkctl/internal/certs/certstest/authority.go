@@ -41,8 +41,8 @@ func (a *Authority) Issue(name string) (cert, key string) {
 	return a.IssueFor(name, time.Hour)
 }
 
-// IssueFor is like Issue, but the certificate expires after the duration left.
-// Its validity period starts one hour in the past.
+// IssueFor is like Issue, but the argument left says how long from now the
+// certificate remains valid. Its validity period starts one hour in the past.
 func (a *Authority) IssueFor(name string, left time.Duration) (cert, key string) {
 	a.t.Helper()
 	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -85,9 +85,9 @@ type ClientConfig struct {
 	ReadOnly bool
 
 	// Legacy restricts the client to the requests that ZooKeeper supported
-	// before version 3.5. Set it for such servers, and for similar ones,
-	// because they close the connection when they receive a request that they
-	// do not know. It has two effects:
+	// before version 3.5. Set it if the servers are that old, or behave
+	// similarly, because they close the connection when they receive a request
+	// that they do not know. Legacy has two effects:
 	//
 	//   - Creates, including those in transactions, and Children return a zero
 	//     Stat, because they use older requests (opcodes 1 and 8) whose replies
@@ -450,10 +450,10 @@ func (c *Client) Done() <-chan struct{} { return c.over }
 // [zk.ErrAuthFailed] or [zk.ErrClosed].
 //
 // The session also expires if most servers report that it belongs to another
-// ensemble, or that it has seen writes that were lost. A server reports this
-// only after it has turned the client away for the length of the session
-// timeout. In that case, the errors of the client's calls also match
-// [zk.ErrOtherHistory].
+// ensemble, or that it has seen writes that were lost. The errors of the
+// client's calls then match [zk.ErrOtherHistory] too. A server makes this
+// report only after it has turned the client away for the length of the session
+// timeout.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -472,7 +472,8 @@ func (c *Client) Err() error {
 // close, Close returns ErrUnavailable, and the session may stay alive until it
 // expires.
 //
-// It is safe to call Close more than once.
+// It is safe to call Close more than once. If the session has already ended for
+// this client, Close returns nil.
 func (c *Client) Close() error {
 	defer logging.Flush(c.log)
 	c.mu.Lock()

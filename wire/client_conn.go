@@ -35,8 +35,9 @@ type clientConn struct {
 	unsent []*clientCall // the calls whose frames are in out
 
 	// These lists hold the calls that are waiting for a reply, in the order in
-	// which they were sent. Auth requests and pings have separate lists,
-	// because a server may answer them ahead of earlier requests (WP-40).
+	// which they were sent. Auth requests (WP-40) and pings have separate
+	// lists, so that the client accepts their replies even from a server that
+	// sends them ahead of the replies to earlier requests.
 	replies, auths, pings []*clientCall
 
 	unanswered int // auth requests sent by attach that the server has not accepted yet

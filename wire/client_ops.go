@@ -291,7 +291,8 @@ func (c *Client) Sync(ctx context.Context) error {
 }
 
 // Ping sends a ping and blocks until the server replies. The server replies to
-// the ping after it has answered all requests that were sent before.
+// the ping after it has answered all requests that were sent earlier on the
+// same connection.
 func (c *Client) Ping(ctx context.Context) error {
 	return c.do(ctx, clientRequest{op: zkproto.OpPing, name: "ping", read: true, body: noBody})
 }

@@ -23,8 +23,9 @@
 //	return server.Serve(l) // until server.Shutdown
 //
 // By default, anyone who can reach the port can do everything that the znodes'
-// access control lists allow. To require credentials first, set [Server.TLS] or
-// [Server.SASL].
+// access control lists allow. To require credentials first, set
+// [SASL.Required], or accept only TLS connections with a [Server.TLS] that
+// requires client certificates.
 //
 // # A client
 //

@@ -67,10 +67,9 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 	return b, nil
 }
 
-// servers looks up all sources and returns their addresses. A source whose name
-// cannot be resolved keeps the addresses from its last successful lookup. Such
-// a failure is recognized by the lookup returning the name itself instead of an
-// error.
+// servers looks up all sources and returns their addresses. If a host name
+// cannot be resolved, its lookup returns the name itself rather than an error.
+// In that case, the source keeps the addresses from its last successful lookup.
 func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	for i := range b.sources {
 		s := &b.sources[i]

@@ -184,10 +184,10 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
 	}
-	// Warn about a permanent error only if Open is not about to return that
-	// error, because the user would otherwise not see it. There are two such
-	// cases: the client has connected before, or Open has already made enough
-	// attempts to give up, but keeps trying because some server may still work.
+	// Log a permanent error as a warning, unless Open is about to return that
+	// error to the user. Open will not return it if the client has connected
+	// before, or if Open has made enough attempts to give up, but keeps trying
+	// because some server may still work.
 	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {

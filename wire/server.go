@@ -123,9 +123,12 @@ type Server struct {
 	// all codes.
 	ErrorCodes ErrorCodes
 
-	// Logger receives the server's log records, at most a few per second. If it
-	// is nil, warnings and errors go to slog.Default, and other records are
-	// dropped.
+	// Logger receives the server's log records. If it is nil, warnings and
+	// errors go to slog.Default, and other records are dropped.
+	//
+	// Warnings about rejected or misbehaving clients are limited to a few per
+	// second, so that such clients cannot flood the log. Other records are not
+	// limited, such as the Debug record for each closed connection.
 	Logger *slog.Logger
 
 	// The start method initializes the fields below on first use.
@@ -288,12 +291,13 @@ func (s *Server) stopError() error {
 }
 
 // Shutdown stops the server gracefully. It stops accepting connections and
-// reading requests, answers the requests that it has already read, and then
-// closes the connections. If ctx is done first, Shutdown closes the connections
-// even though some requests are unanswered.
+// reading requests, answers the requests that it has already read from
+// ZooKeeper clients, and then closes the connections. If ctx is done first,
+// Shutdown closes the connections even though some requests are unanswered.
 //
 // Shutdown does not close the clients' sessions, so that the clients can resume
-// them on another member.
+// them on another member. It does not wait for the requests of Go clients (see
+// [Open]), which resend their unanswered writes after they have reconnected.
 //
 // If a barrier or a latch of package recipes has just opened, and Go clients
 // may still be about to pass it, Shutdown first keeps serving for up to a

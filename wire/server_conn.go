@@ -141,7 +141,9 @@ func (c *conn) end(why error) {
 }
 
 // drain begins a graceful close. The connection stops reading requests, but
-// still answers the requests that are already in its queue.
+// still answers the requests that are already in its queue. A connection
+// without a ZooKeeper session, which includes that of a zk.Remote, is closed
+// immediately.
 func (c *conn) drain() {
 	c.mu.Lock()
 	idle := c.listener == nil

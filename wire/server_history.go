@@ -29,9 +29,10 @@ import (
 const otherHistoryPassword = "zk other history"
 
 const (
-	// catchUp is how long the server delays a connect request if the member has
-	// no leader, or has not yet applied the last zxid that the client has seen.
-	// After that time, the server closes the connection (SS-17, WP-16).
+	// catchUp is the longest time for which a connect request waits if the
+	// member has no leader, or has not yet applied the last zxid that the
+	// client has seen. If the member is still not ready after that time, the
+	// server closes the connection (SS-17, WP-16).
 	catchUp = 200 * time.Millisecond
 
 	// strangerVisits is how many times a client from another history must

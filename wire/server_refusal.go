@@ -18,9 +18,10 @@ import (
 // node-zookeeper-client crashes. The Java client knows these codes, but a
 // server cannot tell the Java client from the other two.
 //
-// Whenever the server substitutes an older code, it logs the real reason.
-// Clients created with [Dial] or [Open] always get the exact error, because the
-// server appends it to the reply, where other clients ignore it.
+// If the server substitutes an older code, it logs the real reason, subject to
+// the rate limit of [Server.Logger]. Clients created with [Dial] or [Open]
+// always get the exact error. For Dial, the server appends that error to the
+// reply, where other ZooKeeper clients ignore it.
 type ErrorCodes int
 
 const (

@@ -124,7 +124,7 @@ func (c *conn) reply(r *request) bool {
 //
 // While this connection has writes in flight, applied returns the last zxid
 // that was sent to the client instead. A newer zxid would release watch events
-// that must not be sent before the replies to those writes. c.mu is held
+// that must not be sent before the replies to those writes. applied holds c.mu
 // throughout, so that no write can be submitted between the check and the call
 // of Member.Applied.
 func (c *conn) applied() zk.Zxid {

@@ -42,7 +42,7 @@ type Stats struct {
 
 	Connects  int64 // requests to open or resume a session
 	Attaches  int64 // the Connects that asked to resume an existing session
-	Dropped   int64 // connections that ended although the client had not closed its session
+	Dropped   int64 // connections with a session that ended before the client had closed the session
 	Silent    int64 // connections that were closed because the client did not request a session in time
 	TooLong   int64 // connections that were closed because a request exceeded Limits.Frame
 	Throttled int64 // requests that were rejected because a queue was full
@@ -51,7 +51,7 @@ type Stats struct {
 	HandshakesRefused int64 // TLS handshakes that were rejected because of Limits.Handshakes
 	HandshakesFailed  int64 // TLS handshakes that began and failed, for any reason
 
-	BytesReceived, BytesSent, EventBytes int64 // total bytes of requests, replies and watch events
+	BytesReceived, BytesSent, EventBytes int64 // total bytes of requests, replies and watch events, respectively
 
 	// Reads and Updates summarize the latencies of requests. Syncs and requests
 	// that manage watches count as reads. Adding credentials and closing a

@@ -38,8 +38,8 @@
 //
 // # Sharing recipes with other libraries
 //
-// The tests whose names begin with TestShared use the same paths from zk and
-// from another library. Each of these tests runs a member in its own process,
-// and sends commands, one per line, to a program that carries them out with the
-// other library.
+// The tests in the files shared*_test.go, such as TestLocksWorkWithCurator, use
+// the same paths from zk and from another library. Each of these tests runs a
+// member inside the test process, and sends commands, one per line, to a
+// program that carries them out with the other library.
 package e2e

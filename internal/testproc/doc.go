@@ -5,6 +5,9 @@
 // ports for those processes, and runs a DNS server that resolves their names.
 //
 // A child process never outlives its test. On Linux, this holds even if the
-// test binary is killed. Every function that takes a [testing.TB] fails the
-// test instead of waiting longer than [Timeout].
+// test binary is killed.
+//
+// A function that takes a [testing.TB] and waits for a process to print a line
+// or to exit fails the test if that takes longer than [Timeout]. That limit
+// does not apply to [Build], which waits for as long as the compiler runs.
 package testproc

@@ -124,10 +124,11 @@ func changeOn(
 // In two cases a new znode is also set once after being created, which raises
 // its version to 1:
 //
-//   - If data is empty, so that the znode is not mistaken for one that was only
-//     created as a parent (see unwritten).
-//   - If data begins with "+", because a Latch uses the znode's version as the
-//     number of counts.
+//   - The data is empty. At version 0, the znode would be mistaken for one that
+//     was only created as a parent (see unwritten).
+//   - The data begins with "+", as a Latch's data does. A Latch uses the
+//     znode's version as the number of counts, so its first write must raise
+//     the version too.
 func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
@@ -208,10 +209,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 // ensurePath creates a znode if it does not exist. If the znode exists,
 // ensurePath keeps it from being deleted together with its last child.
 //
-// That could happen if the znode was created implicitly by zk.Parents. Such a
-// znode is a container, which is deleted after its last child unless it has
-// been written to. A Stat does not show whether a znode is a container, so
-// ensurePath writes to any znode that looks like one.
+// A znode that was created implicitly by zk.Parents is a container, which is
+// deleted after its last child unless it has been written to. A Stat does not
+// show whether a znode is a container, so ensurePath writes to any znode that
+// looks like one.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	_, err := ensureZnode(ctx, s, path, nil, mode)
 	return err

@@ -17,10 +17,10 @@ import (
 // that is nearest to the leader would almost always win. Each call uses its own
 // casTicket.
 //
-// The order is only advisory, and correctness depends on the compare-and-set
-// alone. A writer that has waited for writerTimeout stops waiting and competes
-// again. With a strict order, callers that have short deadlines would each give
-// up just before their turn.
+// The order in which writers queue up is only advisory, and correctness depends
+// on the compare-and-set alone. A writer that has waited for writerTimeout
+// stops waiting and competes again. With a strict order, callers that have
+// short deadlines would each give up just before their turn.
 type casTicket struct {
 	group    *writerGroup // the group whose writeMu this call holds; nil without contention
 	readAt   time.Time    // when the call last read the data
@@ -107,10 +107,10 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	m := t.group
 	if m.place != nil {
-		// If the wait queue takes longer than writerTimeout, many writers have
-		// stopped waiting and are competing at once. Back off, because
-		// otherwise each successful write would make the attempts of all the
-		// others fail.
+		// If a writer's turn does not come within writerTimeout, many writers
+		// have stopped waiting in the queue and are competing at once. Back
+		// off, because otherwise each successful write would make the attempts
+		// of all the others fail.
 		if m.cutIn && conflicts > maxConflicts {
 			err = conflictBackoff.Wait(ctx, conflicts)
 		}

@@ -79,7 +79,7 @@ func endedByRelease(ctx context.Context) bool { return errors.Is(context.Cause(c
 // awaitRelease waits for done to be closed, which signals that the write that
 // releases a Held has finished. It returns false if ctx is done first.
 //
-// The caller may have passed the Held's own context as ctx. The release itself
+// The caller may have passed the Held's own context as ctx. Releasing the Held
 // cancels that context, before the result of the write can arrive. In that case
 // awaitRelease keeps waiting, for up to the session's timeout.
 func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool {
@@ -121,9 +121,10 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 // the quorum alive until the jobs have stored their outcomes (D79).
 //
 // Until ctx is done, the jobs are reported as running whenever busy returns
-// true. After that, they are reported as finishing. running is the context that
-// cancels the jobs. Jobs that continue for stuckAfter beyond its cancellation
-// are no longer reported, so that no voter waits for a stuck job.
+// true. Once ctx is done, they are reported as finishing. The argument running
+// is the context that cancels the jobs. Jobs that have not ended within
+// stuckAfter of that cancellation are no longer reported, so that no voter
+// waits for a stuck job.
 func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
 	patience, cancel := outlastContext(running, stuckAfter)
 	remove := wait.AddWorker(s.Context(), func() wait.JobState {

@@ -165,10 +165,10 @@ func (d *directory) entries() (list []zk.Znode) {
 // follow reports the directory's changes until ctx is done, the cache stops, or
 // one of the callbacks returns false.
 //
-// It calls show with the initial children, and then whenever the children
-// change. If an ACL starts denying access, it calls fail once, and calls show
-// again when access is restored. It also calls fail with the final error when
-// ctx is done or the cache stops.
+// follow calls the show callback with the initial children, and then whenever
+// the children change. If an ACL starts denying access, follow calls the fail
+// callback once, and calls show again when access is restored. It also calls
+// fail with the final error when ctx is done or the cache stops.
 func (d *directory) follow(ctx context.Context, show func([]Change) bool, fail func(error) bool) {
 	var err error
 	shown := false // the last callback was show rather than fail

@@ -16,11 +16,11 @@ var (
 	// ErrLost means that a Held, such as a lock or a leadership, has ended
 	// without its holder releasing it.
 	//
-	// The error also wraps the cause, which is zk.ErrSuspended,
-	// zk.ErrSessionExpired or zk.ErrClosed, or zk.ErrNoNode if another client
-	// has deleted the holder's znode. For a TimedLease, the cause is
-	// zk.ErrNoAuth if an ACL prevents the holder from seeing who holds the
-	// lease now.
+	// An error that matches ErrLost also wraps the cause of the loss. That
+	// cause is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed, unless
+	// another client has deleted the holder's znode, in which case it is
+	// zk.ErrNoNode. For a TimedLease, the cause is zk.ErrNoAuth if an ACL
+	// prevents the holder from seeing who holds the lease now.
 	ErrLost = errors.New("recipes: lock or leadership lost")
 
 	// ErrReleased means that a Held, such as a lock or a leadership, has ended
@@ -120,9 +120,9 @@ func endOfWait(ctx context.Context, s *zk.Session, err error) error {
 //		log.Print(err)
 //	}
 //
-// Ended is also true if err additionally says that the call was still waiting
-// for another holder, or for a quorum, when ctx was done. It is false if err is
-// nil.
+// Besides ctx's error, err can also say what the call was waiting for when ctx
+// was done, namely another holder or a quorum. Ended returns true for such an
+// error too. It returns false if err is nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }

@@ -12,8 +12,8 @@ import (
 // which split returns true, writeInHalves splits the items in half, and handles
 // the first and then the second half in the same way.
 //
-// Recipes use this to delete any number of znodes. They cannot choose a batch
-// size in advance, because only the ensemble knows the size limits of a
+// Recipes use writeInHalves to delete any number of znodes. They cannot choose
+// a batch size in advance, because only the ensemble knows the size limits of a
 // transaction.
 func writeInHalves[E any](items []E, split func(error) bool, write func([]E) error) error {
 	err := write(items)

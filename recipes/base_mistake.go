@@ -65,8 +65,8 @@ func warnIfEmptyJSON[T any](log *slog.Logger, path string, v T, data []byte) {
 // droppedStruct checks whether v is a non-zero struct of which encoding/json
 // stores no field. If so, it returns the struct's type, and otherwise nil.
 //
-// It follows pointers and interfaces, and checks only one element of a slice,
-// array or map. The recursion ends because v has already been encoded
+// droppedStruct follows pointers and interfaces, and checks only one element of
+// a slice, array or map. The recursion ends because v has already been encoded
 // successfully, and so contains no cycle.
 func droppedStruct(v reflect.Value) reflect.Type {
 	if !v.IsValid() || encodesItself(v) {

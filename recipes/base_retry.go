@@ -48,9 +48,9 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		// A new session does not expire within a second. If fn fails this
-		// quickly, it is probably using a session that has ended permanently,
-		// so give up the third time that this happens.
+		// A new session does not expire within a second. If fn reports a lost
+		// session or znode within a second, it is probably reusing a session
+		// that has ended permanently. Give up after the third such failure.
 		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)):
 			dead++
 		}
@@ -72,10 +72,10 @@ var retryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 func isRecoverable(err error) bool {
 	if errors.Is(err, zk.ErrClosed) {
 		// zk.ErrClosed normally means that the member was closed, which is
-		// permanent. But a user's function that was canceled by the loss of its
-		// lock may have closed something of its own, and returned this error.
-		// Retry in that case. If the member really is closed, the next attempt
-		// reports it.
+		// permanent. But the error can also come from a user's function that
+		// was canceled because it lost its lock, and that then closed a
+		// resource of its own. Retry in that case. If the member really is
+		// closed, the next attempt reports it.
 		own, ok := errors.AsType[*interrupted](err)
 		return ok && errors.Is(own, zk.ErrClosed) && errors.Is(err, ErrLost)
 	}

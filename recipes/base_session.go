@@ -80,9 +80,9 @@ func awaitWrite(src zk.SessionSource, op, path string, write func(context.Contex
 // write's effect disappears with the session, or if the next attempt can detect
 // that effect.
 //
-// This matters on clients, which never learn the outcome of a write that was in
-// flight when their session expired. Such an error must not end a call that is
-// meant to continue across sessions.
+// Clients need such retries, because they never learn the outcome of a write
+// that was in flight when their session expired. The error from that write must
+// not end a call that is meant to continue across sessions.
 func repeatable(err error) error {
 	if sessionOver(err) && zk.MaybeApplied(err) {
 		return repeatableError{err}

@@ -174,15 +174,15 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 // The failure is logged and stored in the [CronStatus], and the tick is not
 // retried.
 //
-// A run counts as interrupted instead if job fails after ctx was canceled, or
-// if the outcome cannot be stored because the leadership was lost. The next
-// leader repeats an interrupted run.
+// A run counts as interrupted rather than failed if the job function fails
+// after ctx was canceled, or if the outcome cannot be stored because the
+// leadership was lost. The next leader repeats an interrupted run.
 //
 // The schedule keeps running when the tree is full or a quota is exhausted,
-// although the status may then lack the Runner and the text of the Error. If a
-// limit rejects even that shorter status, or prevents this instance from
-// joining the election, Run logs a warning, waits and retries. A job that has
-// never run waits until there is room for its status.
+// although the stored [CronStatus] may then lack its Runner and the text of its
+// Error. If a limit rejects even that shorter status, or prevents this instance
+// from joining the election, Run logs a warning, waits and retries. A job that
+// has never run waits until there is room for its status.
 //
 // Run can return:
 //

@@ -17,9 +17,10 @@ import (
 // cronControl is the data of PATH/cron-control, which holds the operators'
 // requests to pause the job or to run it now.
 //
-// It is stored separately from the job's status, so that the two kinds of write
-// do not conflict. Otherwise a frequent job could starve the operators' writes,
-// and an operator's write could prevent a run's outcome from being stored.
+// The operators' requests are stored separately from the job's status, so that
+// writes to one do not conflict with writes to the other. Otherwise a frequent
+// job could starve the operators' writes, and an operator's write could prevent
+// a run's outcome from being stored.
 type cronControl struct {
 	Paused    bool      `json:"paused,omitempty"`
 	Resumed   time.Time `json:"resumed,omitzero"`    // when the last pause ended
@@ -99,10 +100,11 @@ func (c *Cron) SetPaused(ctx context.Context, paused bool) error {
 // schedule. In the extra run, Tick.Manual is true, and Tick.Time is the time
 // when the run begins. Overlap and MaxAttempts apply as they do to any run.
 //
-// The request is stored until the next run begins. If a run is in progress, or
-// no instance is running, the extra run therefore happens later. Several
-// pending requests result in only one run. If a scheduled tick is due by then,
-// the run for that tick satisfies the request, and there is no extra run.
+// A RunNow request is stored until the next run begins. If a run is in
+// progress, or no instance is running, the extra run therefore happens later.
+// Several pending requests result in only one run. If a scheduled tick is due
+// by then, the run for that tick satisfies the request, and there is no extra
+// run.
 //
 // RunNow uses only the Session and Path fields. It has the same cost and errors
 // as pausing the job with [Cron.SetPaused].

@@ -153,8 +153,9 @@ func (r *cronRunner) plan(rec *cronRecord, control cronControl, now time.Time) b
 		return control.Requested && (r.retry(rec, now) || rec.beginManual(now))
 	}
 	// Drop the ticks that became due before the last pause ended. Also drop
-	// ticks up to rec.Last, which may be the time of a manual run on a member
-	// whose time was slightly ahead.
+	// ticks up to rec.Last, the time of the last run. If that was a manual run
+	// on a member whose time was slightly ahead, rec.Last can be later than a
+	// tick that has not run yet.
 	if over := latest(control.Resumed, rec.Last); rec.due(over) {
 		r.advance(rec, over)
 	}
@@ -170,12 +171,12 @@ func latest(a, b time.Time) time.Time {
 
 // store writes rec to the status znode, using a fenced write.
 //
-// This must succeed even when the tree is full or a quota is exhausted, because
-// the job may be the cleanup that frees space. A full tree still accepts a
-// short status, and an exhausted quota accepts a write that does not change the
-// znode's size. store therefore pads the status with spaces to reserve room. If
-// the write is rejected anyway, it retries without the descriptive texts (see
-// brief).
+// Storing the status must succeed even when the tree is full or a quota is
+// exhausted, because the job may be the cleanup that frees space. A full tree
+// still accepts a short status, and an exhausted quota accepts a write that
+// does not change the znode's size. store therefore pads the status with spaces
+// to reserve room. If the write is rejected anyway, it retries without the
+// descriptive texts (see brief).
 func (r *cronRunner) store(
 	ctx context.Context, h *Held, z zk.Znode, rec *cronRecord, extra ...zk.Op,
 ) (st zk.Stat, err error) {

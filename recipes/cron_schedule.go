@@ -90,12 +90,12 @@ func (c *calendar) ask(t time.Time, offset int) time.Time {
 
 // next returns the first tick after t, or the zero time if there is none.
 //
-// It searches each period in which the zone has a constant UTC offset. If the
-// clocks go forward at the end of a period, the period is extended by the
-// skipped time. For example, a skipped tick at 02:30 is due when it would have
-// been without the change, which is 03:30 on the new clock. Periods can
-// therefore overlap, and a period that ended before t can still have a tick
-// after t.
+// The search divides time into periods in which the zone has a constant UTC
+// offset. If the clocks go forward at the end of a period, the period is
+// extended by the skipped time. For example, a skipped tick at 02:30 is due
+// when it would have been without the change, which is 03:30 on the new clock.
+// An extended period overlaps the next period, so a period that ended before t
+// can still have a tick after t.
 func (c *calendar) next(t time.Time) (first time.Time) {
 	if _, ok := c.schedule.(every); ok { // Every ignores the time zone, so it needs no correction
 		return c.ask(t, 0)
@@ -150,8 +150,9 @@ func shiftAt(change time.Time) time.Duration {
 // the same time of day before they did.
 //
 // repeats returns false for a schedule that also ticks in the hours before and
-// after the repeated period. Such a schedule describes an interval rather than
-// a time of day, so it should not pause.
+// after the period that the clocks repeat. Such a schedule, for example an
+// hourly one, describes an interval rather than a time of day, so it should
+// keep ticking during the repeated period.
 func (c *calendar) repeats(tick, change time.Time) bool {
 	back := -shiftAt(change)
 	if !tick.Before(change.Add(back)) {

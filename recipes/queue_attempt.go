@@ -130,8 +130,8 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	defer a.throttle.finish(job)
 	// Decode the job only if it has an attempt left, or if PerJob needs the
-	// value to find the limit. Decoding may be what crashed the earlier
-	// workers, so the attempt limit applies to it too.
+	// decoded value to find the attempt limit. Decoding may be what crashed the
+	// earlier workers, so it must not be repeated beyond that limit either.
 	retry := a.retry
 	if retry.PerJob != nil || retry.attemptsLeft(m) >= 0 {
 		if err := a.decode(&retry); err != nil {
@@ -143,8 +143,9 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
 	// Tell the throttle that a timeout would be costly for this job. Either
-	// this is its last attempt, or there is no dead-letter queue, so that the
-	// job is deleted if it times out and gives up.
+	// this is its last attempt, or there is no dead-letter queue. Without that
+	// queue, the job is deleted if its handler reacts to the timeout by
+	// returning ErrGiveUp.
 	if left == 0 || retry.Timeout > 0 && retry.Failed == nil {
 		a.throttle.lastAttempts.Add(1)
 		defer a.throttle.lastAttempts.Add(-1)
@@ -167,9 +168,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
-	// A job that has given up or has no attempts left gets no free retry from
-	// the throttle, because the load may have come from the rest of the
-	// program, and repeating the job may be unsafe.
+	// A job that has returned ErrGiveUp or has no attempts left fails
+	// permanently, even if the throttle would grant it a free retry. The CPU
+	// load that made it time out may have come from the rest of the program,
+	// and repeating the job may be unsafe.
 	case errors.Is(failure, ErrGiveUp), left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	case forgiven:
@@ -181,10 +183,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	return a.retryLater(ctx, a.retry.after(m.attempts), false)
 }
 
-// forgives notifies the throttle if a failed job may have missed its Timeout or
-// a deadline of its own. It reports whether the job gets a free retry, which
-// does not count as an attempt, because the throttle had allowed too many jobs
-// to run.
+// forgives reports whether a failed job can be retried without using up an
+// attempt. That is the case if the job timed out after the throttle had allowed
+// too many jobs to run. forgives also notifies the throttle whenever the job
+// might have missed its Timeout, or a deadline that the handler set itself.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
 	if errors.Is(failure, context.DeadlineExceeded) {
 		return a.throttle.timedOut(began)
@@ -293,13 +295,15 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 }
 
 // acknowledge removes a job that has succeeded from the queue. To save a write,
-// the same transaction normally asks for the next job. There are exceptions, in
-// particular:
+// the same transaction normally asks for the next job. It does not ask for one
+// in these cases, among others:
 //
-//   - The finished job has an order key. A claim in the same transaction could
-//     not choose the next job with that key, and would take a less urgent job.
-//   - The queue is probably empty, so that the request would only create a
-//     waiter znode, and this call of Work already has a waiter.
+//   - The finished job has an order key. The next job with that key cannot be
+//     claimed until this transaction has committed, so the request would get a
+//     less urgent job instead.
+//   - The queue is probably empty, and this call of Work already has a waiter
+//     znode in line for the next job. The request would only create a second
+//     waiter.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	a.handed = a.prefetcher.finish(a.m)
 	if a.handed {
@@ -358,9 +362,9 @@ func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.s
 // fail ends a job permanently, by moving it to the dead-letter queue, or by
 // deleting it if there is no such queue.
 //
-// If the move is rejected, the job is retried later, and this delivery is not
-// counted as an attempt. That way the next delivery comes to the same decision
-// with the same error.
+// If the move to the dead-letter queue is rejected, the job is retried later,
+// and this delivery is not counted as an attempt. The next delivery then has
+// the same attempt number, and so can fail the job again with the same error.
 func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
 	m, dead := a.m, a.retry.Failed
 	if dead == nil {

@@ -93,10 +93,11 @@ func (q queueStore) discard(t ticket) {
 	t.removeDetached(refund...)
 }
 
-// abandon discards the ticket of a consumer that is stopping, in the
-// background. In Work, it waits up to cleanupTimeout for the write, because the
-// process may be about to exit. It does not wait for a prefetched claim,
-// because that would delay the other claims of the same batch.
+// abandon starts a background write that discards the ticket (the claim or
+// waiter znode) of a consumer that is stopping. If the consumer is Work,
+// abandon waits up to cleanupTimeout for that write, because the process may be
+// about to exit. It does not wait if the ticket is a prefetched claim, because
+// that would delay the other claims of the same batch.
 func (q queueStore) abandon(t ticket, kind consumerKind) {
 	done := make(chan struct{})
 	go func() {
@@ -162,11 +163,12 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*M
 	}
 	r.begin()
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
-	// Decide whether the queue has a backlog. Although this consumer had to
-	// wait, a job that is older than the consumer's waiter znode was waiting
-	// too, for example because of the concurrency limit. That indicates a
-	// backlog, unless the job has a delay or an order key: such a job may only
-	// have been waiting for its due time, or for the previous job with its key.
+	// Decide whether the queue has a backlog. There can be one even if this
+	// consumer had to wait, for example because of the concurrency limit. A job
+	// that is older than the consumer's waiter znode was already queued when
+	// the wait began, which indicates a backlog. The exception is a job with a
+	// delay or an order key, which may only have been waiting for its due time,
+	// or for the previous job with its key.
 	key, _ := m.entry.keyAndID()
 	waited := zk.Token(m.stored.Stat.Czxid) < t.waitedSince && m.entry.due == 0 && key == ""
 	m.fromBacklog = m.origin != originRaced && (t.waitedSince == 0 || waited)

@@ -155,9 +155,9 @@ func (c *claimer) refusal(ctx context.Context, err error) error {
 // was available, and otherwise a waiter znode. If the consumer already has a
 // waiter, the same write deletes it.
 //
-// If renew is true and t is a claim, ask also returns a new waiter, next, for
-// the next idle worker to use. If ask returns an error, none of these znodes
-// remains.
+// If renew is true and ask has claimed a job, ask also creates a new waiter
+// znode for the next idle worker to use, and returns it as next. If ask returns
+// an error, it leaves neither a claim nor a waiter behind.
 func (c *claimer) ask(
 	ctx context.Context, s *zk.Session, q queueStore, waiter ticket, renew bool, kind consumerKind,
 ) (t, next ticket, err error) {

@@ -30,8 +30,9 @@ type consumer struct {
 	idle *idleLoops // the idle worker loops with which this consumer shares one waiter znode
 	slot *loopSlot  // nil outside Work
 	// eager is set if the consumer's last job came from a backlog. Such a
-	// consumer asks for its next job itself, instead of leaving that to the
-	// poller of idleLoops, because the poller claims only one job per commit.
+	// consumer asks for its next job itself, instead of waiting with the other
+	// idle worker loops. Those loops share one poller (see idleLoops), which
+	// claims only one job per commit.
 	eager bool
 }
 
@@ -51,10 +52,10 @@ func loneConsumer(kind consumerKind) consumer { return consumer{kind: kind, idle
 //   - A DecodeError that matches [ErrMismatch] for an entry whose claim no
 //     session owns, because such a claim would never be released.
 //
-// Receive reports a DecodeError once for each such entry, and skips the entry
-// after that. In a queue with order keys or a concurrency limit, entries cannot
-// be skipped, so the entry is postponed instead, and is reported each time that
-// it comes up.
+// Receive reports a DecodeError only once for each bad entry, and skips the
+// entry after that. In a queue with order keys or a concurrency limit, entries
+// cannot be skipped, so the entry is postponed instead, and is reported each
+// time that it comes up.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, loneConsumer(forReceive))
 }

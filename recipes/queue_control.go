@@ -15,10 +15,10 @@ import (
 
 // controls holds a queue's concurrency limit, and whether the queue is paused.
 //
-// Both are stored in the znode PATH/claim-limit, normally as "LIMIT". A paused
-// queue stores "0 LIMIT": the ensemble reads only the first number, so it
-// allows no claims, and the real limit is preserved. If the queue has no limit
-// and is not paused, the znode does not exist.
+// The limit and the pause are stored in the znode PATH/claim-limit, normally as
+// "LIMIT". A paused queue stores "0 LIMIT": the ensemble reads only the first
+// number, so it allows no claims, and the real limit is preserved. If the queue
+// has no limit and is not paused, the znode does not exist.
 type controls struct {
 	limit  int // 0 means no limit
 	paused bool

@@ -226,8 +226,10 @@ func (n curatorNames) deadLetterMark(e entry) string {
 }
 
 func (curatorNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
-	// A dead letter's mark is either an ID or a due time. The layout without
-	// delays parses a due time as an ID, so withID finds both kinds.
+	// The mark, which is the part of a dead letter's name that links it to its
+	// error, is either an ID or a due time. Search with the Curator layout
+	// without delays, because it parses a due time as an ID, and so withID
+	// finds both kinds of mark.
 	h.names = curatorNames{}
 	return h.names.withID(ctx, h, mark)
 }

@@ -23,11 +23,12 @@ import (
 // it. Its error is stored in a separate znode, called the failure record, which
 // is created in the same transaction.
 //
-// The entry's name contains a mark, which is also the name of the failure
-// record. The mark is normally the entry's ID, dead-TOKEN, where TOKEN is the
-// token of the job's last claim. Jobs that were prefetched in one batch share a
-// token, so for them the job's sequence number follows the token. The
-// CuratorDelay layout has no IDs, and uses the due time as the mark.
+// A dead letter is linked to its failure record by a string called the mark,
+// which is both part of the entry's name and the name of the record. The mark
+// is normally the entry's ID. That ID has the form dead-TOKEN, where TOKEN is
+// the fencing token of the job's last claim. Jobs that were prefetched in one
+// batch share a token, so for them the job's sequence number follows the token.
+// The CuratorDelay layout has no IDs, and uses the due time as the mark.
 const (
 	deadLetterID  = "dead-"
 	maxErrorBytes = 4096 // longest error text in a failure record

@@ -54,9 +54,9 @@ type EnqueueOptions struct {
 	// bytes long.
 	//
 	// A job that is delayed or being retried holds up the later jobs with its
-	// key, whatever their priority. A job that has moved to the dead-letter
-	// queue no longer does, so leave Retry.Times at 0 if no job may overtake
-	// another.
+	// order key, whatever their priority. Once it has moved to the dead-letter
+	// queue, those later jobs run. If jobs must not overtake each other, leave
+	// Retry.Times at 0 (no limit on attempts).
 	//
 	// Consumers that use kazoo or an earlier release of zk ignore order keys.
 	OrderKey string
@@ -220,9 +220,10 @@ func (q queueStore) reserveOps(
 // reports that the key is still in use. The operations fail with a conflict if
 // another producer stores the key first.
 //
-// The key's znode holds the length of its window, which decides whether the key
-// is still in use. The znode's TTL serves only to clean up, because the
-// ensemble deletes expired znodes with some delay.
+// The key's znode stores the length of the deduplication window, and the key is
+// in use until the znode is that old. The znode's TTL serves only to clean up.
+// It cannot mark the end of the window, because the ensemble deletes expired
+// znodes with some delay.
 func (q queueStore) reserveKeyOps(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions,
 ) (ops []zk.Op, duplicate bool, err error) {

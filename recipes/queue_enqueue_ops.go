@@ -36,8 +36,8 @@ import (
 //     merely left over, such as a Key whose Window has just passed.
 //   - [zk.ErrGuard] if the queue already has MaxItems jobs. Unlike Enqueue, the
 //     transaction does not wait for space.
-//   - [zk.ErrTooLarge] if it exceeds a limit on transactions, such as
-//     [zk.Config.MaxTxnOps].
+//   - [zk.ErrTooLarge] if the transaction exceeds a limit on transactions, such
+//     as [zk.Config.MaxTxnOps].
 //
 // # Cost
 //

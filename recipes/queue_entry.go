@@ -110,8 +110,8 @@ func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e
 // older, it returns best instead.
 //
 // The names of entries with an ID sort by ID rather than by age, so firstWithID
-// has to scan all entries by sequence number. run is a string that sorts just
-// before those names.
+// has to scan all entries by sequence number. The argument run is a string that
+// sorts just before the names of the entries with an ID.
 func (h entryDir) firstWithID(
 	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
 ) (entry, error) {
@@ -192,9 +192,10 @@ func (h entryDir) sampleWithID(
 // entry with the lowest sequence number, among e and the entries whose names
 // differ from e's only in that number.
 //
-// While all sequence numbers have ten digits, the result is e itself. After
-// that, an older entry with fewer digits can sort after e. There are few such
-// entries and they are soon consumed, so a linear scan is enough to find them.
+// While all sequence numbers have ten digits, sooner returns e itself. Once the
+// numbers have grown longer, an older entry with fewer digits can sort after e
+// by name. There are few such entries and they are soon consumed, so a linear
+// scan is enough to find them.
 func (h entryDir) sooner(ctx context.Context, e entry, free func(entry) bool) (entry, error) {
 	shorter := int64(1e10) // the lowest number that has as many digits as e.seq
 	if e.seq < shorter {

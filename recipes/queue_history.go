@@ -19,10 +19,11 @@ import (
 // job deletes its entry and creates a new one, which would lose the job's
 // enqueue time and last error, so the history znode stores them (D78).
 //
-// Each delay replaces the history, and the transaction that ends the job
-// deletes it. However, kazoo and earlier releases do neither, and a quota may
-// prevent the history from being written. A history can therefore be missing,
-// out of date, or left behind after its job has ended (an orphan).
+// Each time that a job is delayed, its history znode is replaced, and the
+// transaction that ends the job deletes the znode. However, kazoo and earlier
+// releases neither replace nor delete it, and a quota may prevent the history
+// from being written. A history can therefore be missing, out of date, or left
+// behind after its job has ended (an orphan).
 type history struct {
 	Entry    string `json:"entry"`           // the entry's name after the latest delay
 	Enqueued int64  `json:"enqueued"`        // in Unix milliseconds of the ensemble's time
@@ -106,9 +107,9 @@ func (h *history) deleteOps() []zk.Op {
 // readHistory returns the history of entry e, whose Stat is st. It returns nil
 // if the entry has no history that s is allowed to read.
 //
-// own must be 1 if st already counts the caller's own delivery of the job, and
-// otherwise 0. This lets readHistory recognise a job's first delivery, which
-// has no history and so needs no read.
+// The argument own must be 1 if the Stat st already counts the caller's own
+// delivery of the job, and otherwise 0. This lets readHistory recognise a job's
+// first delivery, which has no history and so needs no read.
 func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
 	if e.due == 0 || deliveriesOf(st) <= own || !q.keepsHistory() {
 		return nil, nil

@@ -77,8 +77,9 @@ func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (foun
 		}
 	}
 	// RunNow or an earlier release may have renamed the entry, so search for it
-	// by sequence number. In this listing, the number alone sorts just before
-	// the entry that has that number.
+	// by sequence number. In a listing by sequence number, a name that consists
+	// of only the number sorts just before the entry with that number, so start
+	// the listing there.
 	seq, _ := zk.Sequence(h.path)
 	err = forEachSequentialAfter(ctx, s, q.entries(), fmt.Sprintf("%010d", seq), func(z zk.Znode) bool {
 		e, ok := q.names.parse(zkpath.Base(z.Path))

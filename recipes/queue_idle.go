@@ -62,9 +62,10 @@ func (c *claimer) awaitClaim(
 	return t, err
 }
 
-// poll waits for a claim on behalf of the worker loop that is the poller, and
-// then passes the role of poller to the next parked loop. t is an existing
-// waiter, or the zero ticket.
+// poll is called by the poller, which is the one idle worker loop that waits
+// for the next job. It waits until a job is claimed, and then passes the role
+// of poller to the next parked loop. t is the loop's waiter znode, or the zero
+// ticket if it has none.
 func (c *claimer) poll(
 	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
 ) (_ ticket, err error) {
@@ -83,9 +84,10 @@ func (c *claimer) poll(
 			next = t
 			return ticket{}, errThrottled
 		}
-		// If jobs arrive more slowly than writes commit, the next poller would
-		// find no job, and would have to create a waiter. Save that write by
-		// creating the next poller's waiter in this one.
+		// If jobs arrive more slowly than writes commit, the worker loop that
+		// polls next would find no job, and would need a write to create its
+		// waiter znode. Save that write by creating the waiter now, in the
+		// transaction that claims this loop's job.
 		renew := t.s != nil && time.Since(began) >= by.idle.commit && by.idle.anyParked()
 		began = time.Now()
 		t, next, err = c.ask(ctx, s, q, t, renew, by.kind)

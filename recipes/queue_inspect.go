@@ -308,9 +308,10 @@ func (q *Queue[T]) describe(ctx context.Context, s *zk.Session, e entry) (job Jo
 // isClaimOf reports whether a claim belongs to the entry with the same name,
 // given the Stats of both. It returns false if the claim does not exist.
 //
-// The name alone is not proof. When a running job is canceled, its entry is
-// deleted before its claim. Sequence numbers restart in an empty queue, so a
-// newer job with the same ID can then get the name of the old claim.
+// A matching name does not prove that a claim belongs to an entry. When a
+// running job is canceled, its entry is deleted before its claim. Sequence
+// numbers restart in an empty queue, so a newer job with the same ID can then
+// get the name of the old claim.
 func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
 
 // progress returns whether entry e is claimed, and how many attempts it has

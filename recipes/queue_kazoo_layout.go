@@ -69,10 +69,11 @@ func (kazooNames) parse(name string) (entry, bool) {
 // first finds the next job. It orders entries by priority, then by how long
 // they have been waiting, and then by sequence number.
 //
-// Its cost grows with the number of claimed entries, not with the length of the
-// queue. The exception is a priority in which some entries have an ID. Finding
-// the oldest of them means skipping the older entries without an ID one by one,
-// until a skipCache remembers those entries.
+// The cost of finding the next job grows with the number of claimed entries,
+// not with the length of the queue. The exception is a priority in which some
+// entries have an ID. To find the oldest entry with an ID, the scan has to step
+// over every older entry that has no ID. Later scans avoid this cost once a
+// skipCache has recorded those entries.
 func (n kazooNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {

@@ -93,9 +93,9 @@ func (m *Message[T]) ID() string {
 }
 
 // cancelable reports whether the job has an ID, so that Cancel can find it. It
-// goes by the entry's name rather than by the ID's record, because a Cancel
-// between the worker's two reads leaves the worker with the entry but without
-// the record.
+// checks the entry's name rather than the znode that records the ID. The worker
+// reads the entry first and that record second, so it finds no record if Cancel
+// runs between the two reads.
 func (m *Message[T]) cancelable() bool {
 	_, id := m.entry.keyAndID()
 	return id != ""

@@ -85,9 +85,9 @@ type carryOver struct {
 // renames the job's entry to a name that begins with prefix, which encodes the
 // due time.
 //
-// If that write exceeds a limit, such as a quota, releaseDelayed requeues the
-// job without the delay. The claim must be deleted in any case, because
-// otherwise the queue could not drain and free up space.
+// If the write that stores the delay exceeds a limit, such as a quota,
+// releaseDelayed requeues the job without the delay. The claim must be deleted
+// in any case, because otherwise the queue could not drain and free up space.
 func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk.Op) error {
 	// Use a context that can be canceled, although nothing cancels it early. If
 	// too many writes are pending, a write with such a context waits instead of
@@ -127,9 +127,9 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 		// attempts, because each of them takes three operations to carry over.
 		{deliveries: all.attempts, attempts: all.attempts},
 	})
-	// Besides a limit, two things can reject the history znode: an ACL, and a
-	// sweep that has just deleted the orphaned history that this write means to
-	// replace.
+	// Writing the job's history znode can fail because of a limit or an ACL. It
+	// also fails if the write is meant to replace an orphaned history znode,
+	// and a cleanup sweep has just deleted that orphan.
 	refused := func(err error) bool { return overLimit(err) || noAuth(err) || noNode(err) }
 	write := func(c carryOver, _ error) error {
 		steps := append(r.deleteOps(), q.delayOps(m.entry, z, prefix, c)...)

@@ -12,10 +12,11 @@ const (
 	// workers before it may become a dead letter. It is also the longest delay
 	// of a single postponement.
 	maxPostponement = time.Hour
-	// minPostponements is how many times a job must also have been postponed
-	// before it may become a dead letter. The time alone is not enough, because
-	// the job may have spent the hour in a paused queue or in a backlog. A
-	// delay of one second that doubles this many times reaches an hour.
+	// minPostponements is how many times an undecodable job must have been
+	// postponed before it can become a dead letter. Waiting for maxPostponement
+	// (an hour) is not enough by itself, because the job may have spent that
+	// hour in a paused queue or in a backlog. A delay of one second that
+	// doubles this many times reaches an hour.
 	minPostponements = 12
 	// earlyPostponement caps each delay, before jitter is applied, until the
 	// job has reached both maxPostponement and minPostponements.
@@ -65,9 +66,10 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 // that has no history znode with the real count. Workers of earlier releases
 // use this estimate for every job.
 //
-// One estimate comes from the age of the job's entry, and another from the
-// number of deliveries that did not count as attempts. Either can be high for
-// other reasons, so the result is the lower of the two.
+// The number of postponements can be estimated from the age of the job's entry,
+// or from the number of deliveries that did not count as attempts. Either
+// estimate can be high for reasons other than postponements, so the result is
+// the lower of the two.
 func (m *Message[T]) estimatePostponements(now time.Time) int {
 	waited := max(now.Sub(m.stored.Stat.Ctime).Round(time.Second), 0)
 	return min(bits.Len64(uint64(waited/time.Second)), m.deliveries-m.attempts)

@@ -21,9 +21,9 @@ const (
 
 	maxHold = 200 * time.Millisecond // how long a job may wait in the buffer before it is requeued
 
-	// maxQuick is the longest that a job may take and still start prefetching.
-	// It also bounds the buffer, to as many jobs as the workers can finish in
-	// this time.
+	// maxQuick is the longest running time for which a job counts as short.
+	// Only a short job turns prefetching on. maxQuick also limits the buffer to
+	// as many jobs as the workers can finish in that time.
 	maxQuick = maxHold / 4
 
 	prefetchCooldown = time.Second // how long coolDown pauses prefetching
@@ -34,15 +34,15 @@ const (
 // prefetcher's buffer and hand it their acknowledgements, and the prefetcher's
 // single goroutine writes claims and acknowledgements in batches.
 //
-// Without such a backlog, the prefetcher stays idle, and the worker loops
-// behave as if it did not exist. The loops therefore remain responsible for
-// waiting for jobs, and for limits, retries and errors.
+// Without a backlog of short jobs, the prefetcher stays idle, and the worker
+// loops behave as if it did not exist. The loops therefore remain responsible
+// for waiting for jobs, and for limits, retries and errors.
 //
 // The prefetcher holds only jobs that are on their first attempt, so that a
 // crash cannot use up the last attempt of a job that has not run (Q-S22). Two
-// checks ensure this. The ensemble ends a batch of claims, which is called a
-// run, before the first job that has already had an attempt, and finish does
-// not accept such a job.
+// checks ensure this. First, when the ensemble claims a batch of jobs (called a
+// run), it stops before any job that has already had an attempt. Second, the
+// finish method does not take over the acknowledgement of such a job.
 type prefetcher[T any] struct {
 	*worker[T]
 	wake chan struct{} // tells run that there may be something to write
@@ -236,9 +236,9 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	r = &round[T]{began: time.Now(), finished: slices.Clone(p.finished[:acks]), unwanted: p.unwanted}
 	p.finished, p.unwanted = slices.Delete(p.finished, 0, acks), nil
 	if p.session != nil && p.waiting+acks > 0 && p.bytes < maxBufferBytes {
-		// Work cannot stop until the data of the claimed jobs has arrived, so a
-		// round claims only as many bytes as the network delivers in about a
-		// second.
+		// Work cannot stop until the data of the claimed jobs has arrived. To
+		// keep that wait short, claim only as much job data in one round as the
+		// network delivers in about a second.
 		bytes := min(max(p.rate, minRunBytes), float64(maxBufferBytes-p.bytes))
 		r.session, r.jobs, r.bytes = p.session, p.wanted(), int(bytes)
 	}
@@ -253,10 +253,10 @@ func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bo
 	return nil, expiry, p.stopped
 }
 
-// wanted returns how many jobs the next round should claim. The aim is one job
-// for each worker loop that is waiting, plus as many jobs as the loops can
-// finish in the time of four rounds. Jobs that are finished but not yet
-// acknowledged count towards the Prefetch limit.
+// wanted returns how many jobs the next round (one batched write) should claim.
+// The aim is one job for each worker loop that is waiting, plus as many jobs as
+// the loops can finish in the time of four rounds. Jobs that are finished but
+// not yet acknowledged count towards the Prefetch limit.
 func (p *prefetcher[T]) wanted() int {
 	horizon := min(max(4*p.commit, time.Millisecond), maxQuick)
 	byTime := float64(p.throttle.workers()) * float64(horizon) / float64(max(p.pace, 1))

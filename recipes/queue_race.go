@@ -50,9 +50,10 @@ func (q *Queue[T]) claimMarked(
 		return nil, errThrottled
 	}
 	if kind == forWorkWithFailed {
-		// Even if the worker is stopping, wait for the result of the claim.
-		// Otherwise the attempt would be refunded in the background, and the
-		// refund would be lost if the process exited first.
+		// Even if the worker is stopping, wait for the result of the claim. A
+		// successful claim counts as an attempt, which must be refunded if the
+		// job does not run. Without the wait, the refund would be written in
+		// the background, and would be lost if the process exited first.
 		var cancel context.CancelFunc
 		ctx, cancel = outlastContext(ctx, cleanupTimeout)
 		defer cancel()

@@ -133,10 +133,11 @@ func (q queueStore) findJob(
 // reserveIDOps returns the operations that reserve an ID for a new job by
 // creating its record. They fail with a conflict if the ID is in use.
 //
-// If first is true, reserveIDOps assumes that the ID is unused, and reads
-// nothing. Otherwise it reads the local copy of the tree, to detect a duplicate
-// job and to delete any leftover record or outcome. That copy may lag, so the
-// duplicate result is reliable only after such a conflict or a Sync.
+// If the argument first is true, reserveIDOps assumes that the ID is unused,
+// and reads nothing. Otherwise it reads the local copy of the tree, to detect a
+// duplicate job and to delete any leftover record or outcome. That copy may
+// lag. A report of a duplicate is therefore reliable only after a Sync, or
+// after an earlier write to reserve the ID has failed with a conflict.
 func (q queueStore) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {

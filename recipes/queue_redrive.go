@@ -21,9 +21,9 @@ import (
 // starts again at zero. If a newer job has taken the ID in the meantime, the
 // redriven job loses its ID.
 //
-// If to is not nil, the jobs are added to that queue instead, as new jobs. This
-// also works for jobs that have no Job.Source. to.Path is resolved in this
-// queue's session.
+// If the argument to is not nil, the jobs are added to that queue as new jobs,
+// instead of returning to their original queues. This also works for jobs that
+// have no Job.Source. to.Path is resolved in this queue's session.
 //
 // To move only certain jobs, pass their [Job.Name] values as names. Without
 // names, Redrive moves every unclaimed job that is in this queue when the call

@@ -138,10 +138,11 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	if r.quotas[dest] == nil {
 		r.quotas[dest] = findQuota(ctx, r.s, dest)
 	}
-	// The ensemble checks a quota against the usage before a transaction
-	// (DM-65), so it would accept a whole batch that exceeds the quota. Write
-	// the batch early if adding this job might not fit. Count the bytes twice,
-	// to allow for the other znodes that are created with an entry.
+	// The ensemble's quota check looks only at the usage from before a
+	// transaction (DM-65), so it would accept a whole batch that exceeds the
+	// quota. If the quota might not have room for the batch plus this job,
+	// write the batch first. Count the bytes twice, to allow for the other
+	// znodes that are created with an entry.
 	if len(r.batch) > 0 && !r.quotas[dest].hasRoom(ctx, r.ops+len(ops), 2*(r.bytes+bytes)) {
 		if err := r.flush(ctx); err != nil {
 			return err

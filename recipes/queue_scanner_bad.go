@@ -56,8 +56,9 @@ func (b *badZnodes) note(z zk.Znode) (news bool) {
 // setAside makes Work skip an undecodable entry for an hour, counted from the
 // first call for that entry. It returns false once the hour has passed.
 //
-// If Work has a dead-letter queue, it skips a bad entry only during this hour,
-// and then claims the entry again so that it can become a dead letter.
+// If Work has a dead-letter queue, it skips an undecodable entry for only one
+// hour. It then claims the entry again, so that the job can become a dead
+// letter.
 func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 	b.note(z)
 	b.mu.Lock()
@@ -70,9 +71,10 @@ func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 	return now.Before(bad.asideUntil)
 }
 
-// nextReview returns the next time at which the hour of an entry that was set
-// aside runs out, or zero if there is no such entry. due reports whether the
-// hour of some entry has run out since the last call.
+// nextReview returns when Work should next look at an undecodable entry again.
+// setAside makes Work skip each such entry for an hour, and next is the time
+// when the next of these hours ends, or zero if there is none. due reports
+// whether one of them has ended since the last call.
 func (b *badZnodes) nextReview(now time.Time) (next time.Time, due bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -34,8 +34,8 @@ type QueueStats struct {
 	// waiting.
 	//
 	// To bound its cost, Stats examines only the 1,000 oldest jobs and the next
-	// job of each priority. If many delayed jobs are older than the jobs that
-	// have an ID, it examines only a sample of the jobs with an ID.
+	// job of each priority. Stats examines only a sample of the jobs that have
+	// an ID if there are many delayed jobs older than them.
 	Age time.Duration
 
 	// Retrying is the number of jobs that were requeued with a delay after an

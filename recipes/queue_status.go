@@ -121,10 +121,11 @@ var errChanged = errors.New("the job has changed")
 // readOutcome reads the znode that stores the outcome of the ended job with the
 // given ID. If there is no such znode, the result has a zero Stat.
 //
-// Enqueuing a new job with the same ID replaces the outcome with an ID record,
-// so readOutcome reads both znodes from one consistent view, and returns
-// errChanged if it finds a new record. orphan is a record that the caller
-// already knows to have no job, or nil.
+// Enqueuing a new job with the same ID deletes the outcome znode, and creates a
+// record znode for the ID. To detect this, readOutcome reads both znodes from
+// one consistent view, and returns errChanged if it finds a new record. If
+// orphan is not nil, it is a leftover record that the caller knows to have no
+// job, and it does not count as new.
 func (q queueStore) readOutcome(
 	ctx context.Context, s *zk.Session, id string, orphan *jobRecord,
 ) (z zk.Znode, err error) {

@@ -37,32 +37,34 @@ const (
 //
 // # What it measures
 //
-// The delay is how long a goroutine waits to be scheduled. The throttle samples
-// the delay by yielding and timing how long it takes to run again, and calls
-// one such sample a lap. The load is the number of goroutines that are running
-// or runnable. The host's load is the part of the load that comes from the rest
-// of the program rather than from the jobs.
+// The delay is how long a goroutine waits to be scheduled. To sample the delay,
+// the throttle's goroutine yields and times how long it waits to run again. One
+// such sample is called a lap. The load is the number of goroutines that are
+// running or runnable. The host's load is the part of the load that comes from
+// the rest of the program rather than from the jobs.
 //
 // # How it sets the limit
 //
-// While the delay is at most 50 ms, the limit on running jobs rises step by
-// step to the number of worker loops. With a longer delay, the load may rise
-// only to a ceiling, which is the host's load plus a share for the jobs of four
-// times GOMAXPROCS. If the load is above the ceiling, the throttle holds back,
-// which means that it lowers the limit by the excess. The limit rises again
-// step by step while no job finishes, or if additional jobs add no load.
+// While the scheduling delay is at most 50 ms, the limit on running jobs rises
+// step by step to the number of worker loops. With a longer delay, the throttle
+// lets the load (running and runnable goroutines) rise only to a ceiling. The
+// ceiling is the host's load plus the jobs' share, and that share is four times
+// GOMAXPROCS. If the load is above the ceiling, the throttle holds back, which
+// means that it lowers the job limit by the excess. The limit rises again step
+// by step while no job finishes, or if additional jobs add no load.
 //
-// The throttle does not go by the delay alone, because the delay varies too
-// much: on a busy host, jobs that mostly wait would be starved. It therefore
-// has to estimate the host's load. Go does not report whose goroutines are
-// using the CPUs, so the host's load can be observed only while few jobs are
-// running.
+// The scheduling delay varies too much to be the throttle's only input: if the
+// rest of the program were busy, jobs that mostly wait would be starved. The
+// throttle therefore also estimates the host's load, which is the load from the
+// rest of the program. Go does not report whose goroutines are using the CPUs,
+// so the host's load can be observed only while few jobs are running.
 //
 // If many jobs are running and none finishes, the throttle guesses that they
-// are waiting rather than CPU-bound, and raises the ceiling by one step.
-// Without this guess, jobs that wait for their child jobs would wait forever,
-// because the children could never start. The time that the throttle holds back
-// before it guesses is called its patience.
+// are waiting rather than CPU-bound, and raises the ceiling on the load by one
+// step, so that more jobs can start. Without this guess, jobs that wait for
+// their child jobs would wait forever, because the children could never start.
+// The time that the throttle holds back before it guesses is called its
+// patience.
 //
 // # After a timeout
 //
@@ -74,9 +76,10 @@ const (
 //
 // # Tests
 //
-// In a synctest bubble a lap takes no time, so the throttle never holds back.
-// Each of the throttle's rules has a test. Design decision D74 ranks the
-// throttle's goals, and explains why its rules must not change.
+// In a synctest bubble the measured scheduling delay is always zero, so the
+// throttle never holds back jobs. Each of the throttle's rules has a test.
+// Design decision D74 ranks the throttle's goals, and explains why its rules
+// must not change.
 type throttle struct {
 	loops, share int
 	step         int           // how far the limit rises at a time, and how many jobs may run beside olderJobs
@@ -108,18 +111,18 @@ type throttle struct {
 
 	sampled, grown, progressed, ended, warned time.Time
 
-	// taken is the number of slots that worker loops hold (see loopSlot). After
-	// the limit is lowered, it exceeds the capacity until enough loops have
-	// given up their slots.
+	// taken is the number of slots (permissions to claim jobs) that worker
+	// loops hold; see loopSlot. After the limit is lowered, taken exceeds the
+	// capacity until enough loops have given up their slots.
 	taken int
 
 	freed sync.Cond // wakes worker loops that wait for a slot
 }
 
-// estimate records the job counts and the load at the moment when the throttle
-// last raised its ceiling. If the load has been lower since, it records the
-// moment of the lowest load instead. The throttle compares later samples with
-// it to see whether added jobs have added load.
+// estimate is a baseline with which the throttle compares later samples, to see
+// whether additional jobs have increased the load. It holds the job counts and
+// the load from when the throttle last raised its ceiling. If the load has been
+// lower since then, it holds the values from when the load was lowest instead.
 type estimate struct {
 	jobs, processJobs, load int
 	margin                  int // how far the ceiling may be above the current load
@@ -173,9 +176,9 @@ func newThrottle(ctx context.Context, loops int, timeout time.Duration, disabled
 }
 
 // room returns how much the given load may still rise, which is negative if the
-// load is already too high. Jobs that appear to be waiting allow a load above
-// the ceiling, unless the scheduling delay is long enough to endanger the
-// session.
+// load is already too high. If some running jobs appear to be waiting rather
+// than CPU-bound, room lets the load exceed the throttle's ceiling, unless the
+// scheduling delay is long enough to endanger the session.
 func (t *throttle) room(load int) int {
 	if t.delay > t.safe {
 		return t.ceiling - load
@@ -274,10 +277,10 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	return nil
 }
 
-// holdBack lowers the limit on running jobs by the amount by which load is too
-// high, and reports whether the throttle is holding back. It ignores a spike
-// that does not show in the smoothed load, unless the current limit would let
-// many more jobs start.
+// holdBack lowers the limit on running jobs if the given load is too high, by
+// the amount of the excess. It reports whether the throttle is holding back
+// jobs. It ignores a load spike that does not show in the smoothed load, unless
+// the current limit would let many more jobs start.
 func (t *throttle) holdBack(now time.Time, load int) bool {
 	if t.room(load) >= 0 || t.room(t.load) >= 0 && t.limit <= t.jobs+t.share {
 		return false
@@ -289,7 +292,8 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
 		// The load has fallen although no job of this Work has started or
 		// ended, so another call of Work may be reducing its jobs. Restart the
-		// wait before the next guess.
+		// waiting period after which the throttle guesses that its jobs are not
+		// CPU-bound.
 		t.heldSince = now
 	}
 	t.lowestLoad, t.limit = min(t.lowestLoad, load), min(t.limit, max(t.jobs+t.room(load), 0))
@@ -303,13 +307,14 @@ func (t *throttle) learn(now time.Time) {
 	if t.load < last.load {
 		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
-	// When the host's load dips, lower the ceiling with it, so that jobs do not
-	// fill the gap. Jobs can take only last.margin of each gap, although long
-	// jobs add up over several gaps.
+	// When the load from the rest of the program dips, lower the ceiling too,
+	// so that new jobs do not take up the capacity that was freed. During each
+	// dip, jobs can add at most last.margin to the load. Long jobs can still
+	// accumulate over several dips.
 	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share)
-	// Count the jobs of other calls of Work as part of the host's load only up
-	// to one share. Otherwise the calls would keep raising their ceilings in
-	// response to each other.
+	// Jobs that other calls of Work are running count as load from the rest of
+	// the program, but at most t.share of them do. Without this cap, the calls
+	// would keep raising their ceilings in response to each other's jobs.
 	host := t.load - max(t.jobs, processJobs-t.share)
 	due, patience := t.patience(processJobs)
 	switch {
@@ -332,21 +337,23 @@ func (t *throttle) learn(now time.Time) {
 // the running jobs are only waiting, and lets more jobs start (due). It also
 // returns the patience to remember after that guess (next).
 //
-// While no job finishes, the throttle guesses quickly, so that short jobs can
-// overtake long CPU-bound jobs. The price is that the rest of the program's
-// writes take up to three times as long while jobs of several seconds are
-// running.
+// While no job finishes, the throttle waits only briefly before it lets more
+// jobs start, so that short jobs can overtake long CPU-bound jobs. The price is
+// that the rest of the program's writes take up to three times as long while
+// jobs of several seconds are running.
 //
-// A wrong guess adds to the load. The patience therefore quadruples if the load
-// has risen along with the number of jobs, provided that jobs are finishing or
-// that more jobs could do harm. More jobs could do harm in these cases:
+// If the throttle wrongly guesses that its jobs are only waiting, the extra
+// jobs that it starts add to the load. So if the load has risen along with the
+// number of jobs, the throttle waits four times as long before its next guess.
+// It does so only if jobs are finishing, or if more jobs could do harm. More
+// jobs could do harm in these cases:
 //
 //   - The scheduling delay is getting close to what the session can survive.
 //   - A job has timed out.
 //   - Another call of Work is running jobs, whose timeouts this throttle would
 //     not see.
-//   - A job is on its last attempt. If a job has a Timeout and no dead-letter
-//     queue, every attempt is treated as its last.
+//   - A job is on its last attempt. If Work has a Timeout and no dead-letter
+//     queue, the throttle treats every attempt as a last attempt.
 func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
 	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.lastAttempts.Load() == 0
@@ -370,9 +377,9 @@ func (t *throttle) patience(processJobs int) (due, next time.Duration) {
 // guesses that jobs were only waiting.
 //
 // timedOut reports whether the job started before the throttle became strict.
-// Such a job is not to blame for its timeout, and may be retried for free.
-// Because the throttle becomes strict only once, a job that hangs still ends up
-// as a dead letter.
+// Such a job may have timed out because too many jobs were running, so the
+// caller can retry it without using up an attempt. Because the throttle becomes
+// strict only once, a job that hangs still ends up as a dead letter.
 func (t *throttle) timedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -31,9 +31,9 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 	delay, over := m.postpone()
 	bad := &m.queue.scanner.bad
 	if !m.canDelay() || m.origin == originRaced && bad.hasRoom(m.stored.Path) {
-		// A consumer that chooses its own jobs can skip this job from now on.
-		// Requeue the job without a delay, so that other consumers can get it
-		// immediately.
+		// This consumer chooses its own jobs instead of asking the ensemble, so
+		// it can skip the undecodable job from now on. Requeue the job without
+		// a delay, so that other consumers can get it immediately.
 		delay, over = 0, !bad.setAside(m.stored.Znode, m.Session().Now())
 	}
 	if delay > 0 && !damaged && a.passOn() {
@@ -54,10 +54,13 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 // about a dozen workers in an hour.
 func (a *attempt[T]) passOn() bool {
 	m, s := a.m, a.m.Session()
-	// Passing a job on refunds a delivery, and estimatePostponements counts
-	// refunds as postponements. An old job that is passed on repeatedly would
-	// therefore soon seem to have been undecodable for an hour. To avoid that,
-	// postpone an old job with few refunds first.
+	// When a job is passed on to another worker, its delivery is refunded,
+	// meaning not counted as an attempt. For a job without a stored count of
+	// postponements, estimatePostponements takes each refund for a
+	// postponement, as far as the job's age allows. An old job that is passed
+	// on repeatedly would therefore soon seem to have been undecodable for an
+	// hour. To avoid that, an old job with few refunds is postponed before it
+	// is passed on.
 	counted := m.stored.history != nil && m.stored.history.Undecodable.Count > 0
 	old := !counted && s.Now().Sub(m.stored.Stat.Ctime) > nthPostponement(m.deliveries-m.attempts)
 	if m.origin == originRaced || old || !a.passed.add(m.stored.Znode) {

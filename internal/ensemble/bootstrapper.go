@@ -432,10 +432,11 @@ const firstAsks = 8
 // was recovered without them. If several of them restart together, they could
 // elect a leader of their own.
 //
-// To prevent that, a voter that has not heard from a leader soon after its
-// start asks some of its peers for their generation, before raft would
-// campaign. Each recovery raises the generation, so if a peer has a later one,
-// this voter has missed a recovery, and it stops.
+// To prevent such an election, a voter that has not heard from a leader soon
+// after its start asks some of its peers for their generation, before raft
+// would campaign. Each recovery of the quorum raises the generation. If a peer
+// has a later generation, this voter has therefore missed a recovery, and it
+// stops.
 func (b *bootstrapper) checkNotLeftBehind() {
 	n := b.node
 	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)

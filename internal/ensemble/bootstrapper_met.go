@@ -12,11 +12,11 @@ import (
 // one (D26). It stores the IDs of that ensemble's members, and keeps them until
 // all of those members answer that they have no log.
 //
-// If the ensemble belongs to another installation, its members would never
-// answer, and the instance would wait forever. So until the ensemble is proven
-// to be the right one, the instance stores only the IDs that are also in
-// Config.Peers. discovery_met.go has the corresponding logic for
-// Config.Discover.
+// The ensemble that the instance has seen might belong to another installation.
+// Its members would then never answer, and the instance would wait forever. So
+// until the ensemble is proven to be of this installation, the instance stores
+// only those member IDs that are also in Config.Peers. discovery_met.go has the
+// corresponding logic for Config.Discover.
 
 const ensembleExists = "an ensemble exists, and "
 

@@ -72,8 +72,9 @@ func (c *clock) restored(taken, newest int64) {
 }
 
 // stamp returns a Stamp with the time fields for an entry that is proposed now.
-// applied is the latest timestamp that the state has applied. The Stamp
-// includes the clock's latest jump until the state has passed that jump.
+// applied is the latest timestamp that the state has applied. If the clock has
+// jumped forward, each Stamp also describes the latest jump, until the state
+// has applied a timestamp from after that jump.
 func (c *clock) stamp(applied int64) (stamp state.Stamp) {
 	c.with(func(line *timeline, now int64) {
 		stamp.Now, stamp.Ahead = line.at(now), line.ahead(now)

@@ -46,9 +46,10 @@ func (n *node) loadIdleTime(started time.Time) *idleTime {
 	return &idleTime{newest, counted, started}
 }
 
-// countedStamp is like presentStamp, but also includes the idle time from
-// before this member's restart, and the time that the member has waited for an
-// election since then.
+// countedStamp returns the timestamp that this member has counted up to by
+// itself. Unlike presentStamp, it includes the time for which the ensemble was
+// idle before this member's restart, and the time that the member has waited
+// for an election since the restart.
 func (n *node) countedStamp() int64 {
 	if idle := n.idleAtStart.Load(); idle != nil && idle.newest != 0 && idle.newest >= n.appliedStamp() {
 		return idle.counted + time.Since(idle.at).Milliseconds()

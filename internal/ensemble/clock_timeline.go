@@ -101,14 +101,17 @@ func (t *timeline) steer(now, goal int64) (jumped bool) {
 }
 
 // resume advances a new leader's timestamps by the time for which the ensemble
-// had no leader. steer does not add that time if the timestamps were ahead of
-// the voters' clocks. ahead is by how much they were ahead, and witnessed is
-// the latest timestamp that any voter has counted up to by itself.
+// had no leader. It is needed if the timestamps were ahead of the voters'
+// clocks, because the method steer then does not add that time. The argument
+// ahead is how far ahead the timestamps were. The argument witnessed is the
+// latest timestamp that any voter has reached by counting the elapsed time
+// itself.
 //
-// For the time after witnessed, the only evidence is the voters' clocks, so
-// resume puts the timestamps as far ahead of those clocks as they were before.
-// It does not do so if the clocks have closed half of that distance or more,
-// because the clocks may then have been slow before and be correct now.
+// Only the voters' clocks show how much time has passed after the timestamp
+// witnessed. resume therefore restores the lead that the timestamps had over
+// those clocks. It does not restore the lead if half of it or more is gone,
+// because the clocks may then have been slow before, and have been corrected
+// since.
 func (t *timeline) resume(now, goal, ahead, witnessed int64) {
 	t.raise(now, min(witnessed, goal+ahead))
 	if goal+ahead-t.stamp < ahead/2 {
@@ -164,9 +167,11 @@ func (t *timeline) skip(from, to int64) {
 }
 
 // effectiveNow returns the time to use as the present when deciding whether a
-// znode that was written at mtime has expired. This is the current timestamp
-// minus the jumps since mtime. If the znode may be older than a jump that was
-// not recorded, the result is no later than the voters' clocks.
+// znode that was written at mtime has expired. This is the current timestamp,
+// minus any forward jumps that the timestamps have made since mtime. A jump
+// that was not recorded cannot be subtracted. If the znode may be older than
+// such a jump, the result is therefore capped at the time on the voters'
+// clocks.
 func (t *timeline) effectiveNow(now, mtime int64, past pastGaps) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	recorded := past.Explain(mtime, stamp-goal)

@@ -35,9 +35,9 @@ const (
 )
 
 // drain kills all sessions before a restore, and waits until they have expired.
-// From format 6 on, the state itself waits for the sessions' leases, but
-// releases before f698658 lack that format. drain therefore uses only requests
-// that those releases know.
+// It is needed only before data format 6, because from that format on, the
+// state itself waits for the sessions' leases to end. Releases before commit
+// f698658 lack format 6, so drain uses only requests that those releases know.
 //
 // It first sends an empty part of the backup, which tells the members not to
 // open new sessions (see state.State.Draining).

@@ -445,9 +445,10 @@ func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool 
 // with entries of another term. So this instance sends its own raft a first
 // entry of term 0, which the entries of any real leader will overwrite in turn.
 //
-// An empty append request is sent before that entry, to turn a candidate back
-// into a follower. If raft campaigns again between the two requests, its term
-// is newer and it rejects the entry.
+// Before it sends the entry of term 0, abortBootstrap sends an empty append
+// request, which turns raft from a candidate back into a follower. If raft
+// campaigns again between the two requests, it moves to a newer term, and
+// rejects the entry.
 func (d *discovery) abortBootstrap(last uint64) bool {
 	n, net := d.node, d.peers.net
 	term, voters := n.store.Term(), n.voters()

@@ -14,10 +14,11 @@ import (
 // be the last member that has this service's data. The instance therefore
 // stores the address at which it saw the member, and does not bootstrap.
 //
-// It is not enough that the member stops answering at that address. The
-// instance concludes that the member is of another installation only if the
-// member still runs there after any stale result of Discover must have expired,
-// and Discover no longer returns the address.
+// An unproven member keeps blocking the bootstrap even if it stops answering at
+// the stored address. The instance concludes that the member is of another
+// installation only if two things are true after any stale result of Discover
+// must have expired: the member still runs at that address, and Discover no
+// longer returns the address.
 
 // unprovenMember is an ensemble member that this instance has seen, but that
 // may be of another installation. It is stored as one value of the unproven
@@ -65,9 +66,10 @@ func (d *discovery) noteEnsembles(probes []bootstrap.Probe, complete bool) {
 		}
 	}
 	d.boot.noteEnsemble(bootstrap.Answers(ours), true)
-	// The stored sightings of unproven members only serve to block a bootstrap.
-	// Look for those that can be dropped only if this round has found no
-	// ensemble, because otherwise no bootstrap could follow anyway.
+	// This instance stores the members that it has seen but that are not proven
+	// to be of this installation. Those records only serve to block a
+	// bootstrap. If this round has found an ensemble, no bootstrap can follow
+	// anyway, so look for obsolete records only if it has found none.
 	if len(ensembles) == 0 {
 		answers := bootstrap.Answers(probes)
 		answers[d.node.cfg.ID] = bootstrap.Status{}

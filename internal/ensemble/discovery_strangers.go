@@ -81,13 +81,13 @@ type discoveryRequest struct {
 // callsSeed reports whether the request comes from a leader that has discovered
 // the receiver, and has found that the receiver has no ensemble.
 //
-// The receiver may be one of that leader's seeds (the few instances that
-// Discover returns in place of all) that has restarted with an empty directory.
-// It may also be a seed of another installation that has the same list and was
-// reached through a stale address. Equal lists would normally count as proof
-// that both are of one installation, so this request leaves out the two hashes
-// of the list, and the receiver trusts the leader only after a minute of such
-// calls.
+// Discover may return only a few instances, called seeds. The receiver may be
+// one of the calling leader's seeds that has restarted with an empty directory.
+// But it may also be a seed of another installation that has the same address
+// list, and was reached through a stale address. Equal lists would normally
+// count as proof that caller and receiver are of one installation. The leader
+// therefore omits the two hashes by which lists are compared, and the receiver
+// trusts the leader only after a minute of such calls.
 func (q discoveryRequest) callsSeed() bool { return q.plain == 0 && q.withOwn == 0 }
 
 // awaitsLeader is logged by a seed that does not bootstrap because the leader
@@ -162,11 +162,12 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
-// listsOnlySeeds is called when the leader of an ensemble has sent q because it
-// takes this instance for one of its seeds. It reports whether Discover returns
-// the same addresses here as on that leader, or at most one address. The second
-// case covers leaders of earlier releases, which send no hash of their
-// addresses, and call only if they have a single address.
+// listsOnlySeeds is called when the leader of an ensemble has sent the request
+// q because it assumes that this instance is one of its seeds. It reports
+// whether Discover on this instance returns either the same addresses as on
+// that leader, or at most one address. The second case covers leaders of
+// earlier releases, which send no hash of their addresses, and make this call
+// only if they have discovered a single address.
 func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
@@ -179,9 +180,9 @@ func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 // an empty request is trusted. It either runs an earlier release, or is a
 // leader that an operator has told to add this instance.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
-	// A request of one byte is onlyLooks. The caller did not get this address
-	// from its own list, so the call is no evidence that both instances belong
-	// together.
+	// The only one-byte request is onlyLooks. It means that the caller did not
+	// get this address from its own address list, so the call is no evidence
+	// that both instances are of the same installation.
 	if request.Len() == 1 {
 		return false
 	}
@@ -195,10 +196,10 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	e := bootstrap.Evidence{
 		Vouched: !sent || d.peers.contactWith(from.Storage).proven || q.proven == d.node.store.StorageID,
-		// Let a caller count as proven once it has kept calling for long
-		// enough. This is needed because two kinds of caller never pass on
-		// their own proof: a leader, and an instance of the earlier release
-		// 19b5a3e6.
+		// Let a caller count as proven to be of this installation once it has
+		// kept calling for long enough. A caller that has a proof normally
+		// tells this instance so, but two kinds of caller never do: a leader,
+		// and an instance of the earlier release 19b5a3e6.
 		Calls: d.node.lastIndex() == 0,
 	}
 	// Compare the lists only if necessary, because doing so may cost a call of
@@ -254,8 +255,8 @@ func (d *discovery) awaitedCallers() (addrs []string) {
 // vet sets Stranger on each probe whose instance is not proven to be of this
 // installation, and shows no sign of having discovered this instance.
 //
-// It also drops the probes of unproven instances whose addresses came from
-// another instance and not from Discover, because that other instance may
+// vet also drops the probe of an unproven instance if its address did not come
+// from Discover, but was passed on by a third instance. That third instance may
 // itself be of another installation.
 func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	for i := range probes {

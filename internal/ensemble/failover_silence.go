@@ -51,11 +51,13 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 // given voter may try to replace it. votes is false if that member is not a
 // voter.
 //
-// The required silence is longer than raft's leader lease, which is
-// Config.Heartbeat on idle hosts. If a quorum confirms such a silence, the
-// leader has therefore lost its quorum, and will step down anyway if it is
-// still running. A fifth is added to the lease, because the last heartbeat
-// arrived some time before the fault.
+// A leader must be silent for longer than raft's leader lease before it is
+// replaced. That lease is how long a leader stays in office without hearing
+// from a quorum, and is Config.Heartbeat on idle hosts. If a quorum confirms
+// such a silence, the leader has therefore lost its quorum, and will step down
+// anyway if it is still running. The silence must exceed the lease by a fifth,
+// because it is counted from the last heartbeat, which arrived some time before
+// the fault.
 //
 // The voter's campaignDelay is added to the required silence, and the voters
 // that confirm the silence apply the same delay. This keeps the campaigns
@@ -70,10 +72,11 @@ func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes 
 // hosts rather than to a failure (D73). Only this host and the leader's host
 // can delay a heartbeat, so the load of other voters is ignored.
 //
-// If this member is only confirming the silence for another voter, it allows
-// just for the time that it may need to read a heartbeat. The asking voter has
-// already waited as long as its own host requires. As a result, an idle voter
-// campaigns before a busy one.
+// Another voter may be asking this member to confirm that the leader is silent.
+// In that case, this member makes a smaller allowance for its own host, just
+// enough to read a heartbeat that is waiting. The asking voter has already
+// waited as long as the load on its host requires. A busy member thus does not
+// hold up an idle voter, which campaigns first.
 func (f *failover) silenceAllowance(voter, leader string) time.Duration {
 	n := f.node
 	if n.load.Allowance() == 0 { // the usual case, which avoids the cost of building a view
@@ -99,19 +102,21 @@ func (f *failover) silentFor(voter, leader string) bool {
 // the loss of the leader's machine, which breaks no connection. It runs until
 // the member stops.
 //
-// A voter makes one attempt in each period of silence, and then leaves the
-// election to raft. If the voters kept trying, they would all campaign at the
-// same moment when a partition heals. A voter makes one more attempt if it
-// turns out to be the only one that can win, because a broken link may have
-// made it notice the silence before the other voters did.
+// A voter tries to replace the leader once in each period of silence, and then
+// leaves the election to raft. If the voters kept trying, they would all
+// campaign at the same moment when a partition heals. The exception is a voter
+// that turns out to be the only one that can win, which tries once more. Its
+// first attempt may have come too early, if a broken link made it notice the
+// silence before the other voters did.
 func (f *failover) watchLeader() {
 	n, net := f.node, f.peers.net
 	var tried time.Time // the start of the last silence during which this voter made an attempt
 	var triedAhead bool
 	for {
-		// Sleep longer if the leader was heard recently. A pause of this
-		// process that could be mistaken for a silent leader is long enough to
-		// make even this longer sleep end late, so measure still detects it.
+		// Sleep longer if the leader was heard recently. The method measure
+		// detects a pause of this process by a sleep that ends late. That still
+		// works with the longer sleep, because any pause that is long enough to
+		// be mistaken for a silent leader makes this sleep end late too.
 		heard := net.LeaderHeard()
 		pause := max(wait.UntilTick(n.cfg.tick()), time.Until(heard.Add(3*n.cfg.tick())))
 		leader, incarnation, term := net.Leader()

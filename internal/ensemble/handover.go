@@ -198,9 +198,9 @@ func (h *handover) view() rank.View {
 // writeTime returns how long a write to this voter's disk takes, for use in its
 // rank. A single slow write is ignored once it has finished.
 //
-// A slow write that is still in progress does count. On the leader it counts
-// only after shortLag, whereas on a possible successor it counts as soon as it
-// is slow.
+// A slow write that is still in progress does count towards the result. On the
+// leader, it counts only once it has been running for shortLag. On any other
+// voter, it counts as soon as it has run long enough to be slow.
 func (h *handover) writeTime() time.Duration {
 	if h.health.diskStalled() {
 		return rank.StalledWrite
@@ -260,9 +260,10 @@ func (h *handover) publish(v rank.View) {
 // testDisk starts a test write when one is due, because an idle disk gives no
 // measurements. There are two cases:
 //
-//   - A fast disk is tested before the leadership moves (beforeMove), because
-//     cloud volumes tend to stall at the same time.
-//   - A slow disk is tested because it may have recovered.
+//   - A disk that was fast gets a test write before the leadership moves
+//     (beforeMove), because cloud volumes tend to stall at the same time, and
+//     this disk may have stalled too.
+//   - A disk that was slow gets a test write because it may have recovered.
 func (h *handover) testDisk(v rank.View, beforeMove bool) {
 	due := beforeMove
 	if v.Own.Write >= slowWrite {

@@ -115,9 +115,10 @@ func newProber(p *peers) *prober {
 	return &prober{peers: p, load: p.node.load, lateAfter: beat / 5, lostAfter: 2 * beat, links: map[string]*link{}}
 }
 
-// late returns the round-trip time above which a probe counts as late. The
-// limit is extended for a busy host only if the rest of the quorum is busy too.
-// Otherwise a busy leader would be slow to step down in favour of idle voters.
+// late returns the round-trip time above which a probe counts as late. If this
+// member's host is busy, the limit is extended, but only if the rest of the
+// quorum is busy too. If the limit were always extended, a busy leader would be
+// slow to step down in favour of idle voters.
 func (p *prober) late() time.Duration {
 	if p.busyAlone.Load() {
 		return p.lateAfter

@@ -392,12 +392,14 @@ func (h *health) probeAll(
 
 // refresh updates the health information that would otherwise stay out of date.
 // It drops the records of members that are no longer in the configuration, and
-// starts a test write in two cases:
+// measures the disk if necessary:
 //
-//   - The disk is considered stalled. A member that receives no entries writes
-//     nothing, and would never notice that its disk has recovered.
-//   - There is no leader, and the last writes were slow. Elections wait longer
-//     for slow disks, so they need a current measurement.
+//   - A test write starts if the disk is considered stalled. A member that
+//     receives no entries writes nothing, and would otherwise never notice that
+//     its disk has recovered.
+//   - A test write also starts if there is no leader, and the last writes were
+//     slow. Elections wait longer for slow disks, so they need a current
+//     measurement.
 func (h *health) refresh() {
 	n := h.node
 	if h.diskStalled() || n.leader() == "" && h.latency.wasSlow() && !n.timer.held() {

@@ -235,9 +235,10 @@ func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejec
 	return append(rejected, some...), err
 }
 
-// tryRenew tries for up to limit to renew one session. If it succeeds, it
-// returns the time at which it sent the successful heartbeat. Otherwise it
-// returns last, and expired reports whether the leader rejected the session.
+// tryRenew tries to renew one session, for at most the duration limit. If it
+// succeeds, it returns the time at which it sent the successful heartbeat.
+// Otherwise it returns the argument last unchanged, and the result expired
+// reports whether the leader rejected the session.
 func (s *Leases) tryRenew(id state.SessionID, limit time.Duration, last time.Time) (_ time.Time, expired bool) {
 	for began := time.Now(); time.Since(began) < limit; {
 		sent := time.Now()
@@ -352,10 +353,11 @@ func (s *Leases) handleHeartbeat(ctx context.Context, from raftnet.Identity, kin
 // applied the log. A member that stays behind this zxid for too long stops
 // renewing its leases.
 //
-// While the ensemble cannot commit, due leaves out the most recent writes. When
-// all disks stall, one of them stalls first, and its member then lacks the last
-// few writes. That member is not holding up any other, so it should not be
-// treated as lagging.
+// While the ensemble cannot commit, members are not expected to have applied
+// the most recent writes. The reason is that when all disks stall, one of them
+// stalls first, and the member with that disk then lacks the last few writes.
+// That member is not holding up any other, so it should not be treated as
+// lagging.
 func (s *Leases) due(l *leadership) state.Zxid {
 	if l.commitLag() >= shortLag/2 {
 		return l.overtaken.load()

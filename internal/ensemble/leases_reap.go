@@ -10,10 +10,11 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapRound limits how much the leader deletes in one round while no new
-// expiring znodes are being written: this many small znodes, or this many KiB
-// of larger ones. The limit matters because other writes may have to wait for
-// one round, and a change feed must be able to buffer a whole round.
+// reapRound limits how many expired znodes the leader deletes in one round, as
+// long as no new expiring znodes are being written. It is a number of znodes if
+// they are small, and a total size in KiB if they are larger. The limit matters
+// because other writes may have to wait for one round, and a change feed must
+// be able to buffer a whole round.
 const reapRound = 4096
 
 // reapWhileLeading deletes expired TTL znodes and empty containers until the
@@ -28,9 +29,9 @@ func (s *Leases) reapWhileLeading(l *leadership) {
 // awaitTTLs blocks until there may be a TTL znode. It returns false if the
 // leadership has ended.
 //
-// It also returns after any write, so that the caller sleeps for a tick. If it
-// kept waiting instead, every single write would wake this goroutine to check
-// the condition.
+// awaitTTLs also returns after any write, even if there is no TTL znode, so
+// that the caller sleeps for a tick. If awaitTTLs kept waiting instead, every
+// single write would wake this goroutine to check for TTL znodes.
 func (s *Leases) awaitTTLs(l *leadership) bool {
 	seen := s.node.zxid()
 	return l.await(l.ctx, func(st *state.State) bool { return st.HasTTLs() || st.Zxid != seen }) == nil

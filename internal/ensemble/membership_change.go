@@ -161,9 +161,10 @@ func (c *changer) changeConfig(
 	if err == nil {
 		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
-	// If a member has announced its address in the meantime, that announcement
-	// has taken the zxid. Make another write, so that the new configuration
-	// gets a zxid of its own.
+	// The write before the change was meant to give the new configuration a
+	// zxid of its own. If a member has announced its address in the meantime,
+	// that announcement uses the same zxid, so make another write to get a
+	// fresh one.
 	if err == nil && n.config.Load().sharesZxid {
 		err = c.record(ctx, "reconfigure", n.self())
 	}
@@ -263,11 +264,11 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	ctx, cancel := c.node.load.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
-	// An empty request tells the instance at that address that an operator
-	// wants it added, so that it trusts this ensemble. If the instance has
-	// asked to join by itself, which m.Storage shows, send onlyLooks instead.
-	// Such an instance needs no permission, and its address might lead to an
-	// instance of another installation.
+	// An empty request tells the instance at m.Addr that an operator wants it
+	// added, which makes the instance trust this ensemble. If m.Storage is set,
+	// the instance has asked to join by itself, so send the request onlyLooks,
+	// which establishes no trust. Such an instance needs no permission, and its
+	// address might lead to an instance of another installation.
 	var request []byte
 	if m.Storage != "" {
 		request = []byte{onlyLooks}
@@ -341,8 +342,8 @@ func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member
 // removePreviousReplica removes the member that is listed under m.ID, so that
 // an instance with a new data directory can take over the ID.
 //
-// It fails if the listed member still answers, because the new instance must
-// then have been given the same ID by mistake. It also fails if the listed
+// The removal fails if the old member still answers, because the new instance
+// must then have been given the same ID by mistake. It also fails if the old
 // member has only recently stopped answering, because that member may be
 // restarting.
 func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m state.Member) error {
@@ -364,9 +365,9 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	if err := c.remove(ctx, l, m.ID); err != nil {
 		return err
 	}
-	// Taking the lock waits for the forwarded batches that are in flight. After
-	// that, each batch of the old replica is either in the log or will never be
-	// appended.
+	// Take the lock in order to wait for the forwarded batches of writes that
+	// are in flight. After that, each batch from the replaced member is either
+	// in the log or will never be appended.
 	l.changes.forwarding.Lock()
 	defer l.changes.forwarding.Unlock()
 	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)

@@ -34,9 +34,9 @@ func (m *Membership) SayGoodbye(ctx context.Context) {
 	if n.isVoter(n.cfg.ID) {
 		others = m.peers.others()
 	}
-	// Skip only the members that have said goodbye themselves. An observer that
-	// is still stopping must get the call, because it may not know that it has
-	// been demoted.
+	// Say goodbye to all of these members except those that have said goodbye
+	// themselves. An observer that is still stopping needs our goodbye too,
+	// because it may not know that it has been demoted from voter.
 	others = slices.DeleteFunc(slices.Clone(others), m.isGone)
 	// Members that time out in awaitJobs get no goodbye, so that they don't
 	// cost a second timeout.

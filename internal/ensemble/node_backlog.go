@@ -95,10 +95,11 @@ func (n *node) awaitBacklog(ctx context.Context) error {
 // this to count as one common stall of all disks.
 const stallTogether = 2 * time.Second
 
-// overtakenWrites tracks, on the leader, the newest write after which the
-// ensemble kept committing for at least stallTogether. If a member lacks that
-// write, the cause cannot be a common stall of all disks, so the member really
-// is lagging. The zero value tracks no write yet.
+// overtakenWrites helps the leader tell a lagging member from a stall of all
+// disks. It tracks the newest write after which the ensemble kept committing
+// for at least the duration stallTogether. Other disks were still working after
+// that write, so a member that lacks the write really is lagging. The zero
+// value tracks no write yet.
 type overtakenWrites struct {
 	newest atomic.Int64
 

@@ -27,10 +27,10 @@ const (
 
 // electionTimer controls raft's timeouts, and adjusts them in two situations:
 //
-//   - On busy hosts, it extends the timeouts (D73).
-//   - While a disk is storing a term or a vote for this member's election, it
-//     suspends the election timeout (D60). Otherwise every election would fail
-//     on a disk whose writes take longer than the timeout.
+//   - On busy hosts, electionTimer extends raft's timeouts (D73).
+//   - While a disk is storing a term or a vote for this member's election,
+//     electionTimer suspends the election timeout (D60). Otherwise every
+//     election would fail on a disk whose writes take longer than the timeout.
 //
 // Invariant: on idle hosts, raft's election timeout is Config.Election. The
 // exceptions are a candidate whose timer is suspended, and a member for which
@@ -133,9 +133,9 @@ func (t *electionTimer) waitsForDisk() bool {
 // election timeout. A follower checks whether it has heard from a leader, and
 // if it has not, it runs a pre-vote and then campaigns.
 //
-// If an election that was started in this way is lost, the member becomes a
-// follower of the winner. After a TimeoutNow request, by contrast, it would
-// remain a candidate until its election timed out.
+// If the member loses an election that wake has started, it becomes a follower
+// of the winner. Had a TimeoutNow request started the election instead, the
+// member would remain a candidate until the election timed out.
 func (t *electionTimer) wake() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

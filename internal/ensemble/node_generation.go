@@ -16,10 +16,11 @@ import (
 // may come back later, and form a quorum of their own. Raft alone would then
 // let whichever side has the higher term overwrite the other side's log.
 //
-// To prevent this, the upper 32 bits of a term hold a generation, which each
-// recovery raises. Requests and responses from another generation never reach
-// raft (D55). A member stores a term before it stores anything else from that
-// term, so this separation also holds after a crash.
+// To keep the two sides of a recovery from overwriting each other, the upper 32
+// bits of a term hold a generation, which each recovery raises. Requests and
+// responses from another generation never reach raft (D55). A member stores a
+// term before it stores anything else from that term, so this separation also
+// holds after a crash.
 
 const (
 	generationShift = 32
@@ -49,10 +50,10 @@ func isElected(term uint64) bool { return term > firstTermOf(generationOf(term))
 // messages from other generations.
 func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 
-// committedGeneration returns the generation of the applied state. It returns 0
-// until this member has seen the recovery that began the generation succeed,
-// because the members that a recovery excluded have to give way only once it
-// has succeeded.
+// committedGeneration returns the generation of the applied state. Each
+// generation begins with a recovery of the quorum, and the result is 0 until
+// this member knows that this recovery has succeeded. Before that point, the
+// members that the recovery excluded need not stop serving.
 func (n *node) committedGeneration() uint64 {
 	var term uint64
 	n.machine.Read(func(st *state.State) { term = st.Term })

@@ -46,10 +46,11 @@ func generationIn(values []string) (generation uint64) {
 // generation, but has not yet seen the first leader of that generation commit
 // an entry.
 //
-// It checks the log as well as the unfinished marker, because the marker can be
-// missing. This happens after a crash just before the marker was written, and
-// if the member was running an earlier release when it promised to take part in
-// the recovery.
+// A recovery in progress is normally recorded in the marker named unfinished.
+// That marker can be missing, so awaitsRecovery checks the log as well. The
+// marker is missing after a crash just before it was written. It is also
+// missing if the member was running an earlier release when it promised to take
+// part in the recovery.
 func (n *node) awaitsRecovery() bool {
 	generation := n.generation()
 	if generation == 0 {

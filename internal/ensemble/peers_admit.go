@@ -35,9 +35,9 @@ func (p *peers) identity() raftnet.Identity {
 // belongs to another ensemble, a peer that was removed, and a peer that was
 // restored from an old copy of its disk.
 //
-// A peer that runs on an old copy has forgotten its recent votes, and could
-// vote twice in one term. The check therefore runs before any raft message is
-// accepted (D18).
+// A peer that runs on an old copy of its disk has forgotten its recent votes,
+// and could vote twice in one term. admit therefore runs before any raft
+// message is accepted (D18).
 func (p *peers) admit(remote raftnet.Identity) error {
 	n := p.node
 	cluster, storage := p.cluster(), p.storageOf(remote.ID)
@@ -237,12 +237,13 @@ func (p *peers) admitRaft(remote raftnet.Identity, rpc any) error {
 // admitCandidate checks an election request, and rejects it if the sender is an
 // observer.
 //
-// There is an exception for a candidate whose log is newer than this member's,
-// because it may have been promoted by an entry that this member has missed.
-// Raft would reject that candidate on the basis of its stale configuration
-// (D45), so admitCandidate replaces the ID in the header with the ID of a known
-// voter. This is safe because raft uses the ID only for that check, and gives
-// its vote to the address in the header.
+// A candidate is not rejected as an observer if its log is newer than this
+// member's, because it may have been promoted by an entry that this member has
+// missed. Raft would still reject that candidate, on the basis of this member's
+// stale configuration (D45). To get past raft's check, admitCandidate replaces
+// the ID in the request's header with the ID of a known voter. This is safe
+// because raft uses the ID only for that check, and gives its vote to the
+// address in the header.
 func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, log logEnd) error {
 	n := p.node
 	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {

@@ -72,10 +72,11 @@ func (p *peers) contactWith(storage string) contact {
 // instance. observe sets e.Several if these are at least two distinct peers,
 // and e.Lasted if the first peer has been seen for at least staleFor.
 //
-// The first peer is timed only if e is no proof yet, but would become one with
-// e.Lasted. As a result, peers that are already proven take up no room in the
-// bounded set p.sighted, and a call that did not come from an address list does
-// not start the clock.
+// observe tracks how long it has seen the first peer only if that matters,
+// meaning that e is no proof yet, but would become one if e.Lasted were set. As
+// a result, peers that are already proven take up no room in the bounded set
+// p.sighted. Also, a call that did not come from an address list does not count
+// as the start of that time.
 func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {
 	e.Several = slices.ContainsFunc(found, func(who raftnet.Identity) bool { return who.Storage != found[0].Storage })
 	if e.NeedsTime() {
@@ -90,11 +91,12 @@ func (p *peers) settled() bool { return time.Since(p.began) >= staleFor }
 
 // names reports whether addr, an address from this instance's list, identifies
 // exactly the peer that responded there, so that it cannot be a stale address.
-// This is so if:
+// The rule depends on the kind of address:
 //
-//   - addr is an IP address that the user has configured, or the loopback
-//     address; or
-//   - addr has a host name, and the peer announces the same address.
+//   - An IP address identifies the peer if the user has configured it, or if it
+//     is the loopback address.
+//   - An address with a host name identifies the peer if the peer announces the
+//     same address.
 func (p *peers) names(addr string, who raftnet.Identity) bool {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {

@@ -34,9 +34,10 @@ import (
 //     Config.Join, or where its list is proven to lead to the intended
 //     ensemble.
 //
-// Any other peer is called a stranger. A stranger may ask what is running at
-// this address, and may ask to be added. All its other calls are rejected, and
-// its address is not remembered.
+// A peer that does not belong to this ensemble by these rules is called a
+// stranger. A stranger may ask what is running at this address, and may ask to
+// be added. All its other calls are rejected, and its address is not
+// remembered.
 
 // met is called for each handshake that both ends have accepted. It collects
 // evidence on whether the peer belongs to this installation, and remembers the

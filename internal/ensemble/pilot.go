@@ -79,10 +79,10 @@ func (p *pilot) startClock(l *leadership) bool {
 // startEnsemble chooses the initial time and the data format of a new ensemble.
 // It returns false unless a quorum of voters answers.
 //
-// It picks the newest format that the answering members support, without
-// waiting for absent members. It cannot start with an old format and raise it
-// later, because even the ensemble's first fencing token must be derived from
-// the clock, which formats before 4 don't do.
+// startEnsemble picks the newest data format that the answering members
+// support, without waiting for absent members. It cannot simply start with an
+// old format and raise it later. Even the ensemble's first fencing token must
+// be derived from the clock, and formats before 4 don't derive tokens that way.
 func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 	answers, _ := p.health.poll(l.ctx)
 	voters := p.node.voters()
@@ -161,9 +161,9 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 	servers := p.health.observe(l, answers)
 	for i, s := range servers {
 		// Mark the members at whose address another instance now answers. That
-		// instance counts as a replacement even if it is a member itself,
-		// unless it is a voter, because a replacement may already have joined
-		// as an observer.
+		// instance counts as the member's replacement unless it is a voter. It
+		// counts even if it is an observer of this ensemble, because a
+		// replacement may already have joined.
 		servers[i].Displaced = displaced(failures[s.ID], n.isVoter)
 	}
 	// If the quorum was recovered without this leader, it accepts no writes,

@@ -110,9 +110,9 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	// Also call back the members of other ensembles that have called us,
 	// because a rival's leader is among them if it has found this ensemble too.
 	//
-	// Until a rival is known, call each of those callers back only once a
-	// minute. If it were more often, two unrelated ensembles would keep calling
-	// each other back forever.
+	// Until a rival is known, call back each caller from another ensemble only
+	// once a minute. With more frequent calls, two unrelated ensembles would
+	// keep calling each other back forever.
 	if cfg.Discover != nil {
 		at.members = nil
 		if len(known) == 0 && p.health.splitBrainReason() == "" {
@@ -159,10 +159,11 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 // ensemble, shows that both ensembles are of one installation. That is the case
 // if one of the two lists a member of the other.
 //
-// With Discover, a member's address may be reused by another service, so such a
-// listing is no evidence. There, related is true only if the other ensemble
-// reports that its discovered addresses lead to this ensemble instead of to its
-// own members (see rival.lostSeeds).
+// With Discover, it is no evidence that one ensemble lists a member of the
+// other, because a member's address may be reused by another service. In that
+// case, related returns true only if the other ensemble reports that its
+// discovered addresses lead to this ensemble instead of to its own members (see
+// rival.lostSeeds).
 func (p *pilot) related(s sighting) bool {
 	return s.rival.lostSeeds != 0 || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
 		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
@@ -172,9 +173,11 @@ func (p *pilot) related(s sighting) bool {
 // that has lost its data directory, generated a new ID, and bootstrapped an
 // ensemble of its own.
 //
-// The only evidence is its address, which an unrelated instance could also have
-// been given. The sighting therefore counts only while that instance runs alone
-// and this ensemble is larger, so that it can never make this ensemble yield.
+// The only evidence is that the instance has the address of one of our members,
+// and an unrelated instance could also have been given that address. wasEmptied
+// therefore returns true only while the instance runs alone and this ensemble
+// is larger. That way, a mistake can never make this ensemble stop serving in
+// favour of the instance.
 func (p *pilot) wasEmptied(s sighting) bool {
 	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && p.peers.lastAddr(id) == s.who.Addr }
 	return s.rival.running == 1 && p.running() > 1 &&
@@ -224,11 +227,13 @@ func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]
 
 // checkNotReplaced runs before a new leader begins to serve. A leader that is
 // elected right after it starts may have missed a recovery of the quorum while
-// it was down, so it asks at all addresses that it knows.
+// it was down, so it asks the instances at all known addresses whether there
+// has been a recovery.
 //
-// bootstrapper.checkNotLeftBehind does not cover two cases, which this check
-// handles. It comes too late for a lone voter, and it does not ask the members
-// that this ensemble's own recovery has left out.
+// bootstrapper.checkNotLeftBehind also looks for a missed recovery, but it has
+// two gaps that checkNotReplaced closes. That other check runs too late if this
+// member is the only voter, and it does not ask the members that this
+// ensemble's own recovery has left out.
 func (p *pilot) checkNotReplaced(l *leadership) {
 	n := p.node
 	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0

@@ -15,17 +15,18 @@ import (
 
 // This file lets two ensembles of one installation learn about each other
 // (D26). For example, a member that has no list of the other members bootstraps
-// an ensemble of its own if its directory is emptied. It knows no address of
-// the old ensemble, but the old ensemble still calls it. The leader of the new
-// ensemble therefore calls such callers back. Its own members tell it in the
-// health poll who has called them.
+// an ensemble of its own if its directory is emptied. That member knows no
+// address of the old ensemble, but the old ensemble still calls it. The leader
+// of the new ensemble therefore calls back any member of another ensemble that
+// has called. If such a call went to one of the leader's followers, the
+// follower reports it in the health poll.
 //
 // A connection between members of different ensembles is rejected during the
-// handshake, so the text of the rejection has to carry the information. It says
-// how large the rejecting ensemble is, and whether that ensemble lists the
-// caller or another member of the caller's ensemble. An ensemble that lists
-// none of them may be unrelated, and may merely have had a member at this
-// address in the past.
+// handshake, so the two ensembles can learn about each other only from the text
+// of the rejection. That text says how large the rejecting ensemble is, and
+// whether that ensemble lists the caller or another member of the caller's
+// ensemble. An ensemble that lists none of them may be unrelated, and may
+// merely have had a member at this address in the past.
 
 // rival describes another ensemble. A member of that ensemble sends it as part
 // of the text with which it rejects a handshake. In the field comments, "it" is

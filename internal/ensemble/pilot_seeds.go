@@ -17,8 +17,9 @@ import (
 //
 //   - A seed that has no ensemble yet is probed by the leader, and then joins.
 //   - Seeds that have already bootstrapped a second ensemble reject all calls
-//     from this one. Their leader calls back, and learns from the text of our
-//     rejection that it has our seeds.
+//     from this ensemble. The second ensemble's leader then calls us back. We
+//     reject that call too, and the text of our rejection tells that leader
+//     that our seeds are now in its ensemble.
 //
 // Both cases take a minute, because the discovered addresses may be stale and
 // lead to another installation.
@@ -76,14 +77,15 @@ func (l *partialList) update(addrs, own []string, sightings map[string]sighting)
 
 // couldBeSeeds reports whether this ensemble could have been bootstrapped by
 // the seeds that another ensemble says it has lost. lost is the hash of that
-// ensemble's discovered addresses, and l describes our own. The claim is
-// rejected in two cases:
+// ensemble's discovered addresses, and l describes our own. There are two
+// reasons to reject the other ensemble's claim:
 //
-//   - This ensemble discovers different addresses. Then one of its members
-//     merely has the old address of a seed.
-//   - The discovered addresses include all members of this ensemble, so they
-//     are not a list of seeds. The other ensemble may have been given them by
-//     mistake.
+//   - The claim is rejected if this ensemble discovers different addresses than
+//     the other one. In that case, a member of this ensemble merely runs at an
+//     address that a seed used to have.
+//   - The claim is rejected if the discovered addresses include all members of
+//     this ensemble, because they are then not a list of a few seeds. The other
+//     ensemble may have been given these addresses by mistake.
 func (p *pilot) couldBeSeeds(l partialList, lost uint64) bool {
 	// Discover may leave out the instance that calls it, so also try the list
 	// with our own address added.

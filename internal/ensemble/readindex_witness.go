@@ -11,9 +11,10 @@ import (
 )
 
 // witness is a member that has included its current term in a request to the
-// leader. The member read that term after its own caller's call began, so the
-// term is as good a confirmation of the leader as an answer in a read-index
-// round. The confirmation is valid only for this one request (D15).
+// leader. The member read that term after the start of the call that the
+// request serves, such as a linearizable read. The term therefore proves that
+// the member still follows this leader, just as its answer in a read-index
+// round would. The proof is valid only for this one request (D15).
 //
 // Members of earlier releases send no term, and term is then 0.
 type witness struct {

@@ -286,12 +286,12 @@ func (s *Snapshotter) awaitNoRestore() error {
 // freeze begins a snapshot by freezing the current state. It runs on raft's
 // goroutine.
 //
-// It returns an error in two cases:
+// A snapshot is not always possible:
 //
-//   - The first epoch entry has not been applied yet. The store cannot have a
-//     snapshot that ends at the log's first entry.
-//   - A restore is in progress. The parts of the backup that have arrived so
-//     far are stored only in the log.
+//   - freeze fails if the first epoch entry has not been applied yet, because
+//     the store cannot have a snapshot that ends at the log's first entry.
+//   - freeze fails while a restore is in progress, because the parts of the
+//     backup that have arrived so far are stored only in the log.
 func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
 	s.node.machine.Read(func(st *state.State) {
 		if st.Cluster == "" {

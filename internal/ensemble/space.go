@@ -74,8 +74,8 @@ type budget struct {
 var noBudget = budget{limit: unlimited, room: unlimited, soon: unlimited, spare: unlimited}
 
 // spend returns the budget that is left after the log has grown by the given
-// number of bytes. It does not reduce soon, because compaction will free those
-// bytes again.
+// number of bytes. It does not reduce the field b.soon, because compaction will
+// free those bytes again.
 func (b budget) spend(bytes int64) budget {
 	b.room, b.spare = b.room-bytes, b.spare-bytes
 	return b
@@ -368,10 +368,10 @@ func (s *Space) monitor() {
 			polled = time.Now()
 			s.poll()
 		}
-		// While a compaction is expected, the loop runs every spaceBusyEvery.
-		// After the compaction, or after the log has grown, it runs one more
-		// time at that pace, so that the budgets that this iteration collects
-		// are passed on to the other members.
+		// While a compaction is expected, the loop runs at the short interval
+		// spaceBusyEvery. After the compaction, or after the log has grown, one
+		// more iteration follows at that interval. The extra iteration sends
+		// the other members the budgets that this iteration collects.
 		if grew || b.soon > b.room {
 			grew = b.soon > b.room
 			wait.Sleep(life.ctx, spaceBusyEvery)

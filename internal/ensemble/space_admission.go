@@ -36,11 +36,12 @@ const (
 	// When the tree is over its size limit, a small ephemeral znode can still
 	// be created in two cases:
 	//
-	//   - The tree exceeds the limit by no more than a margin, which is at most
-	//     maxLeaseMargin.
-	//   - The tree has few ephemerals: fewer than fewEphemerals plus the number
-	//     of small writes that fit into the margin. This keeps locks and
-	//     workers running if the limit has dropped far below the tree's size.
+	//   - The znode is admitted if the tree exceeds the limit by no more than a
+	//     margin, which is at most maxLeaseMargin.
+	//   - The znode is also admitted if the tree has few ephemerals. The
+	//     threshold is fewEphemerals plus the number of small writes that fit
+	//     into the margin. This keeps locks and workers running if the limit
+	//     has dropped far below the tree's size.
 	maxLeaseMargin = 16 << 20
 	fewEphemerals  = 1000
 

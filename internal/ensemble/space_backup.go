@@ -13,10 +13,10 @@ import (
 
 // This file checks whether a backup fits before it is restored (D81).
 //
-// A budget's ordinary size limit cannot be used for that. It is derived from
-// the ratio of size to memory of the znodes that the tree has now, and the
-// znodes in a backup may have a different ratio. A budget therefore also has
-// backupLimits, which do not depend on the current tree.
+// The ordinary size limit in a space budget cannot tell whether a backup fits.
+// That limit is derived from the ratio of size to memory of the znodes that the
+// tree has now, and the znodes in a backup may have a different ratio. A budget
+// therefore also has backupLimits, which do not depend on the current tree.
 
 // These constants are the indexes into backupLimits. The limits are encoded in
 // this order in the messages between members.

@@ -62,16 +62,17 @@ func (s *Space) memoryBudget() budget {
 	}
 	room := (s.memory.Bytes - memoryReserve) / copies
 	if s.memory.Kind == hostmemory.Machine {
-		// The limit is the machine's memory, which no operator has chosen as a
-		// limit. No room is therefore kept for a second copy of the tree, and
-		// the tree only has to fit together with the garbage that its writes
+		// The only limit is the machine's total memory, because no operator has
+		// set one. In that case, no room is kept for a second copy of the tree.
+		// The memory only has to hold the tree and the garbage that its writes
 		// produce.
 		room = s.memory.Live(s.memory.Bytes - machineReserve)
 	}
 	room = max(room, minTreeMemory)
-	// The memory in room is converted to a size limit by the current tree's
-	// ratio of size to memory. Both figures are read under one lock, because
-	// the tree changes quickly while the log is being replayed.
+	// Convert room, which is an amount of memory, to a limit on the tree's
+	// size, using the current tree's ratio of size to memory. The size and the
+	// memory are read under one lock, because the tree changes quickly while
+	// the log is being replayed.
 	var size, memory int64
 	s.node.machine.Read(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
 	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)

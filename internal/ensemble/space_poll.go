@@ -112,9 +112,9 @@ func (s *Space) poll() (answered []chan struct{}) {
 }
 
 // keepVoters forgets the budgets of members that are not voters. On a new
-// leader, it also keeps the size limit that the previous leader has sent, as
-// the limit of the voter that it came from. That voter may be restarting, and
-// so be unable to report its limit itself.
+// leader, it also keeps the size limit that the previous leader has sent, and
+// records it under the voter that imposed that limit. That voter may be
+// restarting, and so be unable to report its limit to the new leader.
 func (s *Space) keepVoters(voters []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

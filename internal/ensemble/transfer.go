@@ -121,8 +121,9 @@ func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	}
 	// Wait for the pending flush, and then see whether the election is over.
 	// This adds no delay, because a vote would have to wait for the flush too.
-	// The wait uses the member's context, because the leadership ends before
-	// the network has recorded the new leader.
+	// The wait uses the member's context rather than the leadership's, because
+	// the leadership's context is canceled before the network has recorded the
+	// new leader.
 	n.store.FlushedContext(n.life.ctx, n.raft.LastIndex())
 	if _, _, term := t.peers.net.Leader(); term >= q.Term {
 		return errors.New("the election is over")

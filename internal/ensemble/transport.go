@@ -209,10 +209,11 @@ func (t *transport) linkCarries(id string) int {
 // entry, if the receiver is not a voter in that configuration (D45). This
 // delays no commit, because such members do not count towards the quorum.
 //
-// The purpose is to keep a voter from learning of its own demotion too early. A
-// voter that has that entry neither campaigns nor votes for a candidate with a
-// shorter log. If the leader died at that point, the other voters might be
-// unable to elect a leader without that vote.
+// The entry is withheld to keep a voter from learning of its own demotion too
+// early. Once a voter has the entry that demotes it, it neither campaigns nor
+// votes for a candidate with a shorter log. If the leader died at that point,
+// the other voters might need the demoted voter's vote, and be unable to elect
+// a leader.
 func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	n := t.node
 	uncommitted := func(l *raft.Log) bool { return l.Type == raft.LogConfiguration && l.Index > n.raft.CommitIndex() }

@@ -54,9 +54,9 @@ func (t *transport) RequestPreVote(
 // or the campaign is over. A voter that has already stored its vote for this
 // candidate grants the repeated request too.
 //
-// Retrying matters because a campaign can last long while it waits for one
-// voter's disk. A request to another voter that gets lost must not cost that
-// voter's vote for the whole campaign.
+// Retrying matters because a campaign can last a long time while it waits for
+// one voter's slow disk. If the request to a second voter were lost and not
+// retried, the candidate would lack that second vote for the whole campaign.
 func (t *transport) RequestVote(
 	id raft.ServerID, addr raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
@@ -95,9 +95,9 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) 
 		// connection.
 		stats, err := t.health.probe(n.life.ctx, id)
 		// If a quorum has responded and the campaign is still running, the vote
-		// is split, and a new election could succeed without this voter. In
-		// that case, the timer is held only for as long as a vote would take on
-		// this member's own disk.
+		// is split, and a new election could succeed without the slow voter
+		// that is being polled. In that case, the election timer is paused only
+		// for as long as a vote would take on this member's own disk.
 		needed := 1+n.ballots.count(term) <= len(n.voters())/2
 		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
 		releaseLast := release

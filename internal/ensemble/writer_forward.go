@@ -18,10 +18,11 @@ const (
 	// leader when it is due to be sent again.
 	largeBatch = 4 << 10
 
-	// crawlLasts is how long evidence of a slow link (a crawl) remains valid if
-	// the leader has not confirmed it, or has since reported no slow batch.
-	// Such evidence is not dropped immediately, because the leader may have
-	// reported in the pause between two slow batches.
+	// crawlLasts is how long doubtful evidence of a slow link (see crawl)
+	// remains valid. Evidence is doubtful if the leader has not confirmed it,
+	// or has since reported that no batch is arriving slowly. Such evidence is
+	// not dropped immediately, because the leader's report may have been made
+	// in the pause between two slow batches.
 	crawlLasts = 4 * proposer.ResendAfter
 )
 
@@ -77,9 +78,10 @@ func (w *Writer) forward(id batchID, batch []byte) error {
 }
 
 // noteBreak records that a connection broke while it carried a batch. If every
-// attempt has ended this way for proposer.ResendAfter, the link counts as slow
-// (see crawl). A batch that merely waits for a disk does not get this far,
-// because the leader responds immediately to a repeated copy.
+// attempt to send has ended this way for as long as proposer.ResendAfter, the
+// link counts as slow (see crawl). A batch that merely waits for a disk does
+// not make the link count as slow, because the leader responds immediately when
+// it receives such a batch again.
 func (w *Writer) noteBreak() {
 	now := time.Now()
 	w.breaking.CompareAndSwap(nil, &now)
@@ -131,9 +133,9 @@ func crawls(a raftnet.Arrival) bool {
 // waiting, if the cause is a low-bandwidth link to the leader. Otherwise it
 // returns 0.
 //
-// This delay matters because one of the waiting writes may be the release of a
-// lock. If only a single large write is waiting, it delays no other write, and
-// lag returns 0.
+// A delay in this member's writes matters because one of the waiting writes may
+// be the release of a lock. If only a single large write is waiting, it holds
+// up no other write, and lag returns 0.
 func (w *Writer) lag() time.Duration {
 	c := w.crawled.Load()
 	if c == nil || c.doubted && time.Since(c.at) >= crawlLasts {

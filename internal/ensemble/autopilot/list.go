@@ -28,15 +28,16 @@ func has(sorted []string, id string) bool {
 // then demotes the voters that the list no longer names as voters, in this
 // order:
 //
-//  1. Voters that don't answer, so that the voters that do answer keep a
-//     quorum.
-//  2. Voters that have a different list, so that the agreed list keeps its
-//     majority.
-//  3. All other voters.
+//  1. First it demotes the voters that don't answer, so that the voters that do
+//     answer keep a quorum.
+//  2. Next it demotes the voters that have a different list, so that the agreed
+//     list keeps its majority.
+//  3. Finally it demotes the rest.
 //
-// Within each group, the leader is demoted last. A member that was dropped from
-// the list remains an observer for as long as it runs, and is then removed. A
-// member that was never on a list has joined in another way, and is left alone.
+// In each of these steps, the leader is demoted after the other voters. A
+// member that was dropped from the list of peers remains an observer for as
+// long as it runs, and is then removed. A member that was never on a list has
+// joined in another way, and is left alone.
 func Follow(servers []Server, lists map[string]*List) Action {
 	want := agreed(servers, lists)
 	if want == nil {

@@ -13,11 +13,11 @@ package autopilot
 // the ensemble would lose its quorum if the new voter failed right after its
 // promotion.
 //
-// If no observer can take over, a single lost voter keeps its vote, because the
-// even number of voters that would remain tolerates no more failures. If two
-// voters are lost, both are demoted. A voter that is stopping counts as lost,
-// but it keeps its vote as long as the other working voters would not form a
-// quorum.
+// If one voter is lost and no observer can take over its vote, the lost voter
+// is not demoted. Demoting it would leave an even number of voters, which could
+// not tolerate any more failures than the ensemble can now. If two voters are
+// lost, both are demoted. A voter that is stopping counts as lost, but it keeps
+// its vote as long as the other working voters would not form a quorum.
 //
 // # Zones
 //

@@ -15,10 +15,10 @@ import (
 // addresses (see round.go). If it finds an ensemble, it joins that ensemble.
 // Otherwise, the instance that has waited longest bootstraps a new one.
 //
-// To agree on that instance, each instance endorses one candidate at a time,
-// starting with itself. After it has endorsed another instance, it switches
-// only if that instance withdraws or has been silent for Timeout, and it then
-// never votes for the abandoned instance.
+// To agree on which instance bootstraps, each instance endorses one candidate
+// at a time, starting with itself. After it has endorsed another instance, it
+// switches only if that instance withdraws or has been silent for Timeout, and
+// it then never votes for the abandoned instance.
 //
 // An instance may bootstrap only if every instance that it discovers endorses
 // it, and there are enough endorsers to fill the configured number of voters.
@@ -136,10 +136,10 @@ func (p *Probe) reportOfOthers() Report {
 // Deduplicate reduces probes to one probe per instance, drops any probe of
 // self, and sets Duplicate on instances that share an ID.
 //
-// It also drops the probe of a silent address if that address was not
-// discovered, and an instance that answered at another address advertises it.
-// That instance has been reached, so the silent address need not block a
-// bootstrap.
+// An instance may answer at one address, but advertise another address that is
+// silent. Deduplicate drops the probe of such a silent address, unless that
+// address was discovered. The instance has been reached, so its silent address
+// need not block a bootstrap.
 func Deduplicate(self Instance, probes []Probe, discovered []string) []Probe {
 	ids, announced := map[string]bool{self.ID: true}, map[string]bool{}
 	for i := range probes {
@@ -211,9 +211,10 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 // instances and another group. own is this instance's endorsement, and covered
 // has the addresses that the endorsed instance probes.
 //
-// This instance is such a link if, at an address outside covered, it has found
-// an ensemble, no answer, or an instance that endorses a different candidate.
-// It must then withhold its endorsement, or both groups could bootstrap.
+// This instance links two groups if it has probed an address that the endorsed
+// instance does not probe, and has found an ensemble, no answer, or an instance
+// that endorses a different candidate. This instance must then withhold its
+// endorsement, or both groups could bootstrap.
 func (v *View) Links(own Endorsement, covered []string) bool {
 	return slices.ContainsFunc(v.probes, func(p Probe) bool {
 		apart := p.Instance.Cluster != "" || p.Endorses.Storage() != own.Storage()

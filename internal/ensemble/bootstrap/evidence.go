@@ -36,9 +36,9 @@ func (e Evidence) Proves() bool {
 	case e.Listed:
 		return e.Named || e.Settled || e.Lasted || e.Several || e.Only
 	}
-	// If only the peer's list links the two, the only proof is that its calls
-	// have lasted. Nothing that a caller says about itself shows that its list
-	// is right about this instance.
+	// If the peer's address list leads to this instance but not the reverse,
+	// the only proof is that the peer has kept calling for long enough. Nothing
+	// that a caller says about itself can show that its list is not stale.
 	return e.Calls && e.Lasted
 }
 

@@ -9,10 +9,12 @@ import "slices"
 // instance therefore probes in batches of growing size, called waves, and skips
 // the addresses that the instance that it endorses probes anyway.
 //
-// Skipping those addresses is safe. The endorsed instance would find any
-// ensemble at such an address too, and it cannot bootstrap without an
-// endorsement from the instance there. The instance that bootstraps endorses
-// only itself, and so skips no address.
+// An instance endorses the instance that it wants to bootstrap, and can safely
+// skip the addresses that the endorsed instance probes. If an ensemble runs at
+// such an address, the endorsed instance finds it too. If another instance runs
+// there, the endorsed instance cannot bootstrap without that instance's
+// endorsement. The instance that does bootstrap endorses only itself, and so
+// skips no address.
 
 const (
 	// Few is the number of addresses up to which an instance simply probes all
@@ -52,10 +54,10 @@ type Round struct {
 	// remaining addresses should be in a different order on each instance.
 	Pending []string
 
-	// Covered has the addresses that the endorsed instance last reported that
-	// it probes. They are skipped even while that instance does not answer,
-	// because otherwise all of its endorsers would start to probe each other at
-	// the same time.
+	// Covered has the addresses that the endorsed instance probes, according to
+	// its last report. This instance skips them even while the endorsed
+	// instance does not answer, because otherwise all endorsers of that
+	// instance would start to probe each other at the same time.
 	Covered []string
 
 	size int // the size of the last wave

@@ -119,15 +119,17 @@ func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time
 
 // ExtendAfterStall extends the deadlines if the leader's process has stalled,
 // which shows as a late tick. last and now are the times of the previous and
-// the current tick. A stalled leader has not received heartbeats either, and
-// their senders have given up on them, so live sessions could otherwise expire.
+// the current tick. During the stall, the leader has received no heartbeats,
+// and the members that sent them have given up on those calls. Without the
+// extension, live sessions could therefore expire.
 //
 // A session's deadline is extended only if the stall was longer than the margin
 // of its lease. These rules then apply:
 //
 //   - The duration of the stall does not count against the session.
-//   - The session does not expire before its next heartbeat can arrive, which
-//     takes a third of its timeout, plus the margin for the network.
+//   - The session does not expire before its next heartbeat can arrive. That
+//     takes a third of the session's timeout, plus the lease's margin for
+//     network delays.
 //   - The deadline is never later than it would be after a heartbeat that
 //     arrived just now.
 func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf func(time.Duration) time.Duration) {

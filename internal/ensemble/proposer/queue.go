@@ -226,9 +226,9 @@ func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 		return false
 	default:
 	}
-	// The caller has already failed to withdraw the call. If the call is not in
-	// a batch either, the Gate is rejecting it, so its result is about to be
-	// available.
+	// The caller has already tried to withdraw the call, and found that it is
+	// no longer in the queue. If the call is not in a batch either, the Gate is
+	// rejecting it, so its result is about to be available.
 	if p.closed != nil || !c.batched {
 		return false
 	}
@@ -275,9 +275,10 @@ func (p *Proposer) Next() *Inflight {
 		if p.cfg.Gate == nil || p.cfg.Gate.Ample(inflight) {
 			return p.pack(false)
 		}
-		// Space is short, so wait for the batches in flight. The Gate sees only
-		// what has been applied, and a rejection must not be delivered before
-		// the results of earlier calls.
+		// Storage space is short, so wait until the batches in flight have been
+		// applied before asking the Gate which calls fit. The Gate sees only
+		// what has been applied. Also, if it rejects a call, that error must
+		// not be delivered before the results of earlier calls.
 		if p.newest != nil {
 			p.awaitRoom(0)
 			continue
@@ -361,11 +362,11 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 	}
 }
 
-// Skipped reports that a snapshot has been installed, in which this member's
-// batches up to the number applied have already been applied. If any of those
-// batches are still in flight, the snapshot did not contain their results, so
-// Skipped fails their calls. The state discards such results only when it
-// removes this member.
+// Skipped tells the proposer that a snapshot has been installed. The argument
+// applied is the number of this member's last batch that the snapshot covers.
+// If a covered batch is still in flight, the snapshot did not contain its
+// results, so Skipped fails its calls. The state discards such results only
+// when it removes this member.
 func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
 	n := 0

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	// BusyCalls is the minimum number of calls at which it pays to delay the
-	// next batch until their callers write again. Fewer calls are often the
-	// steps of one sequence, such as a lock being passed on, and waiting would
-	// only delay the next step.
+	// BusyCalls is how many calls a batch must have for it to be worth delaying
+	// the next batch until the same callers write again. In a smaller batch,
+	// the calls are often steps of one sequence, such as a lock being passed
+	// on, and waiting would only delay the next step.
 	BusyCalls = 4
 
 	// maxLinger is the longest time for which the proposer delays a batch to

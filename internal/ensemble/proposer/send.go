@@ -72,12 +72,9 @@ func (p *Proposer) EpochBegan(term uint64) {
 func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
 
 // drive blocks until batch b is done or the member stops. It sends the batch
-// again in these cases:
-//
-//   - The leader has rejected the batch.
-//   - The state has ignored the batch.
-//   - A later term has begun, and the batch has not been applied.
-//   - The timeout that [Patience] returns has passed.
+// again if the leader has rejected it, if the state has ignored it, or if a
+// later term has begun without the batch having been applied. It also sends the
+// batch again once the timeout that [Patience] returns has passed.
 //
 // Several copies of the batch may therefore be in transit, but the state
 // applies only the first.

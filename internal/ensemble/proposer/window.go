@@ -15,19 +15,21 @@ import (
 // for a CPU, a disk or a leader, it is better to leave new calls in the queue,
 // where they can share one batch and can still be withdrawn.
 //
-// Callers that write again as soon as they get an answer are also better served
-// by a single batch, provided that their calls fit into it (see linger). If
-// their calls were spread over several batches, those batches would wait for
-// each other in raft, which sends only one request at a time to each follower.
+// Some callers write again as soon as they get an answer. For them too, one
+// batch at a time is faster than overlapping batches, provided that their calls
+// fit into one batch (see linger). If their calls were spread over several
+// batches, those batches would wait for each other in raft, which sends only
+// one request at a time to each follower.
 
 const (
 	// MaxInflight is the maximum number of batches that a member has in flight.
 	MaxInflight = 8
 
-	// The proposer sends no further batch while the bytes in flight exceed what
-	// the link carries in one second, judged by the last applied batch. That
-	// limit is clamped to the range between these two constants. Without it,
-	// the batches would compete for a low-bandwidth link, and time out.
+	// The proposer limits the bytes in flight, because its batches would
+	// otherwise compete for a low-bandwidth link, and time out. It sends no
+	// further batch while more bytes are in flight than the link carries in one
+	// second, as estimated from the last applied batch. That limit is clamped
+	// to the range between these two constants.
 	minInflightBytes = 32 << 10
 	maxInflightBytes = MaxInflight * state.MaxBatchBytes
 
@@ -41,9 +43,10 @@ const (
 	minSpacing = time.Millisecond
 
 	// A call is prompt if it arrives within maxLinger after the last batch was
-	// answered. If at least the share mostlyPrompt of roughly the last
-	// recentCalls calls was prompt, the proposer assumes that callers write
-	// again immediately, and overlaps only full batches.
+	// answered. The proposer tracks the share of prompt calls among roughly the
+	// last recentCalls calls. If that share is at least mostlyPrompt, it
+	// assumes that callers write again immediately. It then lets a batch
+	// overlap with earlier ones only if the batch is full.
 	mostlyPrompt = 0.75
 	recentCalls  = 32
 )
@@ -161,8 +164,9 @@ func (p *Proposer) mayOverlap(trip time.Duration) bool {
 // appended in the given term. If the reason is that the batch overtook an
 // earlier one, it is sent again once it is the oldest batch in flight.
 //
-// Leaders of earlier releases append batches out of order in this way. For the
-// rest of such a leader's term, the proposer sends only one batch at a time.
+// Leaders of earlier releases can append a member's batches out of order. Once
+// that has happened, the proposer sends only one batch at a time for the rest
+// of that leader's term.
 func (p *Proposer) Ignored(number, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

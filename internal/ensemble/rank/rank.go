@@ -146,8 +146,9 @@ func (v View) connected(ids []string, count int) bool {
 
 // Vetoes reports whether this voter objects to voter id as the leader. It
 // objects if its link to that voter is bad, or if that voter is degraded and
-// would have to step down for this one. Only a healthy voter objects, because
-// it belongs to a majority that can elect a leader of its own.
+// would, as the leader, have to step down in favour of this voter. A voter
+// objects only if it is healthy itself, because it then belongs to a majority
+// that can elect a leader of its own.
 func (v View) Vetoes(id string) bool {
 	p := v.Peers[id]
 	p.Quorum = max(p.Quorum, p.Trip) // a host that keeps pausing may not notice its own pauses

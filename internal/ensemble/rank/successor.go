@@ -25,11 +25,12 @@ const (
 	// healthy leader steps down for it.
 	SpeedUp = 3
 
-	// maxStepDowns is the value of Report.StepDowns from which a voter no
-	// longer replaces even a degraded leader, as long as that leader can
-	// commit. Without this limit, a load that degrades every leader would keep
-	// the leadership moving from voter to voter. No session would then expire,
-	// because each new leader restarts all timeouts.
+	// maxStepDowns limits how often the leadership moves. A voter whose
+	// Report.StepDowns has reached this value no longer replaces a leader that
+	// can still commit, even if that leader is degraded. Without this limit, a
+	// load that degrades every leader would keep the leadership moving from
+	// voter to voter. No session would then expire, because each new leader
+	// restarts all timeouts.
 	maxStepDowns = 3
 )
 
@@ -96,9 +97,10 @@ func (r Report) replaces(leader Report) bool {
 	return len(r.Cut) < len(leader.Cut) || notable && SpeedUp*r.cost() < leader.cost()
 }
 
-// needed reports whether the healthy voters need r to replace the leader. It is
-// not enough that the leader is degraded, because if all voters are close to a
-// threshold, each of them is degraded from time to time.
+// needed reports whether the leader has to be replaced by the voter that r
+// describes, for the sake of the healthy voters. A degraded leader alone is not
+// a sufficient reason: if all voters are close to a threshold, each of them is
+// degraded from time to time.
 func (r Report) needed(leader Report) bool {
 	return r.Healthy && (r.Serves > leader.Serves || !leader.Commits || !leader.Healthy && 2*r.cost() < leader.cost())
 }

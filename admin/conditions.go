@@ -23,9 +23,10 @@ import (
 // because the same version and czxid can occur again with different data after
 // a restore.
 //
-// A JSON response also shows the number of children, so its ETag has a fourth
-// part that covers the rest of the Stat. A write compares only the first three
-// parts, so that it does not fail just because a child was added.
+// A JSON response shows not only a znode's data but also its number of
+// children. Its ETag therefore has a fourth part, which covers the rest of the
+// Stat. A write compares only the version, czxid and digest, so that it does
+// not fail just because a child was added.
 
 // digest returns a short hash of the texts.
 func digest(texts ...string) string {
@@ -227,8 +228,8 @@ func (c *call) checkWithoutETag() error {
 }
 
 // checkRead evaluates the preconditions of a GET request against the resource's
-// current ETag, and sets the ETag header. If-Match is also met if it matches
-// one of the given states.
+// current ETag, and sets the ETag header. The If-Match header may name either
+// that ETag or one of the znode states in the states argument.
 //
 // If done is true, the calling route must not write a body, because either the
 // precondition has failed or checkRead has responded with 304 Not Modified.
@@ -309,7 +310,8 @@ const (
 // write. writeIf therefore reads the znode, evaluates the preconditions itself,
 // and makes the write conditional on the czxid and version that it has read. If
 // the znode has changed in the meantime, writeIf starts again. The only change
-// that can go unnoticed is a restore between the read and the write.
+// that can go unnoticed is the restore of a backup between the read and the
+// write.
 func (k *conditions) writeIf(
 	ctx context.Context, s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error,
 ) error {
@@ -334,10 +336,10 @@ func (k *conditions) writeIf(
 			if err != nil {
 				return err
 			}
-			// When an ACL is written, the version in a short form such as
-			// VERSION-CZXID means the ACL's version (aversion). Compare with
-			// the state of the data only if the caller has sent the data's
-			// complete ETag.
+			// This request writes an ACL, so the version in an If-Match value
+			// such as VERSION-CZXID means the ACL's version (aversion). Compare
+			// If-Match with the state of the znode's data only if the caller
+			// has sent the data's complete ETag.
 			if !slices.Contains(k.match.states, states[0]) {
 				states[0] = aclValidator(st, acl)
 			}

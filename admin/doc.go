@@ -10,15 +10,17 @@
 // handler serves these paths below the prefix:
 //
 //   - The prefix itself is the web console.
-//   - livez, readyz and startupz are health checks for Kubernetes probes.
-//   - joinedz is a health check for platforms that replace unhealthy instances.
-//   - metrics has the Prometheus metrics.
-//   - commands has the commands of ZooKeeper's AdminServer.
-//   - api/v1 is the REST API for znodes, transactions, change streams, locks,
-//     elections, job queues and the ensemble itself. api/v1/openapi.json lists
-//     all routes.
-//   - znodes/v1 and sessions/v1 serve existing clients of ZooKeeper's own REST
-//     gateway.
+//   - The paths livez, readyz and startupz are health checks for Kubernetes
+//     probes.
+//   - The path joinedz is a health check for platforms that replace unhealthy
+//     instances.
+//   - The path metrics has the Prometheus metrics.
+//   - The path commands has the commands of ZooKeeper's AdminServer.
+//   - The path api/v1 is the REST API for znodes, transactions, change streams,
+//     locks, elections, job queues and the ensemble itself. api/v1/openapi.json
+//     lists all routes.
+//   - The paths znodes/v1 and sessions/v1 serve existing clients of ZooKeeper's
+//     own REST gateway.
 //
 // Anyone who can reach the handler can read the health checks and the metrics.
 // By default, the other paths are read-only, and available only to requests
@@ -40,19 +42,19 @@
 //     to redrive a job (move it back from a dead-letter queue), but its source
 //     queue is not recorded.
 //
-// A request is rejected with status 400, before anything is changed, if it has
-// any of the following:
+// A request is rejected with status 400, before anything is changed, in any of
+// these cases:
 //
-//   - A malformed query, or a query parameter with two different values.
-//   - A boolean parameter whose value is not true, t, 1, yes, y, on or one of
-//     their opposites. A boolean parameter without a value is true.
-//   - Any other parameter with an empty value, except for after, from and
-//     match.
-//   - An unknown query parameter, if the request is a write. A read ignores an
-//     unknown parameter, unless it looks like a misspelling of a known one.
-//   - A JSON field that is unknown, missing, duplicated, or not valid for the
+//   - The query is malformed, or a query parameter has two different values.
+//   - A boolean parameter has a value other than true, t, 1, yes, y, on or one
+//     of their opposites. A boolean parameter without a value is true.
+//   - A non-boolean parameter other than "after", "from" or "match" has an
+//     empty value.
+//   - A write request has an unknown query parameter. A read ignores an unknown
+//     parameter, unless it looks like a misspelling of a known one.
+//   - A JSON field is unknown, missing, duplicated, or not valid for the
 //     operation ("op") that it belongs to.
-//   - JSON that is not valid UTF-8. To send binary data, use
+//   - The JSON is not valid UTF-8. To send binary data, use
 //     "encoding":"base64".
 //
 // A request with a compressed body is rejected with status 415. GET requests
@@ -82,12 +84,12 @@
 // To retry a write safely, send the same Idempotency-Key header with each try.
 // The member remembers the key for 10 minutes, or until it stops, and replays
 // the first response instead of repeating the write. The header is ignored by
-// the routes of ZooKeeper's REST gateway, and by the routes that require
-// [Operate].
+// the routes that emulate ZooKeeper's REST gateway, and by the routes that
+// require [Operate].
 //
-// If the first request created or renewed a lock or a session, each repetition
-// with the same Idempotency-Key renews that lock or session again, or fails
-// with status 410 if it has been lost.
+// If a request with an Idempotency-Key has created or renewed a lock or a
+// session, each retry with the same key renews that lock or session again. The
+// retry fails with status 410 if the lock or session has been lost.
 //
 // # Timeouts
 //
@@ -112,8 +114,8 @@
 //     many jobs it had already changed.
 //   - Looking up or canceling a job needs a quorum.
 //   - Limiting or pausing a queue normally returns status 204. If there is no
-//     job or worker at the path, which may be misspelled, the status is 200 and
-//     the body has a warning.
+//     job or worker at the path, the status is 200 and the body has a warning,
+//     because the path might be misspelled.
 //   - A request about a schedule that no instance has ever run fails with
 //     status 404.
 package admin

@@ -203,9 +203,9 @@ type scanResult struct {
 // limit before the scan has reached the program's few queues.
 func (f *finder) scan(root string) (scanResult, error) {
 	r := scanResult{complete: true, at: time.Now()}
-	// left holds the directories that remain to be listed, indexed by their
-	// width. The width of a directory is the logarithm of its number of
-	// children plus the width of its parent.
+	// The slice left holds the directories that remain to be listed, indexed by
+	// their width. A directory's width is the sum of its parent's width and the
+	// logarithm of its own number of children.
 	var left [][]place
 	visit := func(dir string, width int) error {
 		if dir == "/zookeeper" || f.isInternal(dir) {

@@ -48,9 +48,10 @@ type Handler struct {
 	// If Auth is nil, Local(Read) is used, which is not safe behind a proxy on
 	// the same machine. See [Local], [Password] and [Any].
 	//
-	// Auth may read a query parameter of its own, such as a token. Before the
-	// handler rejects a parameter as unknown, it calls Auth again without that
-	// parameter, and accepts the parameter if the result is different.
+	// Auth may read a query parameter of its own, such as a token. To find out
+	// whether an unknown parameter is meant for Auth, the handler calls Auth
+	// again without that parameter. If Auth then returns a different result,
+	// the handler accepts the parameter instead of rejecting it as unknown.
 	Auth func(*http.Request) (Caller, error)
 
 	// ZooKeeper is optional. Set it to a *wire.Server of the same member to

@@ -130,10 +130,11 @@ func acquireGrant(c *call, kind grantKind) error {
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
-		// The recipe would release the lock as soon as the session's lease on
-		// this member runs out, which is slightly earlier than the caller was
-		// promised. Attaching the session again invalidates the *zk.Session
-		// that the recipe uses, so the recipe can no longer release the lock.
+		// Keep package recipes from releasing the lock too early. It would
+		// release the lock as soon as the session's lease on this member runs
+		// out, which is slightly before the time promised to the HTTP caller.
+		// Attaching the session again prevents this, because it invalidates the
+		// *zk.Session that package recipes uses.
 		var anew *zk.Session
 		if anew, err = c.sessions().attachAnew(context.WithoutCancel(serving), secret); err == nil {
 			s = anew

@@ -153,9 +153,9 @@ func (c *call) authUses(name string) bool {
 // declare the parameter as a boolean.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
-// number parses the named parameter as an integer from 1 to highest. The
-// argument named otherwise is the default, which number returns if the
-// parameter is absent. If the default is 0, number accepts 0 too.
+// number parses the named parameter as an integer from 1 to highest. If the
+// parameter is absent, it returns the default that is passed as "otherwise". If
+// that default is 0, the parameter may be 0 too.
 func (c *call) number(name string, otherwise, highest int) (int, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -169,8 +169,8 @@ func (c *call) number(name string, otherwise, highest int) (int, error) {
 }
 
 // duration parses the named parameter as a duration such as 30s, or as a number
-// of seconds, and rejects a negative value. The argument named otherwise is the
-// default, which duration returns if the parameter is absent.
+// of seconds, and rejects a negative value. If the parameter is absent, it
+// returns the default that is passed as "otherwise".
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
 	d, err := c.signedDuration(name, otherwise)
 	if d < 0 {

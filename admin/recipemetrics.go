@@ -155,9 +155,10 @@ type queuesSeen struct {
 	paths []string
 }
 
-// update returns the paths of the current queues, followed by those of earlier
-// queues up to a total of maxLabeled. It remembers the result for the next
-// scrape.
+// update returns the paths of the current queues, followed by the paths of
+// queues that only earlier scrapes have found. It adds the earlier paths only
+// while the result has fewer than maxLabeled entries. It remembers the result
+// for the next scrape.
 func (q *queuesSeen) update(current []string) []string {
 	q.mu.Lock()
 	defer q.mu.Unlock()

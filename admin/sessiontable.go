@@ -175,9 +175,9 @@ const renewTimeout = 5 * time.Second
 // renewSession asks the leader to extend the session's life, and then waits
 // until this member is up to date.
 //
-// Every response that promises a time to live must be preceded by this call. An
-// ordinary heartbeat is not enough, because a heartbeat that only this member
-// has seen is lost if the member stops or is partitioned.
+// Call renewSession before sending any response that promises a time to live.
+// An ordinary heartbeat is not enough, because a heartbeat that only this
+// member has seen is lost if the member stops or is partitioned.
 func renewSession(ctx context.Context, s *zk.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, min(renewTimeout, s.Timeout()))
 	defer cancel()
@@ -198,9 +198,9 @@ func (cs callerSessions) attachAndRenew(ctx context.Context, secret string) (*zk
 		if err == nil {
 			err = renewSession(ctx, s)
 		}
-		// A lagging member may learn only during the renewal that the session
-		// had moved to another member. In that case, try once more to move it
-		// back here.
+		// If this member is lagging, it might not learn until the renewal that
+		// the session has moved to another member. In that case, try once more
+		// to move the session back to this member.
 		if retried || !errors.Is(err, zk.ErrSessionMoved) {
 			return s, err
 		}

@@ -135,12 +135,12 @@ var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 // streamEvents writes server-sent events until the caller disconnects or the
 // session ends. Besides changes to znodes, it sends these events:
 //
-//   - sync starts the stream, and promises that no change after its zxid will
-//     be missed.
-//   - resync says that changes were missed, so the caller must read everything
-//     again. It may start the stream in place of sync.
-//   - stale says that the member has lost contact with the leader, and current
-//     says that the contact is restored.
+//   - A "sync" event starts the stream, and promises that no change after its
+//     zxid will be missed.
+//   - A "resync" event says that changes were missed, so the caller must read
+//     everything again. It may start the stream in place of "sync".
+//   - A "stale" event says that the member has lost contact with the leader,
+//     and a "current" event says that the contact is restored.
 func streamEvents(ctx context.Context, c *call, f *follower, missed bool) error {
 	head, out := c.w.Header(), http.NewResponseController(c.w)
 	head.Set("Content-Type", "text/event-stream")

@@ -332,10 +332,10 @@ func putACL(c *call, s *zk.Session, path string) error {
 	if body.ACL == nil {
 		return missingField("acl")
 	}
-	// A caller may send back the body that a GET of any znode's ACL has
-	// returned, including its path and version, which are then ignored. A
-	// version without a path looks like an attempt at a precondition, so reject
-	// it.
+	// A caller is allowed to GET the ACL of any znode, and send that response
+	// as the body of this request. The body's path and version fields are then
+	// ignored. If the body has a version but no path, the caller seems to
+	// intend the version as a precondition, so reject the request.
 	if namesVersion(body.Version) && body.Path == "" {
 		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}

@@ -17,13 +17,13 @@ import (
 // they depend on. A member calls Certificates once a minute, so that it can log
 // a warning before any of them expires.
 //
-// To find the certificates, it performs a TLS handshake in memory. The
-// tls.Config callbacks that choose a configuration or a certificate therefore
-// run as they do for a real connection.
+// To find the certificates, the transport performs a TLS handshake in memory.
+// The tls.Config callbacks that choose a configuration or a certificate
+// therefore run as they do for a real connection.
 //
-// It returns nil if that handshake fails, if the transport does not use TLS, or
-// if TLS is provided by the listener and dial function that were passed to
-// [Wrap].
+// Certificates returns nil if the in-memory handshake fails, if the transport
+// does not use TLS, or if TLS is provided by the listener and dial function
+// that were passed to [Wrap].
 func (t *Transport) Certificates(ctx context.Context) []*x509.Certificate {
 	if t.certificates == nil {
 		return nil

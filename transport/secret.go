@@ -78,8 +78,8 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 // function [Wrap] for the requirements on l and dial.
 //
 // id is the ID of this member, and must not be empty. If you let zk.Open
-// generate the ID, you cannot use this method. Set both zk.Config.Transport and
-// zk.Config.Secret instead.
+// generate the ID, you cannot use Secret.Wrap. In that case, set both
+// zk.Config.Transport and zk.Config.Secret instead.
 func (secret Secret) Wrap(
 	id string, l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error),
 ) (*Transport, error) {

@@ -32,8 +32,8 @@ import (
 // Advance skips.
 //
 // A single real socket, such as that of an httptest server or a database
-// connection, stops the simulated clock and makes the test hang. Test such code
-// with [Open], which runs in real time outside a bubble.
+// connection, stops the simulated clock and makes the test hang. Test code that
+// uses real sockets with [Open], which runs in real time outside a bubble.
 func Run(t *testing.T, members int, cfg Config, fn func(t *testing.T, ctx context.Context, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

@@ -345,9 +345,9 @@ func (c *Cluster) Heal() {
 // freeze a member completely, run it in a real process and send that process
 // SIGSTOP.
 //
-// The member survives a pause of any length, unless Config.Configure has
-// wrapped its Storage.Log. In that case, the member treats a blocked call as a
-// stalled disk, as described at [Cluster.StallDisk].
+// A member survives a pause of any length, unless Config.Configure has wrapped
+// its Storage.Log. In that case, the member treats a log call that the pause
+// blocks as a stalled disk, as described at [Cluster.StallDisk].
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
@@ -447,10 +447,10 @@ func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 // Quiesce waits until all running members have applied the same writes, which
 // it checks by comparing the digests of their states.
 //
-// If any member of the ensemble is down at that point, Quiesce returns an error
-// that names the member, so restart crashed members first. For a member that
-// stopped by itself, the error includes the reason. Members that were removed
-// or have left the ensemble are ignored.
+// If any member of the ensemble is down once the running members agree, Quiesce
+// returns an error that names the member, so restart crashed members first. For
+// a member that stopped by itself, the error includes the reason. Members that
+// were removed or have left the ensemble are ignored.
 func (c *Cluster) Quiesce(ctx context.Context) error {
 	for {
 		digests := map[uint64][]string{}

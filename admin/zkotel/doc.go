@@ -25,8 +25,8 @@
 //	})
 //
 // Because the trace context is part of the job's data, it survives retries, a
-// move to the dead-letter queue and a redrive, in every queue layout. Workers
-// whose job type lacks the field ignore it.
+// move to the dead-letter queue and a redrive, in every queue layout. A worker
+// whose job type has no Carrier field ignores the trace context.
 //
 // If the wrapped function fails, its span gets the attribute error.type. The
 // value is "panic", "context.Canceled" or "context.DeadlineExceeded" if one of

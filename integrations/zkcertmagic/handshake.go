@@ -70,10 +70,10 @@ func (o *outage) limit(ctx context.Context, fn func(context.Context) error) erro
 
 // end records that the ensemble has answered, which ends the outage.
 //
-// Storage.get calls end too, even outside a handshake, because during an outage
-// Exists tells handshakes that every key exists. If the outage did not end,
-// Exists would keep reporting certificates that Load cannot find, and CertMagic
-// would not obtain them.
+// Storage.get also calls this method, even outside a TLS handshake. The reason
+// is that during an outage, Exists tells handshakes that every key exists. If
+// the outage were not marked as over, Exists would keep reporting certificates
+// that Load cannot find, and CertMagic would not obtain them.
 func (o *outage) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -53,9 +53,10 @@ func (s *Storage) storePrivateKey(ctx context.Context, stem string, value []byte
 // replacesPair reports whether privateKey belongs to a new certificate that
 // CertMagic has yet to store, and not to the stored certificate cert.
 //
-// If a wrapper around the Storage has encrypted the values, they cannot be
-// compared. In that case replacesPair assumes a renewal if this process has
-// taken the site's lock.
+// If a wrapper around the Storage has encrypted the private key and the
+// certificate, they cannot be compared. In that case replacesPair assumes that
+// the key belongs to a new certificate if this process has taken the site's
+// lock.
 func (s *Storage) replacesPair(stem string, cert, privateKey []byte) bool {
 	if block, _ := pem.Decode(cert); block == nil {
 		_, locked := s.lockOf(stem)

@@ -55,13 +55,14 @@ import (
 // # Without a quorum
 //
 // While the ensemble has no quorum, a call normally blocks until its context is
-// done. So that TLS handshakes are not blocked, these calls wait for at most
-// 2 s:
+// done. To keep TLS handshakes from blocking, some calls have a time limit:
 //
-//   - Exists, when it is called during a handshake.
-//   - Calls that load, store or delete an OCSP staple during a handshake.
-//   - Load, when it is called by CertMagic's periodic check for renewals, which
-//     can block handshakes while it runs.
+//   - Exists waits for at most 2 s when it is called during a handshake.
+//   - Calls that load, store or delete an OCSP staple during a handshake wait
+//     for at most 2 s.
+//   - Load waits for at most 2 s when it is called by CertMagic's periodic
+//     check for renewals, because that check can block handshakes while it
+//     runs.
 //
 // # Znodes
 //
@@ -148,9 +149,10 @@ func (s *Storage) store(ctx context.Context, key string, value []byte) error {
 // Load returns the value of key. If the key does not exist, the error matches
 // fs.ErrNotExist.
 //
-// CertMagic loads a site's private key and certificate with separate calls. In
-// that case Load returns the certificate that was stored with the private key
-// it has just returned, even if a renewal has replaced both between the calls.
+// CertMagic loads a site's private key and certificate with separate calls.
+// Load ensures that these match: it returns the certificate that was stored
+// with the private key it has just returned, even if a renewal has replaced
+// both between the calls.
 func (s *Storage) Load(ctx context.Context, key string) (value []byte, err error) {
 	load := func(ctx context.Context) (err error) {
 		if calledBy(siteLoader) {

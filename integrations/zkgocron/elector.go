@@ -54,9 +54,10 @@ type Elector struct {
 // election after its session has expired. ctx limits only the call to Start.
 //
 // Start blocks until either this instance is the leader, or it is a candidate
-// and another instance is the leader. Otherwise a job that is due immediately
-// could be skipped by every instance. Start also keeps waiting while a limit,
-// such as a quota, prevents the instance from becoming a candidate.
+// and another instance is the leader. If Start returned sooner, a job that is
+// due immediately could be skipped by every instance. Start also keeps waiting
+// while a limit, such as a quota, prevents the instance from becoming a
+// candidate.
 //
 // Start can return the errors of [recipes.Election.Run]. Errors that occur
 // after Start has returned are logged, and the Elector tries again.

@@ -58,9 +58,10 @@ func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.
 // after it has lost its last address. The balancer ignores the resolver's more
 // helpful error at that point, so our interceptors replace the message.
 //
-// The resolver cannot solve this cleanly by itself. Reporting an endpoint
-// without addresses makes other balancers panic, and reporting a service config
-// that selects another balancer permanently replaces the program's own config.
+// The resolver has no clean way to get its error past the balancer. If it
+// reported an endpoint without addresses, other balancers would panic. If it
+// reported a service config that selects another balancer, that config would
+// permanently replace the program's own.
 const noAddress = "no children to pick from"
 
 func explainUnary(

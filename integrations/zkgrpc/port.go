@@ -57,7 +57,7 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 //
 // To open a stream, a caller must present a token that is derived from the
 // secret. Inside the stream, members use TLS 1.3, as they do on a port of their
-// own. Neither the server's other callers nor a proxy can therefore read the
+// own. As a result, neither the server's other callers nor a proxy can read the
 // members' traffic, join the ensemble or vote.
 //
 // # Stopping the server
@@ -73,14 +73,15 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 //     member, and for those that are stopping on other members and need this
 //     member for a quorum.
 //
-// Once the streams have ended, other members can no longer dial this member, so
-// this member dials the connections that they need to reach it. Its requests
-// may be delayed by a few seconds until it has done so.
+// Once the stopping server has ended its streams, other members can no longer
+// dial this member. This member therefore dials them, and they use those
+// connections to reach it. Until the connections are open, this member's
+// requests can be delayed by a few seconds.
 //
 // Two members whose servers have both stopped cannot reach each other. If all
-// instances stop together, gRPC calls that outlive the streams therefore find
-// no quorum. Give such calls deadlines, or call Member.Shutdown or Server.Stop
-// after a while.
+// instances stop together, the ensemble therefore loses its quorum when the
+// members' streams end, even if gRPC calls are still running. Give such calls
+// deadlines, or call Member.Shutdown or Server.Stop after a while.
 type Port struct {
 	secret  transport.Secret
 	options []grpc.DialOption

@@ -33,14 +33,15 @@ const drainTime = 2 * time.Second
 //
 // When ctx is done, Serve deregisters the instance, keeps serving for another
 // 2 s, and then stops the server gracefully. This gives clients time to move to
-// other instances without a failed call. For a client that takes longer to
-// learn of the change, calls fail only if all the servers that it knows are
+// other instances without a failed call. If a client takes longer than that to
+// learn of the change, its calls fail only if all the servers that it knows are
 // gone.
 //
-// Serve waits for the calls in progress to finish. Calling server.Stop ends
-// those calls, and also cuts the 2 s short. If the server stops for any other
-// reason, Serve also deregisters the instance and returns. Serve always closes
-// ln.
+// When it stops the server, Serve waits for the calls in progress to finish.
+// Calling server.Stop ends those calls, and also cuts short the 2 s for which
+// Serve keeps serving after the deregistration. If the server stops for any
+// other reason, Serve also deregisters the instance and returns. Serve always
+// closes ln.
 //
 // # Errors
 //

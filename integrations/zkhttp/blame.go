@@ -88,10 +88,11 @@ func (s *silences) answered(addr string) {
 	s.set(addr, silence{answered: now, until: now})
 }
 
-// hangs records that a request that had been waiting for addr since began was
-// abandoned by its caller, or that its upload has stalled. It reports whether
-// the instance should be considered hung, which is the case once such waits add
-// up to hungAfter with no response in between.
+// hangs records an unanswered wait for the instance at addr, which started at
+// the time in began. It is called when a request is abandoned by its caller, or
+// when its upload has stalled. hangs reports whether the instance should be
+// considered hung, which is the case once such waits add up to hungAfter with
+// no response in between.
 func (s *silences) hangs(addr string, began time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

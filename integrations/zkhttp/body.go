@@ -51,13 +51,13 @@ func (b *bodySource) failed() bool { return b.loan != nil && b.loan.failed.Load(
 
 // watch detects a stalled upload in the attempt that is about to start. If the
 // attempt reads part of a streamed body (one without GetBody) and then reads no
-// more for stalledAfter, watch calls stalled. Such an attempt might otherwise
-// never end, because a reverse proxy does not notice that its caller has
-// disconnected while part of the body is unread.
+// more for stalledAfter, watch calls the stalled callback. Such an attempt
+// might otherwise never end, because a reverse proxy does not notice that its
+// caller has disconnected while part of the body is unread.
 //
-// stalled returns true if it has recorded a failure of the instance, and is not
-// called again after that. The returned stop function ends the watch, and
-// reports whether stalled has returned true.
+// The stalled callback returns true if it has recorded a failure of the
+// instance, and is not called again after that. watch returns a stop function,
+// which ends the watch and reports whether the callback has returned true.
 func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 	l := b.loan
 	if l == nil {
@@ -86,10 +86,10 @@ func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 // caller to supply the body is not the instance's fault, so the wait is
 // normally measured from the last Read of the body.
 //
-// If the attempt first waited for "100 Continue", the result is moved back by
-// the length of that wait, so that the wait counts too. A reverse proxy notices
-// that its caller has disconnected only after that wait, when it reads the
-// body, so the wait would otherwise never be counted.
+// Time spent waiting for "100 Continue" does count against the instance, so
+// waitingSince moves its result earlier by that much. This time would otherwise
+// never be counted, because a reverse proxy notices that its caller has
+// disconnected only afterwards, when it reads the body.
 func (b *bodySource) waitingSince(began time.Time) time.Time {
 	if b.loan == nil {
 		return began
@@ -123,9 +123,9 @@ func (b *bodySource) release() {
 // loan wraps a request body that is lent to one attempt. Until the attempt
 // first reads from it, the body can be taken back and given to another attempt.
 //
-// The wrapper is needed because a reverse proxy's requests have no GetBody, and
-// a RoundTripper closes the body even if it fails to dial. A RoundTripper may
-// also read or close the body after RoundTrip has returned.
+// Without this wrapper, a reverse proxy's request could not be retried: it has
+// no GetBody, and a RoundTripper closes the body even if it fails to dial. A
+// RoundTripper may also read or close the body after RoundTrip has returned.
 type loan struct {
 	body   io.ReadCloser
 	failed atomic.Bool

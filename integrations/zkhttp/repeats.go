@@ -58,9 +58,10 @@ func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
 			case got.WasIdle:
 				got.Conn.Close()
 			// This connection became available before the request's own dial
-			// had finished, so use it for the last try. If it were closed,
-			// net/http would dial again, the earlier dial would finish first
-			// and be closed in turn, and so on.
+			// had finished, so use it for the last try. Closing it could cause
+			// a loop: net/http would start a second dial, and the first dial
+			// would finish before the second. That connection would then be
+			// closed for the same reason, and so on.
 			default:
 				spent.Store(true)
 			}

@@ -40,9 +40,9 @@ var errHung = errors.New("no response")
 //     GetBody function, or no attempt has begun to read its body.
 //
 // A request is sent to at most three instances. In addition, net/http itself
-// repeats the request if a keep-alive connection breaks. Each instance may
-// therefore receive a request without a body three times, and a request with a
-// body once on each idle connection.
+// repeats the request if a keep-alive connection breaks. If a request has no
+// body, each instance might therefore receive it three times. If it has a body,
+// each instance might receive it once on each idle connection.
 //
 // # Failing instances
 //

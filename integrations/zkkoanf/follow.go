@@ -60,10 +60,9 @@ func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 // run keeps the copy up to date, and calls publish with each new copy. It takes
 // ownership of cache.
 //
-// After some errors, run waits and then continues with a new cache:
-// zk.ErrNoAuth, which it also passes to publish, zk.ErrThrottled, which means
-// that the session has reached a limit, and errOutdated. Any other error makes
-// run return.
+// After zk.ErrNoAuth, errOutdated or zk.ErrThrottled (the session has reached a
+// limit), run waits and then continues with a new cache. It also passes
+// zk.ErrNoAuth to publish. Any other error makes run return.
 func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([]zk.Znode, error)) error {
 	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second}
 	attempt := 0
@@ -157,12 +156,15 @@ func (f *follower) incomplete(now []zk.Znode) (parents []string) {
 	return parents
 }
 
-// explain finds out why znodes are missing from now, which is the cache's copy
-// as of zxid. It checks the root and the children of parents, and returns:
+// explain finds out why znodes are missing from the cache's copy as of zxid,
+// which is passed in the argument named now. It checks the root, and the
+// children of each path in parents. The result depends on the missing znodes:
 //
-//   - nil if the missing znodes did not exist at zxid.
-//   - The read's error, such as zk.ErrNoAuth, if one of them cannot be read.
-//   - errOutdated if one of them existed at zxid and is readable now.
+//   - If the missing znodes did not exist at zxid, explain returns nil.
+//   - If one of them cannot be read, explain returns the read's error, such as
+//     zk.ErrNoAuth.
+//   - If one of them existed at zxid and has become readable, explain returns
+//     errOutdated.
 func (f *follower) explain(ctx context.Context, now []zk.Znode, parents []string, zxid zk.Zxid) error {
 	tree := recipes.NewTree(f.src, "/")
 	suspects := []string{f.root}

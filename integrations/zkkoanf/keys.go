@@ -29,11 +29,11 @@ type mapping struct {
 // isDirectory reports whether z only groups other znodes, and so does not
 // become a koanf key. A znode without data is a directory in these cases:
 //
-//   - It is the root.
-//   - It has children, or used to have some.
-//   - Its data has never been set. Such a znode may be about to get children,
-//     and treating it as an empty string would override all of the program's
-//     defaults below that key.
+//   - The znode is the Provider's root.
+//   - The znode has children, or used to have some.
+//   - The znode's data has never been set. Such a znode may be about to get
+//     children, and treating it as an empty string would override all of the
+//     program's defaults below that key.
 func (m mapping) isDirectory(z zk.Znode) bool {
 	if m.document || z.Data != "" {
 		return false
@@ -44,10 +44,10 @@ func (m mapping) isDirectory(z zk.Znode) bool {
 // nest converts the znodes that have values into the nested maps that koanf
 // expects.
 //
-// The map keys must not contain koanf's delimiter, so a name that contains it
-// is split like a path. Two znodes such as db/host and db.host then have the
-// same key. nest reports this as an error, because koanf would pick one of the
-// two values at random.
+// The map keys must not contain koanf's delimiter, so a znode name that
+// contains the delimiter is split into nested keys. Two znodes such as db/host
+// and db.host then have the same key. nest reports this as an error, because
+// koanf would pick one of the two values at random.
 func (m mapping) nest(values []zk.Znode) (map[string]any, error) {
 	config := map[string]any{}
 	for _, z := range values {

@@ -38,7 +38,8 @@ import (
 // Reads fail with [zk.ErrNoAuth] for as long as an ACL keeps the session from
 // reading the Provider's root znode. They also fail if ACLs hide znodes below
 // the root and no readable value remains. If the session loses access to a
-// znode below the root, the Provider may not notice until its next session.
+// znode below the root, the Provider might not notice, and can keep returning
+// that znode's value until its next session.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger

@@ -98,9 +98,9 @@ func batchSize(rows []*row) int {
 }
 
 // send enqueues, in order, all of the rows that can be enqueued. If the
-// ensemble rejects a row, send records that in the row and in stay, and
-// continues with the other rows. It returns an error only for a failure that
-// affects the whole relay, such as a lost session.
+// ensemble rejects a row, send records the rejection in the row and in the stay
+// argument, and continues with the other rows. It returns an error only for a
+// failure that affects the whole relay, such as a lost session.
 func (r *relay) send(ctx context.Context, rows []*row, stay stayers) error {
 	for attempt := 1; ; attempt++ {
 		ready, cut, err := r.prepare(ctx, rows, stay)
@@ -140,10 +140,11 @@ func (r *relay) split(ctx context.Context, rows []*row, cut *row, stay stayers) 
 // prepare builds the zk operations for the rows, and returns the rows that are
 // ready to be enqueued in one transaction.
 //
-// If earlier rows of the batch would use up the last space in a row's queue,
-// prepare instead returns that row as cut. The row fits only if one of the
-// earlier rows is rejected, so the caller must split the batch there and send
-// the earlier rows first.
+// Earlier rows of the batch can use up the last space in a later row's queue.
+// In that case, prepare returns no ready rows, and returns the later row in the
+// result named cut. That row fits only if one of the earlier rows is rejected,
+// so the caller must split the batch at that row and send the earlier rows
+// first.
 func (r *relay) prepare(ctx context.Context, rows []*row, stay stayers) (ready []*row, cut *row, err error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || stay.holds(row) })
 	errs := r.buildOps(ctx, rows)
@@ -250,8 +251,8 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 }
 
 // screen is called after a batch was rejected. It finds the rows that the
-// ensemble would reject even on their own, records them in stay, and reports
-// whether there were any.
+// ensemble would reject even on their own, records them in the stay argument,
+// and reports whether there were any.
 //
 // A failed transaction reveals only its first failing operation, so screen
 // tests each row with a separate transaction. Each ends with a check that

@@ -41,8 +41,9 @@ const maxFenceName = 2048
 // it can therefore accept the token of a former holder.
 //
 // If the clocks were set back before the ensemble was restored or replaced by a
-// new one, the ensemble's tokens are lower than the stored ones, and all checks
-// fail. In that case, stop the old holders and then delete the rows.
+// new one, the ensemble's fencing tokens are lower than the tokens in the
+// table, and all calls to Check fail. In that case, stop the old lock holders
+// and then delete the table's rows.
 type Fence struct {
 	table  table
 	upsert string

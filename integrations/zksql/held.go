@@ -13,9 +13,10 @@ import (
 
 // After the relay has retried a queue's held rows, it pauses before it retries
 // them again, so that retries take only a small share of its time. The pause is
-// cooldownFactor times the time that the last pass spent on rows that still
-// could not be enqueued, multiplied by the number of queues with held rows. It
-// is kept between minCooldown and maxCooldown.
+// based on the time that the last pass spent on rows that still could not be
+// enqueued. That time is multiplied by cooldownFactor, and by the number of
+// queues with held rows. The result is kept between minCooldown and
+// maxCooldown.
 const cooldownFactor, minCooldown, maxCooldown = 9, time.Second, time.Minute
 
 // heldQueue schedules the retries for one queue's held rows, which are the rows
@@ -121,8 +122,9 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 			q.wasted += now.Sub(began) / time.Duration(len(p.rows))
 		}
 		// A job that is rejected by a quota or a full tree may never fit, so it
-		// must not block the pass permanently. The pass waits at such a job
-		// only if the queue has recently accepted other jobs.
+		// must not permanently block the pass over the queue's held rows. The
+		// pass stops at such a job to wait for space only if the queue has
+		// recently accepted other jobs.
 		noRoom := errors.Is(row.refusal, zk.ErrQuotaExceeded) || errors.Is(row.refusal, zk.ErrNoSpace)
 		if noRoom && now.Sub(q.active) < minCooldown {
 			q.full = true

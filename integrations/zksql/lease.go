@@ -115,9 +115,9 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 			renewals, changed = row.renewals, time.Now()
 		}
 		over := row.relay == 0 || row.asked && time.Since(changed) >= leaseTerm
-		// The other ensemble is known to be active, so allow it more time. Its
-		// next relay may have to wait for a restart, or for a session to
-		// expire.
+		// If the other ensemble is known to be active, give it more time to
+		// renew its lease before taking the lease over. Its next relay may have
+		// to wait for a restart, or for a session to expire.
 		if l.rival {
 			over = time.Since(changed) >= leaseTerm+2*s.Timeout()
 		}
@@ -162,8 +162,9 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 // the lease back from a relay that has the same ensemble ID, but is evidently
 // not in the same election.
 //
-// This happens with a copy of an ensemble, because the copy has the same ID.
-// Nothing shows which ensemble is the real one, so both relays keep running.
+// Two relays compete for the lease like this if one of them runs in a copy of
+// the ensemble, because the copy has the same ID. Nothing shows which ensemble
+// is the real one, so both relays keep running.
 func (l *lease) countRetake(was leaseRow, db store, s *zk.Session) {
 	if l.checked.IsZero() {
 		l.retakes = 0

@@ -65,8 +65,9 @@ dedup_key, job_id, order_key, window_ns, keep_ns, delay_ns, priority`
 // there.
 //
 // To set up the tables when your program starts, call [Outbox.EnsureSchema]
-// instead. The script skips any table or index whose name is already taken, and
-// it can fail if two instances run it for the first time concurrently.
+// instead of running the script from Schema. The script skips any table or
+// index whose name is already taken, and it can fail if two instances run it
+// for the first time concurrently.
 func (o *Outbox) Schema() string {
 	return outboxSchema.script(o.table) + o.table.sql(createLease+";\n")
 }
@@ -147,10 +148,11 @@ const curatorFrame = 10
 // The Delay option is measured from the call to Enqueue, using the database's
 // clock.
 //
-// The Key and ID options may contain any bytes. A job whose Key or ID is a
-// duplicate is dropped when it is relayed, and a Key's Window also starts only
-// then. After an outage, waiting jobs with the same Key therefore count as
-// duplicates even if they were committed more than Window apart.
+// The Key and ID options may contain any bytes. Duplicates are detected when a
+// job is relayed, and not when it is committed. A job whose Key or ID is a
+// duplicate is dropped at that point, and a Key's Window also starts only then.
+// After an outage, waiting jobs with the same Key therefore count as duplicates
+// even if they were committed more than Window apart.
 //
 // # Queue limits
 //
@@ -162,12 +164,13 @@ const curatorFrame = 10
 // queue have different values, these rules apply:
 //
 //   - All held jobs of the queue use the limit of the newest held job.
-//   - A new job is held behind them if either it or they have a limit. It is
-//     then the newest held job, so it can raise or remove their limit. A
-//     duplicate cannot do so, because it is dropped immediately.
-//   - A job that is not held uses the limit of the queue's newest job in the
-//     same read by the relay. One read covers at most 4,096 jobs or 4 MiB, so
-//     lowering the limit may not affect the older jobs of a large backlog.
+//   - A new job is held behind the held jobs if it has a limit, or if they have
+//     one. The new job is then the newest held job, so it can raise or remove
+//     their limit. A duplicate cannot do so, because it is dropped immediately.
+//   - A job that is not held uses the limit of the queue's newest job among
+//     those that the relay has read from the table together with it. One read
+//     covers at most 4,096 jobs or 4 MiB, so lowering the limit may not affect
+//     the older jobs of a large backlog.
 func Enqueue[T any](
 	ctx context.Context, tx Tx, o *Outbox, q *recipes.Queue[T], item T, opt recipes.EnqueueOptions,
 ) error {

@@ -31,14 +31,14 @@ SELECT rel, reader FROM reads JOIN pg_class c ON c.oid = rel JOIN pg_roles ON ro
 WHERE relrowsecurity AND NOT rolsuper AND NOT rolbypassrls
 AND (relforcerowsecurity OR NOT pg_has_role(reader, relowner, 'USAGE'))`
 
-// showsAllRows is a query that builds the text of a SQL condition. The
-// condition is true if the policies of the table rel let the role reader see
-// every row.
+// showsAllRows is a query that builds the text of a SQL condition. The query
+// takes a table as "rel" and a role as "reader". The condition is true if the
+// table's policies let that role see every row.
 //
-// Two kinds of policy cannot be evaluated in this way, and are treated as
-// false: a policy that refers to a column, which appears as a VAR node in its
-// expression tree, and a policy with a subquery that would run with another
-// role's privileges.
+// Two kinds of policy cannot be evaluated as part of that condition, and are
+// treated as false. The first is a policy that refers to a column, which
+// appears as a VAR node in the policy's expression tree. The second is a policy
+// with a subquery that would run with another role's privileges.
 const showsAllRows = `SELECT
   '(' || coalesce(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false') || ') AND ' ||
   coalesce(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')
@@ -84,9 +84,9 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 var errStalePlans = errors.New("row-level security has changed during the transaction")
 
 // recheckPolicies returns an error if row-level security has started to hide
-// rows since the transaction began. The transaction's earlier statements have
-// locked the table, so a policy that affected them cannot have been changed
-// back before this check.
+// rows since the transaction began. If a policy hid rows from the transaction's
+// earlier statements, this check still finds that policy. Those statements have
+// locked the table, so the policy cannot have been changed back since.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil

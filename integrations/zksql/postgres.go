@@ -45,9 +45,10 @@ func (d database) onPostgres(ctx context.Context, need access, fn func(txn) erro
 	}
 }
 
-// onConnection runs fn in a transaction on conn. It returns false for fit if
-// conn should be discarded, for example because it is broken, or leads to a
-// standby when need requires the primary.
+// onConnection runs fn in a transaction on conn. The result named fit is false
+// if conn should be discarded. That is the case, for example, if conn is
+// broken, or if it leads to a standby although the need argument requires the
+// primary.
 func (d database) onConnection(
 	ctx context.Context, conn *sql.Conn, need access, fn func(txn) error,
 ) (fit bool, err error) {
@@ -107,18 +108,19 @@ func lockName(tx txn) error {
 	if err != nil {
 		return err
 	}
-	// If the previous holder of the lock has created the table, to_regclass
-	// sees the new table only after this transaction has locked another
-	// relation. This query takes such a lock.
+	// The previous holder of the advisory lock may have created the table.
+	// to_regclass sees that new table only after this transaction has locked
+	// another relation, so lock one by querying pg_index.
 	return tx.exec(`SELECT FROM pg_index LIMIT 0`)
 }
 
 // shortcut tries to run one of the relay's statements in a single round trip,
 // instead of the four that a full transaction takes.
 //
-// A full transaction first checks that the connection meets need. Here the
-// statement must do that itself: shortcut replaces its {fit} placeholder with
-// the check, and the statement must not touch the table if {fit} is false.
+// A full transaction first checks that the connection meets the requirements in
+// the need argument. With shortcut, the statement must make that check itself:
+// shortcut replaces the statement's {fit} placeholder with the check, and the
+// statement must not touch the table if {fit} is false.
 //
 // shortcut returns the number of rows that the statement returned or changed.
 // If the result is 0, the caller must fall back on a full transaction.
@@ -157,9 +159,9 @@ const (
 	lazyCommit = `set_config('synchronous_commit', 'off', true)`
 )
 
-// settings returns a SQL expression that applies the PostgreSQL settings for
-// need. The settings last only for the current transaction, because the user's
-// transactions share the same connections.
+// settings returns a SQL expression that applies the PostgreSQL settings that
+// the need argument calls for. The settings last only for the current
+// transaction, because the user's transactions share the same connections.
 func (d database) settings(need access) string {
 	var calls []string
 	set := func(name string, value any) {

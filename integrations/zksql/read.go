@@ -36,14 +36,16 @@ type selection struct {
 	args  []any
 	limit int
 
-	// Held rows with a seq up to passed are not part of this read, so they
-	// block the rows of this read that are in the same lane.
+	// passed is the seq up to which this read skips the held rows. A skipped
+	// row blocks the rows of this read that are in the same lane, meaning that
+	// they have the same queue and order key.
 	passed int64
 }
 
 // isIdle is a cheap check that returns true if the table has no new rows, so
 // that readNew can be skipped. It does not notice if row-level security hides
-// the rows, but in that case heldQueues fails within a second.
+// the rows, but the relay still finds out, because its call to heldQueues then
+// fails within a second.
 func (s store) isIdle(ctx context.Context) (bool, error) {
 	n, err := s.shortcut(ctx, readJobs,
 		`SELECT 1 WHERE CASE WHEN {fit} THEN NOT EXISTS (SELECT 1 FROM {table} WHERE error IS NULL) END`)

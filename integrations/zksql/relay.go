@@ -53,8 +53,9 @@ const minMarker = 96
 //     [zk.ErrRolledBack] if src is fenced by a lock that has been lost.
 //
 // Some drivers ignore a canceled context, as lib/pq does when the server stops
-// responding. Relay abandons up to 16 such calls, whose connections remain in
-// use until TCP ends them.
+// responding. Relay stops waiting for such a call, and leaves up to 16 of them
+// running in the background. Their connections remain in use until TCP ends
+// them.
 //
 // In SQLite, a process that is paused in the middle of a write blocks all other
 // writers, including the next relay.
@@ -65,9 +66,9 @@ const minMarker = 96
 // rejection, and retries the job every second. With thousands of rejected jobs,
 // the interval grows to at most a minute. [Outbox.Backlog] reports these jobs.
 //
-// A rejected job delays only later jobs with the same queue and order key,
-// unless its queue has reached its MaxItems. In that case, the queue's other
-// later jobs wait too.
+// A rejected job normally delays only later jobs with the same queue and order
+// key. If its queue has reached its MaxItems, however, the queue's later jobs
+// wait regardless of their order keys.
 //
 // # Crashes and failovers
 //
@@ -86,10 +87,11 @@ const minMarker = 96
 //
 // To see the standbys' progress, Relay's database role needs pg_read_all_stats,
 // and the default privilege to call pg_stat_get_wal_senders and
-// pg_current_wal_flush_lsn. If it lacks one, Relay logs a warning, and assumes
-// that a successful commit has reached the standbys. A failover can then repeat
-// batches if someone has canceled one of Relay's commits, or has revoked the
-// privilege to call lo_create or lo_unlink.
+// pg_current_wal_flush_lsn. If the role lacks one of these, Relay logs a
+// warning, and assumes that a successful commit has reached the standbys. A
+// database failover can then cause batches of jobs to be enqueued twice, if
+// someone has canceled one of Relay's commits or has revoked the privilege to
+// call lo_create or lo_unlink.
 //
 // # One ensemble for each table
 //
@@ -112,18 +114,19 @@ const minMarker = 96
 //
 // # Row-level security
 //
-// If PostgreSQL's row-level security could hide a job from Relay, it logs the
-// cause and lets the next instance try, as it does after a failed query. To
-// detect this, Relay evaluates the policies' conditions itself before each
-// read. Its database role therefore needs the privileges to evaluate them, and
-// their results must not change at random. Under row-level security, Relay also
-// makes the server replan the prepared statements of the connection that it
-// uses.
+// If PostgreSQL's row-level security could hide a job from Relay, Relay logs
+// the cause and lets the next instance try, as it does after a failed query. To
+// find out whether a job could be hidden, Relay evaluates the policies'
+// conditions itself before each read. Its database role therefore needs the
+// privileges to evaluate those conditions, and their results must not change at
+// random. Under row-level security, Relay also makes the server replan the
+// prepared statements of the connection that it uses.
 //
-// If the outbox is a view without security_invoker, the policies that apply to
-// the view's owner are checked, and they must not contain a subquery. Relay
-// cannot check a view's own WHERE condition, or the remote policies of a
-// foreign table, so you must ensure that these hide no rows.
+// If the outbox is a view without security_invoker, Relay checks the row-level
+// security policies that apply to the view's owner, and those policies must not
+// contain a subquery. Relay cannot check a view's own WHERE condition, or the
+// remote policies of a foreign table, so you must ensure that these hide no
+// rows.
 func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
 	if o == nil {
 		return badArgument("relay", "nil outbox")
@@ -144,10 +147,10 @@ func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, di
 		recipes.Backoff{Base: 100 * time.Millisecond, Max: 2 * time.Second}.Wait(ctx, failures)
 		failures++
 	}
-	// lead gives up the leadership after any error. A zk write that is still in
-	// flight is fenced by the leadership, so it cannot be applied afterwards.
-	// The next leader can therefore tell from the marker znode whether the last
-	// batch was enqueued.
+	// The lead function gives up the leadership after any error. A zk write
+	// that is still in flight is fenced by the leadership, so it cannot be
+	// applied afterwards. The next leader can therefore tell from the marker
+	// znode whether the last batch was enqueued.
 	lead := func(ctx context.Context, l *recipes.Leadership) error {
 		s := l.Fenced()
 		r := relay{store: jobs, s: s, lease: tableLease, marker: path.Join(dir, "batch"), held: map[int64]*heldQueue{}}

@@ -143,9 +143,10 @@ func (s schema) createMissing(tx txn) (missing, error) {
 // block while this lock request is waiting, so if the request times out,
 // lockOutWriters pauses for a second to let them run.
 //
-// The savepoint keeps the failed request from aborting the whole transaction,
-// which would release the advisory lock taken by lockName. Holding that lock
-// during the pause makes the other instances pause too.
+// A savepoint keeps a failed LOCK TABLE from aborting the whole transaction,
+// which would release the advisory lock taken by lockName. Because
+// lockOutWriters still holds the advisory lock while it pauses, the other
+// instances have to pause too.
 func lockOutWriters(tx txn) error {
 	if err := tx.exec(`SAVEPOINT named`); err != nil {
 		return err

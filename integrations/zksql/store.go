@@ -97,9 +97,9 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 			left, err = deleteRest(tx, where, args)
 		}
 		if err == nil && deleted == 0 && tx.on.standbys != "" {
-			// The rows were already deleted, but that deletion can be visible
-			// here before it has reached a standby. Write something, so that
-			// this commit waits for the standbys.
+			// An earlier transaction has already deleted the rows, but its
+			// deletion can be visible here before it has reached a standby.
+			// Write something, so that this commit waits for the standbys.
 			err = writeSomething(tx)
 		}
 		return left, err
@@ -113,9 +113,10 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 // deleteRest is called after a DELETE has affected fewer rows than expected,
 // and returns how many of the rows still exist.
 //
-// The other rows may have been deleted earlier. However, row-level security may
-// also have hidden them briefly, because a change to a role does not need a
-// lock on the table. In PostgreSQL, deleteRest therefore repeats the DELETE.
+// The rows that the DELETE missed may have been deleted earlier. However,
+// row-level security may also have hidden them briefly. The transaction's lock
+// on the table does not prevent this, because a role can be changed without
+// locking the table. In PostgreSQL, deleteRest therefore repeats the DELETE.
 func deleteRest(tx txn, where string, args []any) (left int, err error) {
 	if tx.dialect == PostgreSQL {
 		err = recheckPolicies(tx)

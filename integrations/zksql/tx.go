@@ -19,7 +19,8 @@ import (
 // exception is a connection on which you have run BEGIN. It is accepted, but
 // detecting its transaction costs up to two extra statements in each call.
 //
-// Any other type is assumed to be a transaction, and each call runs exactly one
+// A type that is not one of those libraries' pools or connections is assumed to
+// be a transaction, and each call to Enqueue or Check runs exactly one
 // statement on it. If your type runs that statement on a pool, a job is
 // enqueued even if you roll back, and a fence gives no protection.
 type Tx interface {
@@ -30,10 +31,10 @@ type Tx interface {
 // unless BEGIN has been run on them. checkTx sends extra statements to these
 // types to find out whether they are in a transaction.
 //
-// The types are recognized by name and not by their methods, because a wrapper
-// around a transaction may embed one of them, and so have the same methods.
-// Sending the extra statements to every type would break wrappers that count
-// statements or react to errors.
+// The listed types are recognized by name and not by their methods, because a
+// wrapper around a transaction might embed one of them, and so have the same
+// methods. checkTx cannot simply test every type, because its extra statements
+// would break wrappers that count statements or react to errors.
 var poolsAndConnections = []string{
 	"database/sql.Conn",
 	"github.com/jmoiron/sqlx.DB", "github.com/jmoiron/sqlx.Conn",

@@ -144,8 +144,8 @@ func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, erro
 // If earlier responses were lost, the leader may resend entries that this
 // member has already compacted into a snapshot. Raft cannot compare such
 // entries with its log, so it would reject this request and every later one. In
-// that case, entries delivers the request a second time, trimmed to start after
-// the oldest entry that raft can still read.
+// that case, this method delivers the request a second time, trimmed to start
+// after the oldest entry that raft can still read.
 func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	got, err := in.deliver(ctx, w, a)
 	r, ok := got.Response.(*raft.AppendEntriesResponse)
@@ -167,8 +167,8 @@ func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntri
 // compacted reports whether the leader's entry with the given index and term
 // has been compacted into a snapshot on this member. Compacted entries are
 // committed, so every leader has the same entries, and no comparison is needed.
-// However, a term later than that of our oldest entry would prove that the
-// leader has a different log, so compacted then returns false.
+// However, if the given term is later than the term of our oldest entry, the
+// leader must have a different log, and the result is false.
 func (in *inbox) compacted(index, term uint64) bool {
 	oldest, oldestTerm := in.oldest()
 	return index < oldest && term <= oldestTerm
@@ -232,16 +232,17 @@ func (in *inbox) busyFor(w raftRequest) bool {
 // AppendEntries requests in the leader's name, which assert only that the
 // snapshot's last entry is in the leader's log:
 //
-//  1. Before the installation, a request asks whether raft already has that
-//     entry.
-//  2. After the installation, a request makes that entry raft's last entry. The
-//     store already knows the entry, and writes nothing.
+//  1. Before the installation, the first request asks whether raft already has
+//     the snapshot's last entry.
+//  2. After the installation, the second request makes that entry raft's last
+//     entry. The store already knows the entry, and writes nothing.
 //
-// install holds the permit throughout, so no other request can run between
-// these steps. Raft may still time out and campaign with its old log, which is
-// safe because that log is still stored (see raftstore.Store.DeleteRange). The
-// Net sends no vote requests until the installation is done, so such a campaign
-// cannot begin a newer term.
+// install holds the permit to submit requests to raft for the whole
+// installation, so no other request can run between its steps. Raft may still
+// time out and campaign with its old log, which is safe because that log is
+// still stored (see raftstore.Store.DeleteRange). The Net sends no vote
+// requests until the installation is done, so such a campaign cannot begin a
+// newer term.
 func (in *inbox) install(
 	ctx context.Context,
 	w raftRequest,

@@ -39,9 +39,9 @@ func (n *Net) TimeoutNow(ctx context.Context, precondition func() bool) error {
 // waiting for pre-votes in term and precondition still returns true. This is
 // needed because raft ignores TimeoutNow while it waits for pre-votes.
 //
-// Any AppendEntries of that term ends the wait. The request that is used here
-// cannot match any log, so raft rejects it, and does not count it as contact
-// with a leader.
+// Raft stops waiting for pre-votes when it gets any AppendEntries of that term.
+// AbandonPreVote sends one that cannot match any log, so raft rejects the
+// request, and does not count it as contact with a leader.
 func (n *Net) AbandonPreVote(ctx context.Context, precondition func() bool, term uint64) error {
 	unfit := &raft.AppendEntriesRequest{RPCHeader: localHeader, Term: term, PrevLogEntry: math.MaxInt64}
 	_, err := n.deliverLocal(ctx, precondition, unfit)

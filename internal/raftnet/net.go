@@ -170,10 +170,10 @@ type Config struct {
 	Admit func(remote Identity) error
 
 	// CheckPeer is called in addition to Admit when this member has dialed a
-	// peer by ID. If the peer has that ID but not the member's data directory,
-	// CheckPeer returns an error, which refuses the connection. Ask calls
-	// CheckPeer again before it returns a response. If CheckPeer is nil, all
-	// peers pass.
+	// peer by ID. If the peer has that ID, but not the data directory that
+	// belongs to the ID, CheckPeer returns an error, which refuses the
+	// connection. Ask calls CheckPeer again before it returns a response. If
+	// CheckPeer is nil, all peers pass.
 	CheckPeer func(remote Identity) error
 
 	// Causes lists the errors from Admit that the peer receives as error
@@ -210,11 +210,11 @@ type Config struct {
 	// it returns zeros, which is also the default if Oldest is nil.
 	Oldest func() (index, term uint64)
 
-	// Leads reports whether this member is the leader of the member id in term.
-	// As long as Leads returns true, a failed AppendEntries or snapshot does
-	// not return to raft until that member is reachable again. A failed
-	// heartbeat always returns immediately. Leads must not block. Nil means
-	// false.
+	// Leads reports whether, in the given term, this member is the leader of
+	// the follower with the given ID. As long as Leads returns true, a failed
+	// call that sends an AppendEntries or a snapshot does not return to raft
+	// until that follower is reachable again. A failed heartbeat always returns
+	// immediately. Leads must not block. Nil means false.
 	Leads func(id string, term uint64) bool
 
 	// Regressed is called on the leader when a follower turns out to have lost

@@ -16,10 +16,11 @@ import (
 //	holder   sends an empty response, and keeps the connection
 //	holder   if it cannot dial the offerer, starts a new handshake as the dialer
 //
-// After the second handshake, which makes all the usual checks, the connection
-// is like any other that the holder has dialed. A peer of an earlier release
-// does not know about offers, and passes the call to Config.Handle. The offerer
-// can tell because that response is not empty.
+// The holder's handshake on an offered connection makes all the usual checks.
+// After it, the connection is like any other that the holder has dialed. A peer
+// of an earlier release does not know about offers, and passes the kindOffer
+// call to Config.Handle. The offerer recognizes such a peer by its response,
+// which is not empty.
 const (
 	kindOffer = kindReserved - 1
 

@@ -11,10 +11,11 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// inflightTimeout is how long an unanswered AppendEntries is assumed to be
-// about to arrive at the follower. After that time the request may be stuck, so
-// commit notices (see Net.Notify) are no longer sent or skipped on the
-// assumption that it arrives.
+// inflightTimeout is how long the leader assumes that an unanswered
+// AppendEntries will soon reach the follower. The leader relies on this
+// assumption when it decides whether to send or skip a commit notice (see
+// Net.Notify). After this time it no longer does, because the request might be
+// stuck.
 const inflightTimeout = 50 * time.Millisecond
 
 // progress is the leader's record of what it has sent to one follower, and what
@@ -98,8 +99,8 @@ const slowestByte = time.Millisecond
 // appendTimeout returns the timeout for a request with entries. The network's
 // buffers hide the progress of such a request, so on a low-bandwidth link a
 // fixed timeout would make raft resend it forever. The timeout is therefore
-// raised to twice the duration of the previous request, but not beyond
-// slowestByte for each byte.
+// raised to twice the duration of the previous request. It is not raised beyond
+// the request's size in bytes times slowestByte.
 func (p *progress) appendTimeout(usual time.Duration, bytes int) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -242,10 +243,11 @@ func (p *progress) startLocked() bool {
 
 // dueLocked returns the commit notice to send now, or nil if there is none.
 //
-// The queued notice is due once the follower has acknowledged the entries that
-// it covers, or those entries are in flight. If only some of them are in
-// flight, dueLocked returns a partial notice for those, because the remaining
-// entries will not be sent until the follower has the earlier ones on disk.
+// A queued commit notice is due once the entries that it covers are in flight,
+// or have been acknowledged by the follower. If only some of the entries are in
+// flight, dueLocked returns a partial notice that covers just those entries. It
+// does not wait for the remaining entries, because they will not be sent until
+// the follower has the earlier ones on disk.
 //
 // dueLocked drops the queued notice if it belongs to an old term, or if the
 // follower already has its commit index or is about to receive it.
@@ -289,9 +291,11 @@ func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	return args, p.matched < args.PrevLogEntry
 }
 
-// maxOvertakes is how many commit notices may arrive at the follower ahead of
-// the same entries, and so be rejected. After that, the entries are considered
-// delayed, and the next notice waits until the follower has acknowledged them.
+// maxOvertakes limits how often a commit notice is sent for entries that are
+// still in flight. A follower rejects a notice that arrives before the entries
+// that it covers. After maxOvertakes such rejections, the entries are
+// considered delayed, and the next notice waits until the follower has
+// acknowledged them.
 const maxOvertakes = 3
 
 // requeueNotice queues a commit notice again after the follower has rejected it

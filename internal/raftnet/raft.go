@@ -19,10 +19,10 @@ import (
 
 // RaftTransport adapts a Net to the raft.Transport interface.
 //
-// It leaves out two of raft's optimizations. It does not support pipelining,
-// because replication cannot get stuck if only one AppendEntries per member is
-// in flight. It also does not use raft's fast path for heartbeats, which races
-// with raft's main loop.
+// RaftTransport leaves out two of raft's optimizations. It does not support
+// pipelining, because having only one AppendEntries per member in flight
+// ensures that replication cannot get stuck. It also does not use raft's fast
+// path for heartbeats, which races with raft's main loop.
 //
 // Raft cannot close a RaftTransport, because the Net must keep working after
 // raft has been shut down.
@@ -450,14 +450,15 @@ func (n *Net) Heard(id string) time.Time {
 //
 //   - If the follower has acknowledged index, or the entries up to index are in
 //     flight, the notice is sent before Notify returns.
-//   - Otherwise, which can happen if other followers formed the quorum, the
-//     notice waits until one of these conditions holds.
+//   - Otherwise the notice waits until those entries are in flight or
+//     acknowledged. This can happen if other followers formed the quorum.
 //   - If an AppendEntries request carries the commit index anyway, the notice
 //     is dropped.
 //
-// At most one notice per follower is in flight, and only the newest of the
-// others is kept waiting. If a notice is lost or the follower restarts, the
-// notice is sent again after the next successful request.
+// At most one commit notice per follower is in flight. If several more are
+// waiting to be sent, only the newest is kept. If a notice is lost or the
+// follower restarts, the notice is sent again after the next successful
+// request.
 func (n *Net) Notify(id string, term, index, indexTerm uint64, leaderID string) {
 	if leaderID != n.cfg.Local().ID {
 		return

@@ -25,8 +25,8 @@ type route struct {
 }
 
 // provenWithin is how long a pool keeps a connection to a peer that
-// Config.IsMember has not confirmed. The peer may not be the real member, which
-// a new dial may reach once DNS has the member's current address.
+// Config.IsMember has not confirmed. Such a peer might not be the real member.
+// Dialing again can reach the real member once DNS has its current address.
 const provenWithin = 2 * time.Second
 
 // learnRoute records the address of cn's peer after a handshake. addr is the

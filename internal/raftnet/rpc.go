@@ -116,11 +116,12 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 // only the first count entries of req. It caps the commit index at the last of
 // those entries.
 //
-// The cap is needed because the follower's log is only known to match the
-// leader's up to that entry. Beyond it, the log may contain entries from a
-// deposed leader, and raft would commit those too. Raft on a new leader can
-// produce a request whose commit index is too high, because it reads its last
-// index before its first entry is stored, and its commit index afterwards.
+// The commit index must be capped because the follower's log is only known to
+// match the leader's up to the request's last entry. Beyond that entry, the log
+// may contain entries from a deposed leader, and raft would commit those too.
+// Raft on a new leader can produce a request whose commit index is too high.
+// This happens if raft reads its last index before the new leader's first entry
+// is stored, but reads its commit index afterwards.
 func commitIndexFor(req *raft.AppendEntriesRequest, count int) uint64 {
 	return min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(count))
 }

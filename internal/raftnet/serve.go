@@ -418,10 +418,10 @@ func errorText(err error) []byte {
 //	follower  repeats statusOngoing while it receives and restores the snapshot
 //	follower  sends the final response
 //
-// The follower asks for the contents only after raft has taken the request, and
-// raft then reads them directly from the connection. A follower that does not
-// need the snapshot sends the final response immediately, and the contents are
-// never sent.
+// The follower asks for the snapshot's contents only after raft has taken the
+// request, and raft then reads them directly from the connection. A follower
+// that does not need the snapshot sends the final response immediately, and the
+// contents are never sent.
 func (n *Net) serveSnapshot(ctx context.Context, cn *connection, req []byte) error {
 	cmd, err := decodeRequest(kindInstallSnapshot, req, cn.remote.ID)
 	if err != nil {

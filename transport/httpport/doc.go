@@ -32,11 +32,12 @@
 //
 // In two cases, shut down the member before the HTTP server:
 //
-//   - The ensemble still has a member of an earlier release, which cannot use
-//     the connections that a stopping member dials for it.
-//   - More than three instances stop at the same time. If the HTTP servers stop
-//     first, the last jobs that ran on an observer (a member without a vote)
-//     may run again.
+//   - Shut down the member first if the ensemble still has a member of an
+//     earlier release, which cannot use the connections that a stopping member
+//     dials for it.
+//   - Do the same if more than three instances stop at the same time. If their
+//     HTTP servers stop first, the last jobs that ran on an observer (a member
+//     without a vote) may run again.
 //
 // # Security
 //
@@ -44,8 +45,8 @@
 // derived from the right secret. The secrets themselves are never sent.
 //
 // Inside the upgraded connection, members use TLS 1.3 and authenticate each
-// other with Port.Secret, just as they do on a dedicated port. Neither a proxy
-// nor someone who knows Port.ClientSecret can therefore read the members'
+// other with Port.Secret, just as they do on a dedicated port. As a result,
+// neither a proxy nor someone who knows Port.ClientSecret can read the members'
 // traffic, join the ensemble or vote.
 //
 // A client's connection is encrypted only if it uses HTTPS. Over plain HTTP, an

@@ -49,13 +49,13 @@
 //     direction. The writer notices only when the 1 MiB buffer is full.
 //   - Broken (Reset, Crash): both ends of a connection get ECONNRESET.
 //
-// [Network.Heal] ends all of these faults except Hold, but does not bring back
-// crashed hosts or broken connections. It keeps the setting of
-// [Network.Latency], which describes the healthy network and is not a fault.
+// [Network.Heal] ends all faults except those injected with [Network.Hold], but
+// does not bring back crashed hosts or broken connections. It keeps the setting
+// of [Network.Latency], which describes the healthy network and is not a fault.
 //
 // Stalls are attached to host names. A stall therefore remains in effect after
 // its host has crashed, and also applies to the next host with that name. Only
-// Hold stalls the connections from a host to itself.
+// [Network.Hold] stalls the connections from a host to itself.
 //
 // # Randomness
 //

@@ -79,9 +79,10 @@ func (s *Session) WithACL(acl ...ACL) *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: new(storedACL(acl))}
 }
 
-// withDefaultACL applies the default ACL that was set with WithACL. If step
-// creates a znode and has no ACL of its own, it returns a copy of step with the
-// default ACL. Otherwise it returns step itself.
+// withDefaultACL applies the default ACL that was set with WithACL. If the
+// operation creates a znode and has no ACL of its own, withDefaultACL returns a
+// copy of the operation with the default ACL. Otherwise it returns the
+// operation itself.
 func (s *Session) withDefaultACL(step *state.Op) *state.Op {
 	if s.acl == nil || s.acl == parentACL || !createsWithoutACL(step) {
 		return step
@@ -101,9 +102,10 @@ func createsWithoutACL(step *state.Op) bool {
 // Unless the session has [PermAdmin] on the znode, the password hashes of
 // digest identities are hidden.
 //
-// [CreatorACL] can store several entries for one certificate, which differ only
-// in how they spell its subject. GetACL returns just one of them: the entry
-// with the spelling that package crypto/x509/pkix prints.
+// For a session that authenticated with a certificate, [CreatorACL] can store
+// several ACL entries that differ only in how they spell the certificate's
+// subject. GetACL returns just one of those entries: the entry with the
+// spelling that package crypto/x509/pkix prints.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := s.target("get acl", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {

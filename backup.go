@@ -116,9 +116,10 @@ func streamError(ctx context.Context, op string, err error) error {
 // open until the leases of the old sessions have ended. Members and their
 // connected Remotes confirm immediately that their leases have ended. If a
 // session's owner is partitioned, or is a ZooKeeper or HTTP client, the wait
-// can last up to that session's timeout. Restore waits for the old leases too.
-// If ctx is done during this last wait, Restore returns nil, because the backup
-// is already restored and the ensemble finishes the wait by itself.
+// can last up to that session's timeout. The call to Restore also waits for the
+// old leases to end. If ctx is done during that wait, Restore returns nil,
+// because the backup is already restored and the ensemble finishes the wait by
+// itself.
 //
 // # Errors
 //
@@ -144,8 +145,8 @@ func streamError(ctx context.Context, op string, err error) error {
 // If [MaybeApplied] reports true for the error, the restore may still take
 // effect. Otherwise a failed restore changes nothing, with one exception. Until
 // all members are upgraded, Restore begins by killing all sessions, as
-// [Member.KillSession] does, and waiting for them to expire. If it fails after
-// that step, its error says so.
+// [Member.KillSession] does, and waiting for them to expire. If Restore fails
+// after that step, the sessions stay killed, and the error says so.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	return m.adminCall(ctx, "restore", unless(r != nil, "nil reader"), func() error {
 		parts, err := m.readBackup(ctx, r, m.ensemble.Space.BackupGate(ctx))

@@ -44,21 +44,22 @@ func OpClaim(dir string, data []byte) Op {
 // The run may be empty. It never skips a free job, and it stops at the first of
 // these limits:
 //
-//   - It has maxJobs jobs, or their names have reached 64 KiB. maxJobs must be
-//     between 1 and 1000.
+//   - The run has maxJobs jobs, or the jobs' names add up to 64 KiB. maxJobs
+//     must be between 1 and 1000.
 //   - The next job would bring the total size of the jobs' data above maxBytes.
 //     This limit does not apply to the first job.
-//   - The next job has already used up an attempt, which means that half of its
-//     Cversion is greater than its Version.
+//   - The next job has already used up an attempt. That is the case if
+//     Cversion/2 > Version in the job's Stat.
 //   - The session owns three quarters of the ephemeral znodes that its
 //     MaxEphemerals setting allows.
 //   - The queue has reached its limit on claimed jobs.
 //   - The next job has children, or OpClaim would fail on it.
 //
-// [Result.Path] is dir/taken, followed by a slash and a name for each claimed
-// job, in order, as in dir/taken/NAME1/NAME2. In [Result.Stat] only Czxid is
-// set, to the zxid that created the claims. The Cversion of each claimed job
-// rises by two, and that change fires no watch.
+// [Result.Path] lists the claimed jobs in order: it consists of dir/taken and
+// one more path segment for each job's name, as in dir/taken/NAME1/NAME2. The
+// only field that is set in [Result.Stat] is Czxid, which is the zxid that
+// created the claims. The Cversion of each claimed job rises by two, and that
+// change fires no watch.
 //
 // The session needs [PermRead] on dir/entries. The operation fails with
 // [ErrBadArguments] if an argument is invalid or data is longer than 512 bytes,
@@ -78,10 +79,11 @@ func OpClaimRun(dir string, data []byte, maxJobs, maxBytes int) Op {
 // no job was free. AwaitTurn also returns nil if that znode is deleted during
 // the wait. It writes nothing.
 //
-// If a queue has n free jobs, its first n waiters get a turn. If a session does
-// not delete its waiter within 100 ms of getting a turn, it is passed over, and
-// the next waiter gets a turn too. A turn does not reserve a job, so the next
-// claim may make the caller a waiter again.
+// If a queue has n free jobs, its first n waiters get a turn, which means that
+// their calls to AwaitTurn return. If a session does not delete its waiter's
+// znode within 100 ms of getting a turn, that waiter is passed over, and the
+// next waiter gets a turn too. A turn does not reserve a job, so the next claim
+// may make the caller a waiter again.
 //
 // Besides the usual read errors, AwaitTurn can return:
 //

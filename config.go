@@ -70,8 +70,8 @@ type Config struct {
 	// you use your own TLS certificates and they name the members.
 	//
 	// To grow a single-member ensemble whose member has a generated ID, restart
-	// that member with ID and Peers. It adopts the first ID that it is given
-	// this way.
+	// that member with the fields ID and Peers set. The member replaces its
+	// generated ID with the first ID that it is given this way.
 	ID string
 
 	// Dir is the directory in which the member stores its state. If Dir is
@@ -96,8 +96,8 @@ type Config struct {
 	// loopback interface only. Port 0 selects any free port.
 	//
 	// If Addr is empty, the member uses its own address from Peers. If Peers
-	// has no such address and Transport is nil too, the member runs without a
-	// network, as a single-member ensemble.
+	// has no address for this member and Transport is nil, the member runs
+	// without a network, as a single-member ensemble.
 	Addr string
 
 	// Secret is a shared secret that keeps other processes out of the ensemble.
@@ -164,8 +164,8 @@ type Config struct {
 	// Peers, and start the existing member no later than 10 s after the new
 	// ones. Otherwise the two new members bootstrap an ensemble without the
 	// existing data, and the existing member then refuses to start alongside
-	// them. The time limit no longer applies once the new members have reached
-	// the existing member. With Discover there is no such limit.
+	// them. The 10 s limit no longer applies once the new members have made
+	// contact with the existing member. With Discover there is no such limit.
 	Peers []Peer
 
 	// FollowPeers lets you change the membership by editing Peers and
@@ -173,11 +173,11 @@ type Config struct {
 	// on all members. It requires Peers, and cannot be combined with Voters.
 	//
 	// A new Peers list takes effect once every running member on that list has
-	// been started with it, provided that those members are a majority both of
-	// the new list's voters and of the current voters. The leader then promotes
-	// and demotes members to match the list. To drop half of the voters or
-	// more, first list them as observers on every member, including the ones to
-	// be dropped.
+	// been started with it. Those members must also include a majority of the
+	// new list's voters, and a majority of the current voters. The leader then
+	// promotes and demotes members to match the list. To drop half of the
+	// voters or more, first mark those voters as observers in Peers. Make that
+	// change on every member, including the members to be dropped.
 	//
 	// A member that you take off the Peers list becomes an observer for as long
 	// as it keeps running, and is removed from the ensemble 10 s after it
@@ -197,7 +197,7 @@ type Config struct {
 
 	// Voters is the number of members that should have a vote. If it is set,
 	// the leader assigns the votes automatically. If it is 0, you manage the
-	// voters yourself, except that with Discover it defaults to 3.
+	// voters yourself. With Discover, however, a value of 0 means 3.
 	//
 	// Set the same value on all members. Use an odd number, at most 15. In a
 	// large fleet use 5, because instances often crash together.
@@ -213,9 +213,9 @@ type Config struct {
 	//   - An observer that has been unreachable for an hour is removed from the
 	//     ensemble. It rejoins if it returns.
 	//
-	// Voters also lets all instances share the same Peers list, so that their
-	// Configs differ only in ID. An instance that is not on the list joins
-	// through the members that are.
+	// Setting the Voters field also lets all instances share the same Peers
+	// list, so that their Configs differ only in ID. An instance that is not on
+	// the list joins the ensemble through the listed members.
 	Voters int
 
 	// Zone names this instance's failure domain, such as its availability zone,
@@ -268,11 +268,12 @@ type Config struct {
 	// LeaseMargin is a safety margin that makes a session stop relying on its
 	// locks before the ensemble can give them to someone else. A session that
 	// cannot reach the leader considers its lease over, and becomes suspended,
-	// this long before the ensemble may expire it.
+	// before the earliest moment at which the ensemble could expire it.
+	// LeaseMargin is the time between those two moments.
 	//
-	// The margin must be longer than the clocks of two members can drift apart
-	// during one session timeout. The default is a tenth of the session's
-	// timeout, but at least 100 ms and at most half of the timeout.
+	// LeaseMargin must exceed the amount by which the clocks of two members can
+	// drift apart during one session timeout. The default is a tenth of the
+	// session's timeout, but at least 100 ms and at most half of the timeout.
 	LeaseMargin time.Duration
 
 	Heartbeat time.Duration // Raft's heartbeat timeout; default 1 s, minimum 500 ms
@@ -283,8 +284,8 @@ type Config struct {
 	// error, as opposed to a hang, stops the member immediately.
 	//
 	// Once a disk operation has hung for 5 s, the member is considered stalled
-	// until a later write completes in less time. A stalled member reports that
-	// it is not ready, and acts as the leader only if no other voter can. While
+	// until a later write takes less than 5 s. A stalled member reports that it
+	// is not ready, and acts as the leader only if no other voter can. While
 	// the member is 5 s behind the other members, it also does not renew its
 	// sessions.
 	DiskTimeout time.Duration
@@ -322,7 +323,7 @@ type Config struct {
 	// SnapshotBytes is how many bytes of Raft log the member writes between two
 	// snapshots of the tree. The default is 64 MiB, or the size of a snapshot
 	// if that is larger. A member also takes a snapshot when the tree has
-	// shrunk to half its size, if it has shrunk by at least 16 MiB.
+	// shrunk to half its size, provided that the decrease is at least 16 MiB.
 	//
 	// After a snapshot, the member keeps the newest log entries, so that
 	// members that restart or lag slightly can catch up from the log. It keeps
@@ -332,8 +333,9 @@ type Config struct {
 	//
 	// On a member that has neither Dir nor Storage, a snapshot shares memory
 	// with the tree and costs little. SnapshotBytes is then the amount of
-	// memory that the log uses between snapshots, and defaults to 4 MiB. Here
-	// too, the leader keeps more log while a member is behind.
+	// memory that the log uses between snapshots, and defaults to 4 MiB. A
+	// leader that keeps its log in memory also retains extra log entries while
+	// another member is behind.
 	SnapshotBytes int64
 
 	// MaxDataBytes limits the size of the tree. The size is the total of all
@@ -355,8 +357,8 @@ type Config struct {
 	//
 	//   - The member takes the memory limit of its cgroup, or else GOMEMLIMIT,
 	//     and subtracts 100 MiB. The tree may use half of the rest, or a third
-	//     if the member has neither Dir nor Storage. The tree may always use
-	//     32 MiB.
+	//     if the member has neither Dir nor Storage. However little memory
+	//     there is, the tree may use at least 32 MiB.
 	//   - If there is no cgroup limit and no GOMEMLIMIT, a member on Linux
 	//     takes the machine's memory plus swap, and subtracts 70 MiB. The tree
 	//     may use half of the rest, even without a Dir, and more than half if
@@ -379,9 +381,9 @@ type Config struct {
 	// is kept for 5 min. The interval does not affect when TTL znodes are
 	// deleted.
 	//
-	// A new leader measures its first interval from the time at which the
-	// oldest empty container was created or last set, so that changes of leader
-	// do not postpone the deletion.
+	// A change of leader does not postpone the deletion of empty containers,
+	// because a new leader starts counting its first ReapInterval from the time
+	// at which the oldest empty container was created or last set.
 	ReapInterval time.Duration
 
 	// EnforceQuota makes writes fail if they would exceed a hard quota. The
@@ -438,9 +440,9 @@ type Config struct {
 	// Now returns this member's wall-clock time. The default is time.Now. The
 	// timestamps of znodes follow the median of the voters' clocks.
 	//
-	// If the wall clock advances further than the monotonic clock, the machine
-	// may have been paused, so the member asks the leader whether its sessions
-	// are still alive.
+	// If the wall clock advances further than the monotonic clock, the member
+	// suspects that its machine was paused. It then asks the leader whether its
+	// sessions are still alive.
 	Now func() time.Time
 
 	// Logger receives the member's log. If it is nil, warnings and errors go to

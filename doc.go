@@ -82,9 +82,10 @@
 //
 // Session.Watch does not send one event for every change. It skips an event if
 // the previous event has the same type and path and is still unread. If it has
-// to drop any other event, it sends an [EventOverflow]. The exception is a
-// member that falls behind and catches up from a snapshot: it reports nothing
-// for a znode that was both created and deleted during the gap.
+// to drop any other event, it sends an [EventOverflow], with one exception.
+// When a member falls behind and catches up from a snapshot, its watches report
+// nothing for a znode that was both created and deleted while the member was
+// behind.
 //
 // # Know that a session is alive
 //

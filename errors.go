@@ -224,9 +224,9 @@ func (e *Error) Unwrap() []error { return (*zkerr.Error)(e).Unwrap() }
 // Is makes errors.Is(err, [ErrTimeout]) report true if the call failed because
 // its deadline passed.
 func (e *Error) Is(target error) bool {
-	// The target may be an *Error, such as the result of Member.Err. The cause
-	// may wrap that same error as a *zkerr.Error, so convert the target before
-	// comparing.
+	// The target might be an *Error, such as the result of Member.Err, while
+	// e.Err wraps the same error in its internal form, a *zkerr.Error. Convert
+	// the target to the internal form, so that the two match.
 	if cause, ok := target.(*Error); ok {
 		return errors.Is(e.Err, (*zkerr.Error)(cause))
 	}
@@ -247,9 +247,9 @@ func public(err error) error {
 	return (*Error)(e)
 }
 
-// internalError is the reverse of public. It finds the *Error in err, even if
-// the program has wrapped it, and converts it to a *zkerr.Error. Other errors
-// are returned unchanged.
+// internalError undoes the conversion that the function named public makes. It
+// finds the *Error in err, even if the program has wrapped it, and converts it
+// to a *zkerr.Error. Other errors are returned unchanged.
 func internalError(err error) error {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return (*zkerr.Error)(e)

@@ -36,9 +36,9 @@ type FeedOptions struct {
 	// signal that it has caught up with the member that serves it. The first
 	// such Update arrives after the initial backlog.
 	//
-	// While other parts of the tree are being written, further Updates of this
-	// kind arrive every few seconds. They advance the cursor, so that it does
-	// not become too old to resume from while the subtree is idle.
+	// While only other parts of the tree are being written, more empty Updates
+	// arrive every few seconds. They advance the feed's cursor, so that it does
+	// not become too old to resume from while the feed's subtree is idle.
 	Progress bool
 }
 
@@ -63,9 +63,9 @@ type Update struct {
 
 	// Stale reports that the ensemble may have newer changes than the feed has
 	// delivered, because the member is not known to have been up to date within
-	// the last three Config.Heartbeat intervals. The member confirms this in
-	// the same way as for Fresh. A Remote that hears nothing from its member
-	// reports Stale when the session's lease runs out.
+	// the last three Config.Heartbeat intervals. The member confirms that it is
+	// up to date in the same way as for a Fresh read. A Remote that hears
+	// nothing from its member reports Stale when the session's lease runs out.
 	//
 	// A stale feed keeps running. Whenever the value of Stale changes, the feed
 	// delivers an Update, even if there are no changes to report.
@@ -79,8 +79,8 @@ type Change struct {
 	Type EventType
 
 	// Znode is the state of the znode after the operation or, for a deletion,
-	// its last state before it was deleted. Only Path is set for an
-	// EventChildren, and for an EventACL that takes away the session's
+	// its last state before it was deleted. In two cases, only its Path is set:
+	// for an EventChildren, and for an EventACL that takes away the session's
 	// permission to read the znode.
 	Znode
 }
@@ -268,8 +268,8 @@ func (r *feedReader) run(ctx context.Context, updates []Update, out chan<- Updat
 	return err
 }
 
-// next reads one page of changes and returns it as updates, of which there may
-// be none. If the reader has caught up, next waits for the member to have
+// next reads one page of changes and returns it as a list of updates, which may
+// be empty. If the reader has caught up, the call waits until the member has
 // something new.
 func (r *feedReader) next(ctx context.Context) ([]Update, error) {
 	if err := r.s.lease.Check(ctx, r.at.Op, r.at.Path); err != nil {

@@ -139,9 +139,9 @@ func (f *fsm) beginBatch(l hosted.Locked, w *ensemble.Work, now time.Time) error
 }
 
 // applyChunk applies the next requests of a batch, up to about state.Chunk
-// operations. It stops before a request that restores a backup, unless that
-// request is the first of the chunk, so that Apply can decode the backup before
-// it takes the write lock.
+// operations. A request that restores a backup must be the first of its chunk,
+// so that Apply can decode the backup before it takes the write lock.
+// applyChunk therefore stops when it reaches such a request later in a chunk.
 func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 	st, requests := l.State(), w.Batch.Requests
 	for weight := 0; len(w.Outcomes) < len(requests) && weight < state.Chunk && (weight == 0 || !restoresNext(w)); {
@@ -167,9 +167,9 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 }
 
 // changesKept is the largest capacity at which the buffer of changes is reused
-// for the next request. A larger buffer is released, because a single
-// transaction can make 40,000 changes. The limit is high enough for the
-// transactions of a queue worker that prefetches jobs.
+// for the next request. A single transaction can make 40,000 changes, so a
+// larger buffer is released to free its memory. The limit is high enough for
+// the transactions of a queue worker that prefetches jobs.
 const changesKept = 64 * state.Chunk
 
 // applyEffects carries out the side effects of the change that was just applied

@@ -86,9 +86,9 @@ type LoggedRequest struct {
 //   - a backup from [Member.Backup] or zkctl, which may also be read from a
 //     pipe
 //
-// If each is not nil, Inspect calls it for every request in the log, in order,
-// and stops if it returns an error. Inspect ignores ACLs, so it shows whatever
-// users have stored.
+// If you pass a callback as the last argument, Inspect calls it for every
+// request in the log, in order, and stops if the callback returns an error.
+// Inspect ignores ACLs, so it shows whatever users have stored.
 //
 // Inspect writes nothing to path and does not lock the directory. It therefore
 // works while the member is running, and on a read-only directory.
@@ -223,8 +223,8 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 
 // replay applies the log, and describes the resulting state. The votes argument
 // says whether parts.Stable is the member's real stable store. Without that
-// store, replay can identify neither the member nor the snapshot that the log
-// continues.
+// store, replay cannot tell which member wrote the log, or which snapshot
+// precedes the log.
 func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {
@@ -251,9 +251,10 @@ func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, vis
 	return err
 }
 
-// log inspects a log, or one segment, without the rest of the member's
-// directory. With no snapshot to start from, the state can be rebuilt only if
-// the log begins at the first entry. Otherwise log just visits the entries.
+// log inspects a Raft log, or one segment of it, without the rest of the
+// member's directory. With no snapshot to start from, the state can be rebuilt
+// only if the log begins at the first entry. Otherwise this method only passes
+// the entries to the visit callback.
 func (in *Inspection) log(ctx context.Context, path string, visit func(*ensemble.Entry) error) error {
 	log, err := raftstore.CopySegments(path)
 	if err != nil {

@@ -89,9 +89,9 @@ func (l *Listener) Touch() {
 // entry. A local session (see [Member.LocalSession]) does not need the leader
 // at all.
 //
-// It fails with [ErrSessionExpired] if the session has ended, has been killed
-// or is about to expire, and with [ErrUnavailable] if ctx is done before a
-// leader answers. It can also fail with [ErrSessionMoved] or [ErrClosed].
+// Renew fails with [ErrSessionExpired] if the session has ended, has been
+// killed or is about to expire, and with [ErrUnavailable] if ctx is done before
+// a leader answers. It can also fail with [ErrSessionMoved] or [ErrClosed].
 func (l *Listener) Renew(ctx context.Context) error {
 	if err := l.checkHosted("renew"); err != nil {
 		return err
@@ -169,9 +169,9 @@ type Call struct {
 	Ops     []Op
 	Results []Result // set if the transaction was applied
 
-	// Codes has one code per operation. If an operation failed, it has its own
-	// code, the operations before it have 0, and the operations after it have
-	// ErrInconsistent.
+	// Codes has one code per operation. If an operation failed, its entry is
+	// the code of its error. The entries before it are 0, and the entries after
+	// it are ErrInconsistent.
 	Codes []Code
 
 	Zxid  Zxid // the request's zxid, whether it was applied or rejected
@@ -195,9 +195,9 @@ type pendingCall struct {
 // enough buffer space, because the notification is dropped if the channel is
 // full.
 //
-// Once Go has returned, the caller may reuse the bytes from which it built the
-// operations. The slice ops itself is kept in the Call, and must not be
-// modified until the Call is complete.
+// Once Listener.Go has returned, the caller may reuse the bytes from which it
+// built the operations. The slice ops itself is kept in the Call, and must not
+// be modified until the Call is complete.
 //
 // If a transaction is rejected immediately, for example with [ErrThrottled]
 // because a queue is full, its Call is already complete when Go returns. It
@@ -207,13 +207,14 @@ type pendingCall struct {
 //
 // # Compatibility with ZooKeeper
 //
-// Go leaves the validation of paths to the replicated state. A request that is
-// rejected there uses up a zxid, and fails with the code that ZooKeeper's order
-// of checks would produce.
+// Listener.Go does not validate paths itself, but leaves that to the replicated
+// state. A request that the replicated state rejects uses up a zxid, and fails
+// with the code that ZooKeeper's order of checks would produce.
 //
-// If a client asks to create a znode with a flag that the server does not know,
-// the server may set an undefined bit in the create's mode. Such a create fails
-// with [ErrBadArguments] before anything else is checked.
+// If a client asks to create a znode with a flag that the protocol server does
+// not know, the server can pass the request on by setting an undefined bit in
+// the operation's CreateMode. Such an operation fails with [ErrBadArguments]
+// before anything else is checked.
 //
 // As in ZooKeeper, a transaction is limited only by its size, so
 // [Config.MaxTxnOps] does not apply. [Config.ZooKeeperLimits] allows longer
@@ -254,10 +255,10 @@ func (c *pendingCall) complete(out state.Outcome, err error) {
 	}
 }
 
-// beginRead checks that the session can read. If watched is set, it returns the
-// receiver for the watch that the read is to set. It first lets the member
-// catch up, because the client may have seen a write on another member that
-// this member is about to apply.
+// beginRead checks that the session can read. If watched is true, the read will
+// set a watch, and beginRead returns the receiver of that watch's events.
+// beginRead first lets the member catch up, because the client may have seen a
+// write on another member that this member is about to apply.
 func (l *Listener) beginRead(ctx context.Context, op, path string, watched bool) (r *watch.Receiver, err error) {
 	if err = l.checkHosted(op); err == nil && watched {
 		r, err = l.h.Events(), l.checkEvents(op)
@@ -406,11 +407,11 @@ type ReadResult struct {
 	Stat  Stat
 	Code  Code // 0, ErrNoNode or ErrNoAuth
 
-	// Uncounted is set in the answer to a request for data. Stat.Cversion has
-	// 32 bits, and overflows after very many children have been created.
-	// Uncounted is the number of creations that were lost in this way, which is
-	// a multiple of 2^31. A tool that copies the znode needs it in order to
-	// continue the sequence numbers. With a ZooKeeper server it is always 0.
+	// Uncounted is the number of child creations that Stat.Cversion no longer
+	// reflects, because that 32-bit counter has overflowed. It is a multiple of
+	// 2^31, and is set in the answer to a request for data. A tool that copies
+	// the znode needs Uncounted in order to continue the sequence numbers. With
+	// a ZooKeeper server it is always 0.
 	Uncounted int64
 }
 
@@ -524,10 +525,10 @@ type WatchSet struct {
 // is the last zxid that the client has seen. The session needs no permissions
 // on the watched znodes.
 //
-// If a one-shot watch has missed a change after since, the event is reported
-// immediately, with the zxid -1, and that watch is not set again. If since does
-// not belong to this ensemble's history (see [ErrOtherHistory]), every znode
-// counts as changed.
+// If a one-shot watch has missed a change that is newer than the zxid in the
+// argument since, the event is reported immediately, with the zxid -1, and that
+// watch is not set again. If the client's zxid does not belong to this
+// ensemble's history (see [ErrOtherHistory]), every znode counts as changed.
 //
 // If the watches would exceed the session's limit, SetWatches fails with
 // [ErrThrottled], and neither reports events nor sets watches.
@@ -543,9 +544,9 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 // asks the leader and catches up. Call CheckZxid before you serve a client that
 // comes from another member, or before you attach that client's session.
 //
-// It fails with [ErrOtherHistory] if the ensemble has not used z, and with
-// [ErrUnavailable] if ctx is done before the member can find out. It can also
-// fail with [ErrClosed].
+// CheckZxid fails with [ErrOtherHistory] if the ensemble has not used the zxid
+// z, and with [ErrUnavailable] if ctx is done before the member can find out
+// whether z was used. It can also fail with [ErrClosed].
 func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("check zxid")
@@ -556,8 +557,9 @@ func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 // Attach is for protocol servers. It takes over an existing session, which may
 // have been opened on any member, for example when the session's client
 // reconnects to this member. From then on, this member hosts the session, with
-// the identities in cfg. Requests through the previous Session value fail with
-// [ErrSessionMoved], and if that value is on this member, it is closed.
+// the identities in cfg. The Session value that represented the session until
+// now fails its requests with [ErrSessionMoved]. If that old value belongs to
+// this member, it is also closed.
 //
 // A local session (see [Member.LocalSession]) can be attached only on the
 // member that opened it, and remains local.
@@ -567,13 +569,14 @@ func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 // reason is that the previous owner may be cut off by a partition and still
 // rely on its lease. [Session.Timeout] returns the resulting timeout.
 //
-// For the same reason, if the previous Session did not have
-// [SessionConfig.External] set, closing the new Session blocks until the
-// previous member has confirmed the move, or until the session has expired.
+// Because the previous owner may still rely on its lease, closing the Session
+// that Attach returns can block. If the previous Session did not have
+// [SessionConfig.External] set, Close waits until the previous member has
+// confirmed the move, or until the session has expired.
 //
 // Attach fails with [ErrSessionExpired] if the session is unknown, with
 // [ErrAuthFailed] if the password is wrong, and with ErrSessionMoved if another
-// call to Attach has already taken the session over again.
+// call to Attach has taken the session over in the meantime.
 func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg SessionConfig) (*Session, error) {
 	return m.publicSession(m.sessions.Attach(ctx, id, password, cfg.internal()))
 }
@@ -588,9 +591,9 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 //
 // The server must keep the session alive, as with [SessionConfig.External]. If
 // [Listener.Touch] is not called for the length of the session's timeout, this
-// member ends the session, with a delay of at most a third of the shortest
-// timeout. Until then, Attach can take the session over, but only on this
-// member.
+// member ends the session. It may do so late, by at most a third of the
+// shortest session timeout. Until the session has ended, Attach can take the
+// session over, but only on this member.
 //
 // The session is suspended while no leader acknowledges this member's
 // heartbeats, and it ends when this member stops.
@@ -602,13 +605,14 @@ func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 }
 
 // AttachLocal is for protocol servers. It is a variant of [Member.Attach] for
-// when there is no quorum, so that the ensemble cannot be asked. It can take
-// over only a local session of this member (see [Member.LocalSession]).
+// use when the ensemble has no quorum and therefore cannot be asked about the
+// session. It can take over only a local session of this member (see
+// [Member.LocalSession]).
 //
-// It fails with [ErrSessionExpired] if id is that of a local session which this
-// member does not have, and with [ErrUnavailable] if the ensemble may know the
-// session. It can also fail with [ErrAuthFailed], [ErrBadArguments] or
-// [ErrClosed].
+// AttachLocal fails with [ErrSessionExpired] if id identifies a local session
+// that this member does not have. It fails with [ErrUnavailable] if the session
+// might be one that the whole ensemble knows. It can also fail with
+// [ErrAuthFailed], [ErrBadArguments] or [ErrClosed].
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
 	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
 }
@@ -623,9 +627,9 @@ func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (
 // member has caught up once since it started, reads fail with [ErrUnavailable],
 // because the member does not know which entries of its log are committed.
 //
-// The session is never suspended, and cannot be attached on another member. It
-// lasts until it or its member is closed. Its timeout is chosen as in
-// [Member.NewSession], but it is up to the server to enforce the timeout.
+// A read-only session is never suspended, and cannot be attached on another
+// member. It lasts until it or its member is closed. Its timeout is chosen as
+// in [Member.NewSession], but it is up to the server to enforce the timeout.
 //
 // ReadOnlySession can fail with [ErrAuthFailed], [ErrBadArguments] or
 // [ErrClosed].
@@ -667,8 +671,8 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 // AwaitClients usually returns immediately. The exception is the first second
 // after a barrier or a latch has opened, during which [Member.Shutdown] gives
 // other waiters time to pass it. In that case AwaitClients waits until all
-// clients have disconnected, but no longer than the rest of that second, or
-// half of the time until the deadline of ctx.
+// clients have disconnected. The wait ends early when that second is over, or
+// when half of the time that ctx had left has passed.
 func (m *Member) AwaitClients(ctx context.Context) {
 	if ctx == nil {
 		return
@@ -681,10 +685,10 @@ func (m *Member) AwaitClients(ctx context.Context) {
 // awaitHangUps blocks until no call of ServeSession is running, or until ctx is
 // done.
 //
-// While it waits, it registers itself as a worker that is finishing jobs, so
-// that other voters that are shutting down keep the quorum for this member. The
-// clients need the quorum, and the member also needs it to close its own
-// sessions.
+// While it waits, awaitHangUps registers itself as a worker that is finishing
+// jobs. This makes other voters delay their own shutdown, so that this member
+// still has a quorum. The member's clients need the quorum, and the member also
+// needs it to close its own sessions.
 func (m *Member) awaitHangUps(ctx context.Context) {
 	finishing := func() wait.JobState { return wait.FinishingJobs }
 	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), finishing)()
@@ -700,10 +704,10 @@ func (m *Member) awaitHangUps(ctx context.Context) {
 // does not know whether clients can reach it there.
 //
 // An address that the program has set with SetClientAddr, in this run or in an
-// earlier one, takes precedence. OfferClientAddr replaces an existing address
-// in only one case: addr has the same host and a different port, and
-// SetClientAddr has not been called in this run. If the address does not
-// change, the call writes no log entry.
+// earlier one, takes precedence over the offered address addr. OfferClientAddr
+// replaces an existing address in only one case: addr has the same host and a
+// different port, and SetClientAddr has not been called in this run. If the
+// address does not change, the call writes no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	const op = "offer client address"
 	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))

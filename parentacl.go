@@ -30,8 +30,8 @@ var parentACL = new([]state.ACL)
 // Each write that creates znodes first reads the ACLs of their parents, which
 // costs one linearizable read. If the session is not allowed to see a parent's
 // ACL in full, the member that serves the session fills in the ACL. A member
-// that runs an earlier release cannot do so, and the write then fails with
-// [ErrNoAuth].
+// that runs an earlier release of zk cannot fill it in, and the write then
+// fails with [ErrNoAuth].
 func (s *Session) WithParentACL() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: parentACL}
 }

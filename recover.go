@@ -31,8 +31,8 @@ import (
 //
 // If several members have survived, recover from the one with the highest Term,
 // and break a tie by the highest Index. If the survivors include more than half
-// of the voters, that member has every acknowledged write. Otherwise it is the
-// survivor that lacks the fewest writes.
+// of the voters, that member has every acknowledged write. With fewer
+// survivors, it is still the member that lacks the fewest writes.
 type Recovered struct {
 	Member      string // the ID of the member that owns the directory; "" for a backup
 	Term, Index uint64 // identify the last entry of that member's log; 0 for a backup
@@ -47,9 +47,9 @@ type Recovered struct {
 // [Open]. If some members are still running, [Member.RecoverQuorum] can recover
 // the ensemble without restarting them.
 //
-// The argument from names the directory of a stopped member, or a backup from
-// [Member.Backup] or zkctl. Recover only reads it. If the member kept its data
-// in a custom [Storage], use a backup.
+// The "from" argument is the path of the directory of a stopped member, or of a
+// backup that [Member.Backup] or zkctl wrote. Recover only reads that path. If
+// the member kept its data in a custom [Storage], use a backup.
 //
 // Pass the Config with which you will open the new member. Recover uses only
 // these fields:
@@ -88,11 +88,12 @@ type Recovered struct {
 // If Recover returns nil, Dir contains the new member. If it fails, it leaves
 // no new member in Dir. Besides the errors of Open and Restore, it can return:
 //
-//   - [ErrNoNode] if from is neither a member's directory nor a file.
+//   - [ErrNoNode] if the "from" path is neither a member's directory nor a
+//     file.
 //   - [ErrNodeExists] if Dir already contains a member.
-//   - [ErrLocked] if from is in use.
-//   - [ErrBadArguments] if the old member kept its data in a Storage, or the
-//     new member would.
+//   - [ErrLocked] if the "from" path is in use.
+//   - [ErrBadArguments] if the old member kept its data in a custom Storage, or
+//     if cfg.Storage would make the new member do so.
 //
 // [Recovery]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
@@ -110,9 +111,9 @@ func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {
 		_, err := os.Stat(filepath.Join(cfg.Dir, filepath.Join(name...)))
 		return err == nil
 	}
-	// An earlier bootstrapFrom may have crashed after moving the log into Dir,
-	// but before moving the stable store. Remove that log, so that Dir is not
-	// mistaken for a member's directory below.
+	// An earlier call to bootstrapFrom may have crashed after moving the log
+	// into Dir, but before moving the stable store. Remove that log, so that
+	// Dir is not mistaken for a member's directory below.
 	if there(stagingName, boltName) && !there(stagingName, logName) && !there(boltName) {
 		if err := busyfile.RemoveAll(filepath.Join(cfg.Dir, logName)); err != nil {
 			return Recovered{}, recoverError(cfg.Dir, err)
@@ -244,10 +245,10 @@ func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error
 			return nil, err
 		}
 	}
-	// A member that used a custom Storage can still be recovered if its custom
-	// stores were in the default bolt file, or if the missing store is not
-	// needed. For example, snapshots are not needed if the log begins at the
-	// first entry.
+	// A member that used a custom Storage can still be recovered in two cases:
+	// its custom stores kept their data in the default bolt file, or the
+	// recovery does not need the data of the custom store. For example,
+	// snapshots are not needed if the log begins at the first entry.
 	first, _ := files.Log.FirstIndex()
 	identified, _ := raftstore.HasIdentity(files.Stable)
 	if slices.Contains(custom, "Log") && (files.Segments != nil || first == 0) ||
@@ -297,10 +298,11 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	}
 	parts, err := st.IntoParts()
 	if err == nil {
-		// Like a restart, a recovery accepts a tree that is above its size
-		// limit, so OpenGate turns off the limit checks. The limit may be low
-		// because the old directory still takes up much of the disk. Reading
-		// through net.Buffers frees each part once it has been read.
+		// OpenGate turns off the checks of the tree's size limit, because a
+		// recovery, like a restart, must accept a tree that is above the limit.
+		// The limit might be low during a recovery, since the old directory
+		// still takes up much of the disk. The parts of the backup are read
+		// through net.Buffers, which frees each part once it has been read.
 		parts, err = m.readBackup(ctx, (*net.Buffers)(&parts), m.ensemble.Space.OpenGate())
 	}
 	if err == nil {

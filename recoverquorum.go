@@ -38,16 +38,17 @@ type RecoveredQuorum struct {
 	Voters    []string // the survivors that are voters
 	Lost      []string // the members that the recovery leaves out
 
-	// Every write up to Zxid is kept. Later writes may be lost, even if they
-	// were acknowledged. A dry run may report an earlier Zxid than the actual
-	// recovery keeps. Time is the timestamp of the last entry in the log of
-	// Source.
+	// The recovery keeps every write up to Zxid. Later writes may be lost, even
+	// if they were acknowledged. A dry run may report an earlier Zxid than the
+	// actual recovery does. Time is the timestamp of the last log entry on the
+	// member that Source names.
 	Zxid Zxid
 	Time time.Time
 
-	// Wait is how long new sessions are held back, so that any leases that only
-	// the lost members knew about can end. Regardless of Wait, new sessions
-	// also wait for the lease of every session that the survivors know about.
+	// Wait is how long new sessions must wait before they can open. The delay
+	// allows any leases to end that only the lost members knew about.
+	// Regardless of Wait, new sessions also wait for the lease of every session
+	// that the survivors know about.
 	Wait time.Duration
 }
 
@@ -71,9 +72,9 @@ const maxLeaseWait = 24 * time.Hour
 //
 // # After a recovery
 //
-// All survivors continue from the newest log among them. If there are enough
-// survivors, the number of voters is [Config.Voters] or, if that is not set,
-// the same as before.
+// All survivors continue from the newest log among them. The recovered ensemble
+// has [Config.Voters] voters or, if that is not set, as many voters as before,
+// provided that there are enough survivors.
 //
 // Writes that only the lost members had are lost. Clients and cursors that have
 // seen such a write get [ErrOtherHistory]. New fencing tokens are higher than
@@ -89,18 +90,20 @@ const maxLeaseWait = 24 * time.Hour
 // A lost member that returns with its data stops with [ErrWiped]. It can join
 // again with an empty directory.
 //
-// If a majority of the old voters is in fact still running, for example behind
-// a partition, that old group grants the same locks as the recovered ensemble
-// until it reaches a survivor. From then on, even after a restart, the old
-// group is not ready, grants no locks, and fails writes with
-// [ErrClusterMismatch].
+// A majority of the old voters might in fact still be running, for example
+// behind a partition. That old group then grants the same locks as the
+// recovered ensemble, until it makes contact with a member of the recovered
+// ensemble. From then on, even after a restart, the old group is not ready,
+// grants no locks, and fails writes with [ErrClusterMismatch].
 //
 // To undo a mistaken recovery, stop the recovered members and move their
-// directories away. Then call RecoverQuorum on a member of the old group, which
-// works even if that group has a leader.
+// directories away. Then call RecoverQuorum on one of the old members that the
+// recovery left out. The call works even if those old members have a leader.
 //
-// If both sides of a partition were recovered, one side is chosen at random
-// about 15 s after the partition ends, and is treated like the old group above.
+// If the quorum was recovered on both sides of a partition, one side is chosen
+// at random to give way, about 15 s after the partition ends. From then on,
+// that side is not ready, grants no locks, and fails writes with
+// ErrClusterMismatch.
 //
 // # Errors
 //
@@ -117,14 +120,14 @@ const maxLeaseWait = 24 * time.Hour
 //     has RecoverQuorum.
 //
 // After [ErrNoQuorumForConfig] or [ErrUnavailable], call RecoverQuorum again,
-// because the survivors may already have stopped following the old voters. They
-// may reject a second attempt for 10 s. If no survivor has seen a recovery
-// succeed, that recovery will not complete by itself later.
+// because the survivors may already have stopped following the old voters. For
+// 10 s, the survivors might reject the second attempt. A recovery that no
+// survivor has seen succeed will not complete by itself later.
 //
 // Survivors that took part in a failed recovery neither follow an old voter nor
-// elect a leader. If the lost members return at that point, they carry on as
-// the old ensemble. Wait until they have a leader, and then restart those
-// survivors with empty directories.
+// elect a leader. If the lost members return after such a failure, they carry
+// on as the old ensemble. Wait until the returned members have a leader, and
+// then restart the survivors of the failed recovery with empty directories.
 func (m *Member) RecoverQuorum(ctx context.Context, opts QuorumOptions) (RecoveredQuorum, error) {
 	const op = "recover quorum"
 	var problem string

@@ -43,9 +43,10 @@ import (
 // before the ensemble can expire it, so the holder of a lock learns that it has
 // lost the lock before anyone else can acquire it.
 //
-// Heartbeats are sent ahead of large values. With the default session timeout,
-// a lock therefore survives a long transfer on a link of 20 kB/s or more. Other
-// calls on the session wait until the value has been transferred.
+// While a large value is being transferred, the session's heartbeats take
+// priority over the value, which keeps the session alive. With the default
+// session timeout, a lock survives a long transfer on a link of 20 kB/s or
+// more. Other calls on the session wait until the value has been transferred.
 //
 // # Differences from a member's session
 //
@@ -65,16 +66,18 @@ import (
 // of its addresses leads to a different ensemble, the Remote logs this and
 // skips the address.
 //
-// A Remote switches to a different ensemble only if all of its addresses lead
-// to other ensembles, or if most of them have led to the same other ensemble
-// for a minute while the rest do not respond. An address is not counted for
-// this decision while the lookup that produced it is failing. When the Remote
-// switches, its sessions end, and new sessions open in the new ensemble.
+// A Remote switches to a different ensemble in only two cases. In the first,
+// all of its addresses lead to other ensembles. In the second, most of its
+// addresses have led to the same other ensemble for a minute, and the rest do
+// not respond. An address is not counted for this decision while the lookup
+// that produced it is failing. When the Remote switches, its sessions end, and
+// new sessions open in the new ensemble.
 //
 // A session also ends if its ensemble has been rolled back to an older copy of
-// the data, which lacks changes that the session has seen. After either a
-// switch or a rollback, calls on the session fail with an error that matches
-// both [ErrSessionExpired] and [ErrOtherHistory].
+// the data, which lacks changes that the session has seen. After such a
+// rollback, or after the Remote has switched to a different ensemble, calls on
+// the session fail with an error that matches both [ErrSessionExpired] and
+// [ErrOtherHistory].
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig
@@ -119,8 +122,8 @@ type RemoteConfig struct {
 	// must be safe for concurrent use. It must return when ctx is canceled.
 	//
 	// If GetAuth fails, a session that is already open uses the credentials
-	// from its last successful call. For a session that is still being opened,
-	// the error is treated like an error from Dial.
+	// from its last successful call to GetAuth. For a session that is still
+	// being opened, the error is treated like an error from Dial.
 	GetAuth func(ctx context.Context) ([]Auth, error)
 
 	// Session configures the shared session, which Remote.Session returns.
@@ -254,8 +257,9 @@ func (r *Remote) dialer() remote.Dialer {
 // [Remote.Session] returns.
 //
 // cfg.Auth may contain only digest credentials, and cfg.External and cfg.Events
-// must not be set. If cfg.MaxEphemerals or cfg.MaxWatches exceeds the member's
-// own limit, the member lowers it to that limit.
+// must not be set. If cfg.MaxEphemerals or cfg.MaxWatches exceeds the limit of
+// the member that the session connects to, the session gets the member's limit
+// instead.
 //
 // NewSession can return:
 //

@@ -384,10 +384,11 @@ func (s *Session) Err() error { return s.lease.Err() }
 // so it keeps advancing during an outage. A Remote starts from the time in the
 // last reply from its member.
 //
-// The result never goes backwards on one member, or within one session of a
-// Remote. The estimate can get ahead of the leader's timestamps after a period
-// without a leader, or if the leader slows its timestamps down. In that case
-// Now stands still until the leader's timestamps have caught up.
+// The time that Now returns never goes backwards on one member, or within one
+// session of a Remote. It can get ahead of the leader's timestamps after a
+// period without a leader, or if the leader makes its timestamps advance more
+// slowly than real time. In that case Now keeps returning the same time until
+// the leader's timestamps have caught up.
 func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
 // LastZxid returns the zxid of the last request that the session's member has

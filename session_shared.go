@@ -27,10 +27,10 @@ type opening struct {
 // get returns the shared session. If there is none yet, or it has ended, get
 // calls open to create one.
 //
-// Only one call to open runs at a time. Concurrent callers wait for that call,
-// unless stop is closed or their context is done first. If a waiting caller's
-// context is done, get calls explain for an error that says what open was
-// waiting for.
+// Only one call to the open function runs at a time. Concurrent callers wait
+// for that call, unless the stop channel is closed or their context is done
+// first. If a waiting caller's context is done, get uses the explain function
+// to build an error that says what delayed the session.
 func (ss *sharedSession) get(
 	ctx context.Context, stop <-chan struct{},
 	open func(context.Context) (*Session, error), explain func(context.Context) error,
@@ -68,9 +68,10 @@ func (ss *sharedSession) get(
 
 // attempt calls open and stores the result.
 //
-// If open fails after the caller's context is done, and other callers are still
-// waiting, attempt calls open again in the background for as long as any of
-// them waits. Otherwise callers with short deadlines could take turns at
+// The open function may fail after the caller's context is done, while other
+// callers are still waiting for the session. In that case this method calls
+// open again in the background, and lets it run for as long as any caller
+// waits. Without that retry, callers with short deadlines could take turns at
 // starting an attempt and failing, and keep a caller with a long deadline
 // waiting.
 func (ss *sharedSession) attempt(ctx context.Context, open func(context.Context) (*Session, error)) (*Session, error) {

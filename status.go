@@ -80,7 +80,7 @@ const healthTime = time.Second
 //   - It was known to be up to date within the last three [Config.Heartbeat]
 //     intervals (see [Fresh]), and is keeping up with the writes.
 //   - It is not shutting down.
-//   - It is not joining the ensemble and still waiting for its vote.
+//   - It is not a joining member that is still waiting to be given its vote.
 //   - Its disk is not stalled (see [Config.DiskTimeout]). A stalled disk is
 //     reported as [ErrStalled].
 //   - It has not found another, larger ensemble. A member that has found one
@@ -88,9 +88,9 @@ const healthTime = time.Second
 //     member gives no session a lease, and therefore grants no locks.
 //
 // While the instances are short of CPU time, a member still counts as ready if
-// its data is up to 40 s staler than the usual bound. This keeps a load
-// balancer from dropping all instances during a load peak. Reads with [Fresh]
-// keep their usual bound.
+// its data is up to 40 s older than readiness normally allows. This keeps a
+// load balancer from dropping all instances during a load peak. The allowance
+// does not apply to reads with [Fresh].
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -123,9 +123,9 @@ func (m *Member) Live() error {
 // disk. From then on, Joined returns nil for as long as the member is live (see
 // [Member.Live]).
 //
-// Unlike a readiness check, Joined keeps passing after the ensemble has lost
-// its quorum. The instance may then hold the last copy of the data, so the
-// platform must not replace it.
+// Unlike a readiness check, Joined keeps returning nil after the ensemble has
+// lost its quorum. The instance might then hold the last copy of the data, so
+// the hosting platform must not replace it.
 func (m *Member) Joined() error {
 	if err := m.Live(); err != nil || m.restarted || m.ensemble.Reads.Current() {
 		return err
@@ -151,10 +151,11 @@ func (m *Member) checkReady(ctx context.Context) error {
 	if why := e.Roles.Leaderless(); why != "" {
 		return reject("health", "", ErrUnavailable, why)
 	}
-	// The member proves that it is up to date with a round trip to the leader.
-	// A busy host delays both the round trip that produced the current proof
-	// and the round trip that will renew it, so the limit on the age of the
-	// proof allows for that delay twice.
+	// The member confirms that it is up to date by making a round trip to the
+	// leader, and is ready only if the last confirmation is recent enough. A
+	// busy host delays two round trips: the one that produced the last
+	// confirmation, and the one that will produce the next. Add the host's
+	// delay to the allowed age twice, once for each.
 	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat+2*e.Load.Lasting()) {
 		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
 	}
@@ -217,9 +218,10 @@ type StateDigest struct {
 // zxids, so you can compare the histories of two members entry by entry to
 // check that their states agree.
 //
-// The member records one digest for every 128 requests, at the first log entry
-// boundary after those requests. It keeps up to 1,024 digests, in memory only,
-// so the history begins when the member starts.
+// The member records one digest for every 128 requests. A log entry can hold
+// several requests, so the digest is taken at the end of the entry that
+// completes the 128. It keeps up to 1,024 digests, in memory only, so the
+// history begins when the member starts.
 func (m *Member) Digests() (list []StateDigest) {
 	for _, c := range m.replica.Checkpoints() {
 		list = append(list, StateDigest{c.Zxid, c.Sum})
@@ -240,9 +242,9 @@ type Stats struct {
 	Znodes, Ephemerals, Sessions int  // totals for the whole ensemble
 	LocalSessions                int  // sessions known only to this member, including read-only ones
 
-	// Watches is the number of watches, in which a watch of kind WatchNode
-	// counts twice, for data and for children. WatchOverflows counts how often
-	// a watch has had to drop events.
+	// Watches is the number of watches. A watch of kind WatchNode counts twice,
+	// once for the znode's data and once for its children. WatchOverflows
+	// counts how often a watch has had to drop events.
 	Watches, WatchOverflows int64
 
 	DataBytes int64 // total size of the znodes' paths and data

@@ -26,10 +26,11 @@ import (
 // checksum to every entry, vote and value. The stores must be used by only one
 // member at a time. Close them after you have closed the member.
 //
-// A nil field defaults to files in Dir, or to memory if there is no Dir.
-// Without a Dir, the member can restart from its Storage only if both Log and
-// Stable are set, and it never compacts Log unless Snapshots is set. Open
-// therefore logs a warning if there is no Dir and only some fields are set.
+// For each field of Storage that is nil, the store defaults to files in Dir, or
+// to memory if there is no Dir. Without a Dir, the member can restart from its
+// Storage only if both Log and Stable are set, and it never compacts Log unless
+// Snapshots is set. Open therefore logs a warning if there is no Dir and only
+// some fields are set.
 //
 // A member that has a Dir must keep the stores with which it first started. If
 // you later set or clear a field, or if Log has lost its entries, Open fails
@@ -43,9 +44,9 @@ import (
 type Storage struct {
 	// Log stores the entries of the Raft log. It may retain an entry's byte
 	// slices without copying them, and must not modify them. It must preserve
-	// the fields Index, Term, Type, Data and Extensions, which the member
-	// verifies with the first entries that it writes. GetLog is called
-	// concurrently with writes.
+	// the fields Index, Term, Type, Data and Extensions. The member checks this
+	// on the first entries that it writes. GetLog is called concurrently with
+	// writes.
 	Log raft.LogStore
 
 	// Stable stores the Raft term, the vote and the member's identity. It forms
@@ -239,9 +240,9 @@ func (p *Storage) end(field string) (end storeEnd, err error) {
 	return end, err
 }
 
-// releases is a list of cleanup functions, which release calls in reverse
-// order. The directory's lock is added first, so it is released only after
-// everything in the directory has been closed.
+// releases is a list of cleanup functions. Its release method calls them in
+// reverse order. The function that unlocks the directory is added first, so it
+// runs only after everything in the directory has been closed.
 type releases []func() error
 
 func (r releases) release() error {

@@ -56,8 +56,8 @@ func (p *Storage) recordIn(s *raftstore.Store) error {
 }
 
 // checkUnchanged returns an error if the member in dir has data in a store that
-// p no longer uses, because a field was removed, added or replaced since the
-// member last ran.
+// p no longer uses. That happens when a field of Storage has been cleared, set
+// or replaced since the member last ran.
 func (p *Storage) checkUnchanged(dir string) error {
 	had, err := raftstore.ReadMarker(dir, customName)
 	if err == nil && had == nil && p.Log == nil {
@@ -75,8 +75,9 @@ func (p *Storage) checkUnchanged(dir string) error {
 		if slices.Contains(had, field) {
 			continue
 		}
-		// The marker does not list this field, but the member may have used the
-		// store all along, because earlier releases wrote no marker. Accept the
+		// The marker that records which fields of Storage were set does not
+		// list this field. The member may still have used the custom store all
+		// along, because earlier releases wrote no marker. Accept the custom
 		// store unless the default store in dir has newer data.
 		end, err := p.end(field)
 		if err != nil {
@@ -144,9 +145,10 @@ func unrecordedFields(dir string) ([]string, error) {
 	if term, err := raftstore.StoredTerm(votes); last > 0 || term < 2 {
 		return nil, err
 	}
-	// Under the earliest releases, the default log was also empty just after
-	// the member had received a snapshot. Recognize that case by the data
-	// format of the newest snapshot.
+	// An empty default log does not always mean that the log was in a custom
+	// store. Under the earliest releases, the default log was also empty just
+	// after the member had received a snapshot. Recognize those releases by the
+	// data format of the newest snapshot.
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	if err != nil {
 		return nil, err
@@ -162,7 +164,7 @@ func unrecordedFields(dir string) ([]string, error) {
 // checkWithoutDir checks the Storage of a member that has no Dir. It logs a
 // warning if only some of the stores survive a restart. It returns an error if
 // the stable store has survived but the log has not, because the member would
-// then appear to have lost no data.
+// then have lost its log while appearing to be intact.
 func (p *Storage) checkWithoutDir(logger *slog.Logger) error {
 	if p.Log == nil && p.Stable != nil {
 		if term, err := raftstore.StoredTerm(p.Stable); err != nil || term >= 2 {

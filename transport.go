@@ -34,9 +34,9 @@ type wrappingSecret interface {
 
 // sharingSecret is implemented by a Secret that carries the members'
 // connections over one of the program's own servers, such as its HTTP server. A
-// program stops that server before it calls Shutdown, which would cut the
-// connections too early. Open therefore registers Member.windDown with OnStop,
-// to be called when the server stops (D38).
+// program stops that server before it calls Shutdown, so the connections would
+// be cut while Shutdown still needs them. Open therefore registers
+// Member.windDown with OnStop, to be called when the server stops (D38).
 type sharingSecret interface {
 	OnStop(windDown func(context.Context))
 }
@@ -134,8 +134,9 @@ func (c *Config) openTransport(log *slog.Logger) error {
 // advertised returns the address that this member announces to the other
 // members: cfg.Advertise, or else the transport's own address. If that address
 // names no specific host, as in [::]:7000, advertised uses the member's address
-// from cfg.Peers instead. Failing that, it uses the host that findHost returns
-// for the IP address to which the transport is bound.
+// from cfg.Peers instead. If cfg.Peers has no usable address either, advertised
+// passes the transport's bound IP address to findHost, and uses the resulting
+// host.
 func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string {
 	addr := cmp.Or(cfg.Advertise, cfg.Transport.Addr())
 	boundHost, boundPort, unbound := net.SplitHostPort(cfg.Transport.Addr())

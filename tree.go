@@ -181,9 +181,9 @@ const (
 	// session's member, which always reflects the session's own writes and the
 	// watch events that the session has received.
 	//
-	// Such a read works without a quorum, except that a member must have caught
-	// up with the ensemble once since it restarted. On a Remote, the read waits
-	// until there is a connection.
+	// A ReadYourWrites read works without a quorum, provided that the member
+	// has caught up with the ensemble at least once since it restarted. On a
+	// Remote, the read waits until there is a connection.
 	ReadYourWrites ReadOption = iota
 	// Local is the same as ReadYourWrites.
 	//
@@ -200,8 +200,9 @@ const (
 // or else it fails with [ErrStale].
 //
 // A member confirms with a quorum that it is up to date once every
-// [Config.Heartbeat]. If the last confirmation is older than d, the read
-// requests a new one, and waits for it for at most [Config.Election].
+// [Config.Heartbeat]. If the last confirmation is older than d, a Fresh read
+// requests a new confirmation, and waits for it no longer than the timeout
+// [Config.Election].
 //
 // On a Remote, the read also fails if no member answers within d, or within a
 // sixth of the session's timeout if that is longer.
@@ -321,8 +322,8 @@ func (s *Session) children(
 }
 
 // ChildrenSeq returns an iterator over the names of a znode's children, sorted
-// in byte order. It starts with the first name that sorts after the argument
-// after. Pass "" to get all names.
+// in byte order. It yields only the names that sort later than the string in
+// the "after" argument. Pass "" to get all names.
 //
 // The names are read one page at a time, so children that are created or
 // deleted during the iteration may or may not appear. A child that exists
@@ -370,9 +371,9 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 	return s.SequentialAfter(ctx, path, "", opt...)
 }
 
-// SequentialAfter is like [Session.Sequential], but starts with the child that
-// follows the child named after. That child does not have to exist any more. If
-// after is "", the iteration starts with the first child.
+// SequentialAfter is like [Session.Sequential], but resumes after a given
+// child, whose name is the last argument. The given child does not have to
+// exist any more. If the name is "", the iteration starts with the first child.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		at, after, opt := s.target("children", path), after, opt
@@ -406,9 +407,10 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 // first sibling whose name the function match accepts. The boolean result is
 // false if there is no such sibling.
 //
-// On a member, match runs while the lock on the tree is held, so it must do
-// nothing but examine the name. If match accepts the nearest sibling, Preceding
-// takes O(log n) time, or one round trip on a Remote.
+// On a member, the match function runs while the lock on the tree is held, so
+// it must do nothing but examine the sibling's name. If the function accepts
+// the nearest sibling, Preceding takes O(log n) time, or one round trip on a
+// Remote.
 //
 // If the session may not read the sibling, only the Path of the result is set,
 // which reveals no more than Children does.

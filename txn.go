@@ -102,14 +102,14 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 }
 
 // OpAdvanceSequence returns an operation that raises a znode's sequence
-// counter, so that its next sequential child gets a number of at least next. It
-// is meant for tools that copy a tree, so that the copy does not reuse sequence
-// numbers.
+// counter, so that its next sequential child gets a number that is at least the
+// argument next. It is meant for tools that copy a tree, so that the copy does
+// not reuse sequence numbers.
 //
-// The operation never lowers the counter, and fires no watch. The znode's
-// Cversion rises by two for each number that is skipped. The value of next must
-// be between 0 and 10^15. Until all members are upgraded, the upper limit is
-// 10^10.
+// The operation never lowers the sequence counter, and fires no watch. The
+// znode's Cversion rises by two for each sequence number that is skipped. The
+// argument next must be between 0 and 10^15. Until all members are upgraded,
+// the upper limit is 10^10.
 //
 // The session needs [PermCreate] on the znode. The operation can fail with:
 //
@@ -128,15 +128,17 @@ func OpAdvanceSequence(path string, next int64) Op {
 // that time. The duration must be between one millisecond and 34 years, and
 // only the modes Persistent and Sequential can have a TTL.
 //
-// If all voters are down for a while, the deletion may be delayed by the length
-// of that outage. If the voters crashed, there is normally a further delay of
-// up to a minute. The znode is deleted early only if the voters' clocks were
-// set forward during the outage. In a backup, the znode has the age that it had
-// at the time of the backup's last write.
+// If all voters are down for a while, the deletion of a TTL znode may be
+// delayed by the length of that outage. If the voters crashed rather than shut
+// down, there is normally a further delay of up to a minute. The znode is
+// deleted early only if the voters' clocks were set forward during the outage.
+// A backup preserves the age that the znode had at the time of the last write
+// in the backup.
 //
-// WithTTL makes an OpCheckChildren, OpAdvanceSequence or OpClaimRun fail with
-// ErrBadArguments. All other operations ignore it. In particular, an OpSet can
-// neither add a TTL to a znode nor change the length of its TTL.
+// WithTTL is only for create operations. It makes an OpCheckChildren,
+// OpAdvanceSequence or OpClaimRun fail with ErrBadArguments, and has no effect
+// on the remaining kinds of operation. In particular, an OpSet can neither add
+// a TTL to a znode nor change the length of its TTL.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	switch step.Kind {
@@ -251,8 +253,8 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 //
 // A transaction may be empty, and can have at most [Config.MaxTxnOps]
 // operations. Together, its operations can create at most 20,000 missing
-// parents. For this limit, every 512 bytes of a parent's path count as an
-// additional parent.
+// parents. A parent with a long path counts more than once towards this limit:
+// every 512 bytes of its path count as an additional parent.
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }
@@ -263,17 +265,18 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 //
 // If ctx is done while the outcome is unknown, TxnLate returns an error for
 // which [MaybeApplied] is true, as Txn does, and the transaction continues in
-// the background. When the transaction finishes, the session calls late once,
-// on a separate goroutine, with the values that Txn would have returned. In all
-// other cases, late is not called.
+// the background. When the transaction finishes, the session calls the late
+// callback once, on a separate goroutine, with the values that Txn would have
+// returned. In all other cases, the callback is not called.
 //
 // On a Remote, a broken connection can lose the reason why a transaction was
-// rejected. The function late then gets [ErrUnavailable], and MaybeApplied is
+// rejected. The late callback then gets [ErrUnavailable], and MaybeApplied is
 // false for that error.
 //
-// [Member.Close] waits for late to return, up to its own time limit, so late
-// must not close the member. Once the member is stopping, any writes that late
-// makes fail with [ErrClosed]. [Remote.Close] does not wait for late.
+// The late callback must not close the member, because [Member.Close] waits for
+// the callback to return, up to the time limit of Close. Once the member is
+// stopping, any writes that the callback makes fail with [ErrClosed].
+// [Remote.Close] does not wait for the callback.
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {
@@ -347,9 +350,9 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) 
 // result for each operation.
 func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool) error {
 	stepError := func(op string, o Op) error {
-		// ErrThrottled from an operation means that the session has too many
-		// ephemeral znodes. If the outcome has no operations, the code instead
-		// means that too many writes are in flight.
+		// ErrThrottled has two meanings. If the outcome has results for
+		// individual operations, the session has too many ephemeral znodes. If
+		// it has none, ErrThrottled means that too many writes are in flight.
 		if out.Code == ErrThrottled && len(out.Steps) > 0 {
 			return public(s.lease.RejectEphemeral(op, o.Path()))
 		}
@@ -380,9 +383,9 @@ func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool
 
 // Guarded returns a Session whose writes are applied only if the given checks
 // hold. It is a way to fence writes, for example so that they fail once a lock
-// has been lost. Each of steps must be an [OpCheck], [OpCheckCreated],
-// [OpCheckAbsent] or [OpCheckChildren]. If s is already guarded, its checks
-// apply too. Reads and watches are not affected.
+// has been lost. Each operation in steps must be an [OpCheck],
+// [OpCheckCreated], [OpCheckAbsent] or [OpCheckChildren]. If s is already
+// guarded, its existing checks apply too. Reads and watches are not affected.
 //
 // The checks run as the first operations of each write's own transaction, so no
 // other write can come between the checks and the write. They do not appear in
@@ -393,14 +396,15 @@ func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool
 // own error, so that a retry loop does not mistake the failure for a version
 // conflict.
 //
-// The function lost lets the caller supply the reason for the failure, which
-// the write's error then wraps. It may be nil, and must not block. It is called
-// at two points:
+// The lost callback lets the caller supply an error that explains why the
+// checks fail. The write's error then wraps that error. The callback may be
+// nil, and must not block. It is called at two points:
 //
-//   - Before each write, with refused set to false, because the caller may know
-//     earlier than the ensemble that the checks will fail. The write is sent
-//     only if lost returns nil.
-//   - After the checks have failed, with refused set to true.
+//   - The callback is called before each write, with refused set to false,
+//     because the caller might know earlier than the ensemble that the checks
+//     will fail. The write is sent only if the callback returns nil.
+//   - The callback is called after the checks have failed, with refused set to
+//     true.
 //
 // The result is another handle to the same session as s, with the same ID and
 // path prefix. Its Close method does nothing, because the session belongs to
@@ -477,9 +481,9 @@ func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 			}
 			return err
 		}
-		// The subtree changed between the listing and the transaction, so try
-		// again. Remember its size, in order to give up if the next attempt
-		// fails with the same number of znodes.
+		// The subtree changed after it was listed and before the transaction
+		// deleted it, so try again. Remember how many znodes it had, in order
+		// to give up if the next attempt finds the same number and fails too.
 		last = len(steps)
 	}
 }

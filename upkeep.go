@@ -98,9 +98,10 @@ func (m *Member) Warnings() (list []Warning) {
 }
 
 // timeAhead returns how far the ensemble's time is ahead of this member's
-// clock. It returns 0 instead of a negative duration, because the ensemble's
-// time also appears to be behind on a member that is merely catching up, and so
-// knows only an old timestamp.
+// clock. It returns 0 instead of a negative duration, because a negative
+// duration does not prove that a clock is wrong. A member that is merely
+// catching up knows only an old timestamp, so the ensemble's time appears to be
+// behind there too.
 func (m *Member) timeAhead() time.Duration {
 	if m.ClusterID() == "" {
 		return 0

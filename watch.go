@@ -104,7 +104,8 @@ type WatchKind uint8
 //
 // A WatchSubtree watch normally gets no EventChildren. The exception is when
 // its member catches up from a snapshot: the watch then gets an EventChildren
-// for a znode whose children were created and deleted again in the meantime.
+// for a znode whose children were created and deleted again while the member
+// was behind.
 const (
 	WatchNode     WatchKind = iota // the znode is created, deleted or changed, or its set of children changes
 	WatchSubtree                   // the znode or any znode below it is created, deleted or changed
@@ -328,9 +329,9 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 // Close ends the watch. It is safe to call Close more than once.
 func (w *Watch) Close() { w.lease.Backend.Unwatch(w.r) }
 
-// awaitEvent blocks until an event arrives whose type is not skip, and then
-// drains the events that are already buffered. It returns false if the watch
-// has ended.
+// awaitEvent blocks until an event arrives, ignoring events of the type given
+// in the skip argument. It then drains the events that are already buffered. It
+// returns false if the watch has ended.
 func (w *Watch) awaitEvent(skip EventType) bool {
 	for found := false; ; {
 		var ev Event
@@ -395,9 +396,9 @@ type revision struct {
 }
 
 // subscribe implements WatchValue and WatchChildren. It sets a watch on path,
-// calls read for the initial state, and calls read again after each event whose
-// type is not skip. It yields a result only if its revision differs from the
-// previous one.
+// calls read for the initial state, and calls read again after each event,
+// except for events of the type given in the skip argument. It yields a result
+// only if its revision differs from the previous one.
 func subscribe[T any](
 	ctx context.Context, s *Session, path string, skip EventType, read func(context.Context) (T, revision, error),
 ) iter.Seq2[T, error] {

@@ -79,8 +79,9 @@ func hasRoute(to netip.Addr) bool { return hostaddr.Source(to.Unmap()).IsValid()
 
 // resolveAll returns the addresses of all names. If a name has no address, or
 // its lookup fails, the name itself is returned as a placeholder. No instance
-// responds at the placeholder, which keeps the members from mistaking the
-// remaining addresses for the whole list and bootstrapping too early.
+// responds at the placeholder, and members bootstrap only once every address
+// has responded. The placeholder thus keeps them from bootstrapping too early,
+// with an incomplete list.
 func (n Names) resolveAll(ctx context.Context, routed func(netip.Addr) bool) (addrs []string) {
 	for name := range strings.FieldsSeq(string(n)) {
 		found := resolveName(ctx, name, routed)

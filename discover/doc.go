@@ -29,9 +29,9 @@
 // directories, they may bootstrap a second ensemble, and both ensembles then
 // grant the same locks for minutes.
 //
-// If the instances do not all discover the same list, a new instance may delay
-// joining until its seed has been running for a minute. The delay exists
-// because an address from a lookup may be stale, and lead to a different
-// installation. It does not apply to IP addresses that you write directly into
-// Names.
+// If the instances do not all discover the same list, a new instance might wait
+// to join until the seed that it contacts has been running for a minute. The
+// delay exists because an address from a lookup might be stale, and lead to a
+// different installation of the service. The delay does not apply to IP
+// addresses that you write directly into Names.
 package discover

@@ -99,9 +99,9 @@ func serve(ctx context.Context, m *zk.Member, o options, j jobs) error {
 		return err
 	}
 	addr := reachable(listener.Addr(), m.Addr())
-	// Opening the shards waits for a quorum, but the health checks must be
-	// served even without one. The shards are therefore opened lazily, after
-	// the web server has started.
+	// openShards blocks until there is a quorum, but the health checks must be
+	// served even without a quorum. The shards are therefore opened lazily,
+	// after the web server has started.
 	users := sync.OnceValues(func() (shards, error) { return openShards(ctx, m, addr) })
 	web := &http.Server{Handler: handler(m, o, users), ReadHeaderTimeout: 10 * time.Second}
 	go func() { fail(web.Serve(listener)) }()
@@ -124,7 +124,7 @@ func serve(ctx context.Context, m *zk.Member, o options, j jobs) error {
 
 // reachable returns the address at which other instances can reach a server of
 // this instance. If the server listens on all interfaces, its own address names
-// no host, so reachable uses the host from the member's address.
+// no specific host, so the result takes its host from the zk member's address.
 func reachable(server net.Addr, member string) string {
 	bound := server.(*net.TCPAddr)
 	host, _, err := net.SplitHostPort(member)

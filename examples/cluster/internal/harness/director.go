@@ -147,9 +147,9 @@ func (d *director) handleNotice(t childNotice) error {
 func (d *director) percent() int { return d.stored * 100 / len(d.files) }
 
 // open sends the processes their settings and the list of peers, as soon as all
-// addresses are known. After a restart, only the restarted process gets the
-// order. That process has a new address, but announces it to the other members
-// by itself.
+// addresses are known. After a restart, it sends them only to the restarted
+// process. That process has a new address, but announces it to the other
+// members by itself.
 func (d *director) open(started *child) {
 	var peers []zk.Peer
 	for _, c := range d.children {

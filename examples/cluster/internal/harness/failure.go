@@ -52,8 +52,9 @@ func (d *director) startAgain() error {
 }
 
 // acknowledged handles the notice of an acknowledged write, and updates d.gap,
-// the time from the kill to the first such write. It ignores writes that began
-// before the kill, because the old leader may have committed them.
+// the time from killing the leader to the first acknowledged write. It ignores
+// writes that began before the leader was killed, because the old leader may
+// have committed them.
 func (d *director) acknowledged(n notice) {
 	if d.victim == nil || n.Began < d.killed.UnixNano() {
 		return

@@ -34,15 +34,15 @@ import (
 // member. If fn returns an error or panics, Atomically stops and applies
 // nothing.
 //
-// Atomically can return:
+// Atomically can fail in these ways:
 //
-//   - The error that fn returned, or the context's error.
-//   - [ErrLost] or [ErrReleased] if a Held that was passed to [Tx.Guard] has
-//     ended.
-//   - [zk.ErrViewExpired] if fn took so long that the snapshot could not be
-//     kept.
-//   - The usual write errors. If [zk.MaybeApplied] is true for such an error,
-//     the transaction may have been committed.
+//   - Atomically returns the error that fn returned, or the context's error.
+//   - It returns [ErrLost] or [ErrReleased] if a Held that was passed to
+//     [Tx.Guard] has ended.
+//   - It returns [zk.ErrViewExpired] if fn took so long that the snapshot could
+//     not be kept.
+//   - It can return the usual write errors. If [zk.MaybeApplied] is true for
+//     such an error, the transaction may have been committed.
 //
 // # Stale snapshots
 //
@@ -304,14 +304,16 @@ func (n *txNode) children() []string {
 	return names
 }
 
-// Create creates a znode when the transaction commits. It can return:
+// Create creates a znode when the transaction commits. It can fail in these
+// ways:
 //
-//   - [zk.ErrNodeExists] if the znode exists.
-//   - [zk.ErrNoNode] if the parent is missing and mode does not include
-//     [zk.Parents].
-//   - [zk.ErrNoChildrenForEphemerals] if the parent is ephemeral.
-//   - [zk.ErrBadArguments] if the path is invalid.
-//   - [zk.ErrNoAuth] if the session may not read the znode or its parent.
+//   - Create returns [zk.ErrNodeExists] if the znode exists.
+//   - It returns [zk.ErrNoNode] if the parent is missing and mode does not
+//     include [zk.Parents].
+//   - It returns [zk.ErrNoChildrenForEphemerals] if the parent is ephemeral.
+//   - It returns [zk.ErrBadArguments] if the path is invalid.
+//   - It returns [zk.ErrNoAuth] if the session is not allowed to read the znode
+//     or its parent.
 //
 // Errors that only the commit can detect are returned by [Atomically].
 func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {

@@ -28,8 +28,9 @@ import (
 //
 // Give all participants the same Size. If their sizes differ, the Size of the
 // participant that arrived last decides when the round begins, and everyone who
-// is waiting takes part. Everyone who is waiting also takes part if one of them
-// has AllowLate, or uses Curator, kazoo or a zk release up to 2026-12-28.
+// is waiting takes part. The round also includes all waiting participants if
+// one of them has set AllowLate, or uses Curator, kazoo or a zk release from
+// 2026-12-28 or earlier.
 //
 // If your program exits after a round, stop the member with
 // [zk.Member.Shutdown], which gives the other participants a second to leave.
@@ -118,11 +119,12 @@ type Membership struct {
 // deletes the participant's znode. After any error, the participant is removed
 // from the barrier.
 //
-// That removal happens in the background, after Enter has returned, and the
-// other participants count the caller until it is complete. A round may begin
-// in that interval. It then treats the caller as a participant that left
-// immediately, as if it had crashed just then. This cannot be prevented,
-// because only the caller knows that it has given up.
+// When Enter fails, the caller's znode is removed in the background, after
+// Enter has returned. Until the znode is gone, the other participants still
+// count the caller, so a round might begin that includes it. That round then
+// treats the caller as a participant that left immediately, as if it had
+// crashed just then. This cannot be prevented, because only the caller knows
+// that it has given up.
 //
 // A caller that retries is not counted twice, because the next Enter on the
 // same DoubleBarrier waits until the old znode has been deleted.
@@ -153,13 +155,14 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 	return m, nil
 }
 
-// createMember creates the participant's znode. So that the participant is not
-// counted twice, the create is conditional on the absence of the znodes that
-// earlier, failed calls of Enter have abandoned.
+// createMember creates the participant's znode. Earlier calls of Enter that
+// failed may have abandoned znodes of their own. To keep the participant from
+// being counted twice, the transaction first checks that those znodes are gone.
 //
-// None of those znodes can appear after the check, because a session's writes
-// are applied in order. At most one of them exists, because each was created
-// only after the earlier ones had been deleted.
+// An abandoned znode cannot appear after the check that it is gone, because a
+// session's writes are applied in order. At most one abandoned znode exists at
+// a time, because each was created only after the earlier ones had been
+// deleted.
 func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
 	for {
 		b.mu.Lock()
@@ -279,9 +282,10 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 			return m, err
 		}
 		if again {
-			// Consume a pending event before retrying. The attempt may have
-			// failed because our own znode was deleted, and without that event
-			// the loop would never notice and never end.
+			// Consume a pending watch event before retrying. The last attempt
+			// may have failed because our own znode was deleted. Only the event
+			// reveals that deletion, so a loop that did not consume it would
+			// retry forever.
 			select {
 			case <-own:
 				own = nil

@@ -77,7 +77,7 @@ func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrier
 		zk.OpCreate(b.ready(), data, zk.Persistent),
 	}
 	_, err := c.s.Txn(ctx, append(present, steps...)...)
-	// The transaction is too large with a guard for each participant, so retry
+	// If a guard for each participant makes the transaction too large, retry
 	// without those guards. The round may then include a participant that has
 	// just given up, which is treated as having left the round.
 	if errors.Is(err, zk.ErrTooLarge) {

@@ -45,9 +45,10 @@ import (
 // decimal text. The znode remains after the count has reached zero, so delete
 // it if you want to use the path again.
 //
-// If the text begins with a +, as it does when a Latch writes it first, the
-// znode's version is the number of count-downs so far. That is what allows a
-// new release of your program to use a different Count.
+// If a Latch was the first to write the count, the text in PATH begins with a
+// +. The + means that the znode's version is the number of CountDown calls so
+// far. A Latch compares that number with its own Count, which allows a new
+// release of your program to use a different Count.
 //
 // PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
 // other times.
@@ -134,23 +135,26 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	// Tell the member's graceful shutdown that waiters may be about to pass. Do
-	// so even if the latch is still closed, because it may open before this
-	// process calls Wait.
+	// Record that waiters might be about to pass, so that a graceful shutdown
+	// of the member gives them time to do so. Record this even if the latch is
+	// still closed, because it might open before this process calls Wait.
 	if counted {
 		wait.BarrierOpened(s.Context())
 	}
 	return remaining, nil
 }
 
-// Wait blocks until the count is zero, and then returns nil. It can return:
+// Wait blocks until the count is zero, and then returns nil. It can fail in
+// these ways:
 //
-//   - The context's error.
-//   - The session's error, if Session is a [*zk.Session] and that session ends.
-//   - [ErrBroken] if another client deletes the latch's znode.
-//   - [ErrMismatch] or a [*DecodeError], in the same cases as
+//   - Wait returns the context's error if ctx is done.
+//   - It returns the session's error if Session is a [*zk.Session] and that
+//     session ends.
+//   - It returns [ErrBroken] if another client deletes the latch's znode.
+//   - It returns [ErrMismatch] or a [*DecodeError] in the same cases as
 //     [Latch.CountDown].
-//   - The usual write errors, because Wait creates the znode if it is missing.
+//   - It can return the usual write errors, because it creates the znode if it
+//     is missing.
 func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err

@@ -98,10 +98,11 @@ func (c *contender) deleteOps() []zk.Op {
 // possible, it applies the operations in extra in the same transaction. It
 // returns nil if the znodes are already gone.
 //
-// If one of the znodes is already gone, or their paths are too long for one
-// transaction, remove deletes them in several transactions. It deletes the
-// znode at c.path first, because Held.Guard checks only that znode, and must
-// not pass once any of the locks is free.
+// If one of c's znodes is already gone, or their paths are too long for one
+// transaction, remove deletes them in several transactions. Each znode may hold
+// a different lock, and Held.Guard must fail as soon as any of those locks is
+// free. Held.Guard checks only the znode at c.path, so remove deletes that
+// znode first.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	if len(extra) > 0 {
 		if done, err := c.removeWith(ctx, extra); done {
@@ -146,9 +147,9 @@ func deleteTogether(ctx context.Context, s *zk.Session, znodes []contender) erro
 	_, err := s.Txn(ctx, append(guards, deletes...)...)
 	// If the transaction is too large, attach the guards to the session
 	// instead. MaxTxnOps does not count a session's guards, so the deletion
-	// then needs no more operations than creating the znodes did. This is only
-	// the fallback, because the resulting error does not say why a guard
-	// failed.
+	// then needs no more operations than creating the znodes did. Session
+	// guards are only the fallback, because their error does not say why a
+	// guard failed.
 	if tooLarge(err) {
 		_, err = s.Guarded(nil, guards...).Txn(ctx, deletes...)
 	}
@@ -353,7 +354,8 @@ func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 // awaitGrant returns the grant for a contender that has no predecessor left. If
 // the session is suspended, it first waits until the session has a valid lease
 // again. The lease is checked after everything else, so a member that lags
-// behind can delay a grant, but can never grant one wrongly.
+// behind can delay the acquisition, but can never let the contender acquire
+// wrongly.
 func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
 		r, err := newGrant(ctx, *c)

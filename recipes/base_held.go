@@ -181,9 +181,10 @@ func (r *grant) setRelease(release func() error) {
 	r.release = release
 }
 
-// releaseWith marks h as released, and arranges for release to be called
-// instead of deleting the znodes. The caller must then end the grant. If h is
-// not the grant's only handle, releaseWith changes nothing and reports false.
+// releaseWith marks h as released, and arranges for the grant's cleanup to call
+// the given release function instead of deleting the znodes. The caller must
+// then end the grant. If h is not the grant's only handle, releaseWith changes
+// nothing and reports false.
 func (h *Held) releaseWith(release func() error) (alone bool) {
 	r := h.grant
 	r.mu.Lock()
@@ -222,7 +223,7 @@ func (r *grant) lost() error {
 // Lost returns a channel that is closed when the Held ends for any reason,
 // including a release, much like a context's Done channel. This works without
 // the network: a local timer closes the channel at the latest when the lease
-// runs out.
+// that the Held depends on runs out.
 func (h *Held) Lost() <-chan struct{} { return h.grant.ctx.Done() }
 
 // Err returns nil while the Held is valid. It returns [ErrReleased] after you
@@ -408,9 +409,10 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 // called with a lock held, and needs to keep the lock after its caller has
 // released it.
 //
-// Releasing a handle makes its [Held.Err] return [ErrReleased]. Until the last
-// handle is released, however, that release does not close [Held.Lost], cancel
-// existing contexts from [Held.Context], or stop writes through [Held.Fenced].
+// Releasing a handle makes its [Held.Err] return [ErrReleased]. As long as
+// another handle remains, however, releasing a handle does not close
+// [Held.Lost], cancel existing contexts from [Held.Context], or stop writes
+// through [Held.Fenced].
 //
 // If h has already been lost or released, the new handle is not valid either.
 func (h *Held) Retain() *Held {
@@ -466,9 +468,10 @@ func (h *Held) Release(ctx context.Context) error {
 	return r.err
 }
 
-// do calls fn with a context that is canceled when h ends, and then calls end
-// to give up h. The context passed to end is not canceled with ctx. If fn
-// panics, do releases h instead of calling end.
+// do calls fn with a context that is canceled when h is lost or released. It
+// then gives up h by calling the end function, with a context that is not
+// canceled when ctx is. If fn panics, h is released with Release, and the end
+// function is not called.
 func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(context.Context) error) (err error) {
 	finish := func(end func(context.Context) error) error {
 		return finishWithin(ctx, h.grant.s, h.grant.s.Timeout(), end)
@@ -514,10 +517,10 @@ func (e *interrupted) As(target any) bool { return errors.As(e.err, target) }
 // serve runs fn while h is held, and then releases h. If the release takes too
 // long, it continues in the background. serve reports whether h was lost.
 //
-// serve returns fn's error, except if that error only says that ctx is done, or
-// if h was lost. After a loss serve returns no error of fn at all, because the
-// loss can cause any error. For example, a subprocess that is killed when its
-// context is canceled does not return the context's error.
+// serve returns fn's error, with two exceptions. It drops an error that only
+// says that ctx is done. It also drops every error if h was lost, because the
+// loss can make fn fail in any way. For example, a subprocess that is killed
+// when its context is canceled does not return the context's error.
 func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost bool, err error) {
 	var failure error
 	loss := h.do(ctx, func(ctx context.Context) error {
@@ -568,8 +571,8 @@ func (h *Held) self() *Held { return h }
 //
 // Do waits for the release for at most the session's timeout, after which the
 // release continues in the background. If Do acquired a queue's [Message] and
-// fn did not acknowledge it, the message can be received again. Do adds no cost
-// to that of acquire and [Held.Release].
+// fn did not acknowledge it, the message can be received again. Do costs no
+// more than calling the acquire function and [Held.Release] yourself.
 func Do[R Right](
 	ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error,
 ) error {

@@ -20,8 +20,8 @@ import (
 // in the order of their sequence numbers.
 type waitQueue struct {
 	// blocks reports whether the contender must wait for an earlier znode with
-	// the given name. It must only look at the name, because it may run under
-	// the lock of the member's state.
+	// the given name. The function must look only at the name, because it is
+	// sometimes called while the mutex of the member's state is held.
 	blocks    func(name string) bool
 	afterScan func(*slog.Logger) // optional; called after every search for a predecessor
 
@@ -164,9 +164,9 @@ func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) 
 // giveUp deletes the znode of a contender whose attempt to acquire without
 // waiting has failed.
 //
-// If err is nil, giveUp waits for the deletion and returns ErrNotAcquired. If
-// err is not nil, or the deletion fails, giveUp returns that error and deletes
-// the znode in the background.
+// If the err argument is nil, giveUp waits until the contender's znode is
+// deleted, and returns ErrNotAcquired. If err is not nil, or the deletion
+// fails, giveUp returns that error and deletes the znode in the background.
 func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error {
 	if err == nil {
 		if err = c.remove(ctx, extra...); err == nil {
@@ -181,8 +181,9 @@ func (c *contender) giveUp(ctx context.Context, err error, extra ...zk.Op) error
 // only once: a wait queue that has contenders in both Curator's and kazoo's
 // layout, and a path that is used by both a Lock and an RWLock.
 //
-// A scan of the wait queue only sets a flag, and the warning is logged
-// afterwards, because the scan may run under the lock of the member's state.
+// When a scan of the wait queue finds a configuration mistake, it only sets a
+// flag. The warning is logged after the scan, because the scan sometimes runs
+// while the mutex of the member's state is held.
 type layoutMix struct {
 	what   string
 	path   string
@@ -195,8 +196,8 @@ type layoutMix struct {
 
 // contends reports whether name is a contender of any of the given kinds. As a
 // side effect, it sets m.found if that contender uses a different layout than
-// m.layout, and m.otherLock if a Lock ignores a contender of an RWLock or the
-// reverse.
+// m.layout, and it sets m.otherLock if a Lock ignores a contender of an RWLock,
+// or an RWLock ignores a contender of a Lock.
 func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 	for _, k := range kinds {
 		if l, ok := contenderLayout(k, name); ok {
@@ -206,10 +207,11 @@ func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 			return true
 		}
 	}
-	// The name is not of a kind that the caller waits for. If it belongs to a
-	// Lock, the caller must therefore be an RWLock, and if it belongs to a
-	// writer, the caller must be a Lock. A reader's name is a mistake only if
-	// the caller is a Lock, because readers ignore each other.
+	// The caller does not wait for a znode with this name, so check whether a
+	// Lock and an RWLock share the path by mistake. Only an RWLock ignores the
+	// znode of a Lock, and only a Lock ignores that of a writer, so either name
+	// proves the mistake. A reader's name proves it only if the caller is a
+	// Lock, because readers ignore each other too.
 	if layout.Lock.Contends(name) || layout.Write.Contends(name) ||
 		kinds[0] == layout.Lock && layout.Read.Contends(name) {
 		m.otherLock.Store(true)

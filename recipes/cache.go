@@ -30,8 +30,8 @@ import (
 //	route, ok := cache.Get("/app/routes/search")
 //
 // The copy lags slightly behind the member, so it may not yet show a write that
-// the caller has just made. To check, compare the write's zxid with
-// [Cache.Zxid]. [Cache.Stale] reports when the copy may be further behind.
+// the caller has just made. To check whether it does, compare the write's zxid
+// with [Cache.Zxid]. [Cache.Stale] reports when the copy may be further behind.
 //
 // # Cost
 //
@@ -47,12 +47,13 @@ import (
 // A Cache normally reads only the znodes that have changed. It reads the whole
 // subtree again in these cases:
 //
-//   - It has moved to a new session.
-//   - Changes arrive faster than it can read them, so that its watch overflows.
-//     The watch buffers 4,096 events by default. In general it buffers 32 times
-//     [zk.Config.WatchBuffer], up to 4,096, but never less than WatchBuffer.
-//   - It runs on a client that has reconnected, and either the client has
-//     missed a change or there are more than 1,024 znodes below Root. With
+//   - The Cache has moved to a new session.
+//   - Changes arrive faster than the Cache can read them, so that its watch
+//     overflows. The watch buffers 4,096 events by default. In general its size
+//     is 32 times [zk.Config.WatchBuffer], capped at 4,096. If WatchBuffer
+//     itself is above that cap, the size is WatchBuffer.
+//   - The Cache runs on a client that has reconnected, and either the client
+//     has missed a change or there are more than 1,024 znodes below Root. With
 //     Depth 1, the number of znodes below Root does not matter.
 //
 // # Znodes
@@ -167,8 +168,8 @@ func changes(from, to *subtree.Tree) []Change {
 //
 // If Session is a [*zk.Session], the cache also stops when that session ends.
 // With a [*zk.Member], it continues on a new session. Once the cache is filled,
-// reaching one of the session's limits does not stop it, but only makes it
-// stale.
+// it does not stop if it reaches one of the session's limits, such as the limit
+// on watches. It only becomes stale.
 //
 // ctx bounds only the call to Start. If ctx is done before the cache is filled,
 // Start returns the context's error, but the cache keeps loading, and you can
@@ -240,8 +241,8 @@ func (c *Cache) Err() error {
 // the case if:
 //
 //   - The cache has not been filled yet, or [Cache.Err] is not nil.
-//   - Its session is stale (see [zk.Session.Stale]).
-//   - It has been reading a change for more than 3 s.
+//   - The cache's session is stale (see [zk.Session.Stale]).
+//   - The cache has been trying to read a change for more than 3 s.
 //
 // A stale cache can still be read. Unless it has stopped, it catches up by
 // itself.
@@ -435,11 +436,12 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		c.fresh.lacks(todo.Since)
 		late := &subtree.Backlog{Events: events}
 		err := s.View(ctx, func(v *zk.View) error {
-			// By now the queue holds every event up to the zxid of v, so
-			// collect the events that have arrived since todo was drained.
-			// Their paths are read both in this iteration and in the next,
-			// because the watch coalesces events: a path may have changed again
-			// after v without a second event.
+			// By now the watch has queued every event up to the zxid of the
+			// view v. Collect in late the events that have arrived since todo
+			// was filled. Their paths are read in this iteration, and again in
+			// the next. The second read is needed because the watch coalesces
+			// events: a path may have changed again after v without a second
+			// event.
 			late.Drain()
 			// If the watch has ended, it may have done so before the zxid of v.
 			// Events could then be missing, so do not publish a snapshot.

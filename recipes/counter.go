@@ -34,8 +34,8 @@ import (
 // Concurrent calls of Add on the same Counter are combined into one write.
 // Share one Counter among the goroutines of a process, so that only processes
 // compete with each other. Competing processes write one after another, and
-// each conflict costs one more write. If it takes more than a second for all of
-// them to write, they are no longer served fairly.
+// each conflict costs one more write. If it takes more than a second for every
+// competing process to write once, the processes are no longer served fairly.
 //
 // Get is a local read. Set and [Counter.CompareAndSwap] take one write each,
 // and a CompareAndSwap that does not swap takes one round trip. Watch uses one
@@ -111,9 +111,9 @@ func (e Encoding) fits(v int64) bool {
 	return true
 }
 
-// afterAJump is the advice in errors about Int64BE values that look like
-// decimal text. The number that it suggests is higher than every value whose
-// bytes are all digits.
+// afterAJump is the advice that is added to the error for an Int64BE value that
+// looks like decimal text. It suggests a new value for the counter that is
+// higher than every value whose eight bytes are all ASCII digits.
 const afterAJump = "if the counter has given out numbers this large, Set it to 4200000000000000000"
 
 // isDecimal reports whether data is a decimal number in text form, as a shell
@@ -156,9 +156,9 @@ func (e Encoding) decode(data string) (int64, error) {
 // plus returns v+delta, and reports whether the encoding can store the sum.
 //
 // With Int64BE, plus skips the few values whose bytes look like decimal text,
-// instead of failing. Releases up to 171ec3c4 read a hand-typed number as
-// binary, which made the counter jump into that range, and such a counter must
-// keep working.
+// instead of failing. Releases of zk up to commit 171ec3c4 read a hand-typed
+// number as binary, which made the counter jump to one of those values. A
+// counter that has jumped in this way must keep working.
 func (e Encoding) plus(v, delta int64) (int64, bool) {
 	if delta > 0 && v > math.MaxInt64-delta || delta < 0 && v < math.MinInt64-delta {
 		return v, false
@@ -231,13 +231,13 @@ func (c *Counter) Set(ctx context.Context, v int64) error {
 	return putOn(ctx, c.Session, "set counter", c.Path, c.Encoding.encode(v))
 }
 
-// CompareAndSwap sets the counter to new if its value is old, and reports
-// whether it did. If it returns false without an error, the value differed from
-// old at some moment after the call began.
+// CompareAndSwap sets the counter to new if its current value equals old, and
+// reports whether it did. If it returns false without an error, the value
+// differed from old at some moment after the call began.
 //
-// It can return [ErrOverflow] if the Encoding cannot store the value, a
-// [*DecodeError] if the stored data cannot be decoded, and the usual write
-// errors. A call that fails can have swapped the value only if
+// CompareAndSwap can return [ErrOverflow] if the Encoding cannot store the new
+// value, a [*DecodeError] if the stored data cannot be decoded, and the usual
+// write errors. A call that fails can have swapped the value only if
 // [zk.MaybeApplied] is true for its error.
 func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped bool, err error) {
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {

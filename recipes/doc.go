@@ -150,24 +150,26 @@
 // Any call that reads the tree can return these errors, which the documentation
 // calls "the usual read errors":
 //
-//   - [zk.ErrBadArguments] if the context or the session is nil, or if the path
-//     or an option is invalid. Constructors do not validate their arguments, so
-//     this error comes from the calls that follow.
-//   - The context's error, or its cause.
-//   - [zk.ErrSessionExpired], [zk.ErrSessionMoved] or [zk.ErrClosed] if the
-//     session has ended or the member is closed.
-//   - [zk.ErrNoAuth] if an ACL forbids the call.
+//   - A call returns [zk.ErrBadArguments] if the context or the session is nil,
+//     or if the path or an option is invalid. Constructors do not validate
+//     their arguments, so this error comes from the calls that follow.
+//   - It returns the context's error, or its cause, if the context is done.
+//   - It returns [zk.ErrSessionExpired], [zk.ErrSessionMoved] or [zk.ErrClosed]
+//     if the session has ended or the member is closed.
+//   - It returns [zk.ErrNoAuth] if an ACL forbids the call.
 //
 // # Write errors
 //
 // Any call that writes to the tree can return "the usual write errors". These
-// are the read errors above, plus the errors that package zk lists under "Write
+// are the usual read errors, plus the errors that package zk lists under "Write
 // errors". The most common ones are:
 //
-//   - [zk.ErrUnavailable], which wraps the context's error.
-//   - [zk.ErrQuotaExceeded] or [zk.ErrNoSpace] if a quota is used up, or the
-//     tree or a disk is full.
-//   - [zk.ErrTooLarge] or [zk.ErrThrottled] if the write exceeds a limit.
+//   - A write can fail with [zk.ErrUnavailable], which wraps the context's
+//     error.
+//   - It fails with [zk.ErrQuotaExceeded] or [zk.ErrNoSpace] if a quota is used
+//     up, or the tree or a disk is full.
+//   - It fails with [zk.ErrTooLarge] or [zk.ErrThrottled] if it exceeds a
+//     limit.
 //
 // A call that returns an error has had no effect, unless [zk.MaybeApplied]
 // reports that its outcome is unknown.
@@ -177,16 +179,19 @@
 // Some calls run until their context is done. Such a call does not return when
 // one of its operations is rejected because the tree is full, or because a
 // quota or a session's limit has been reached. Instead, it tries again within
-// 5 s, and logs a warning once a minute. This applies to:
+// 5 s, and logs a warning once a minute. The following behave this way:
 //
-//   - [Queue.Work], every Run method, and [Value.Live].
+//   - [Queue.Work], every Run method, and [Value.Live] retry an operation that
+//     a limit has rejected.
 //   - The iterators that follow changes, such as the Watch methods and
-//     [Queue.Messages].
-//   - A [Cache], a [Presence] and a [Registration], once they have started. A
-//     Presence and a Registration warn only about the first rejection.
+//     [Queue.Messages], retry too.
+//   - A [Cache], a [Presence] and a [Registration] retry once they have
+//     started. A Presence and a Registration log a warning only about the first
+//     rejection.
 //
-// All other calls, including [Again], return the error if a full tree, a quota
-// or a session's limit rejects one of their operations. [Election.Run] and
+// Apart from the long-running calls listed above, a call returns the error if a
+// full tree, a quota or a session's limit rejects one of its operations. Even
+// [Again] returns such an error instead of retrying. [Election.Run] and
 // [Partitioner.Run] also return such an error if it comes from the function
 // that you passed to them.
 //

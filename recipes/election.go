@@ -72,9 +72,9 @@ type Election struct {
 	Layout Layout
 
 	// Rest is how long Run waits before it campaigns again after its lead
-	// function has returned voluntarily. This lets a process that cannot do the
-	// job leave it to other candidates for a while. Run adds a random delay of
-	// up to half of Rest.
+	// function has returned voluntarily. If a process cannot do the leader's
+	// job, this pause leaves the job to other candidates for a while. Run adds
+	// a random delay of up to half of Rest.
 	//
 	// If Rest is zero, Run does not wait, except that it calls lead at most ten
 	// times a second.
@@ -133,17 +133,18 @@ type Leadership struct{ *Held }
 
 // Campaign joins the election as a candidate, and blocks until the caller is
 // the leader or ctx is done. While the caller leads, [Election.Leader] and
-// [Election.Observe] report value. If Campaign fails, the candidate's znode is
-// removed in the background.
+// [Election.Observe] report the given value as the leader's value. If Campaign
+// fails, the candidate's znode is removed in the background.
 //
-// Besides the context's error and the usual write errors, Campaign can return:
+// Besides the context's error and the usual write errors, Campaign can fail in
+// these ways:
 //
-//   - [zk.ErrSessionExpired], as soon as the session ends.
-//   - [ErrBroken] if another client deletes the candidate's znode.
-//   - [ErrMismatch] if the candidate directly ahead of the caller is a znode
-//     that no session owns.
-//   - [zk.ErrBadArguments] if value is one of the markers that are reserved for
-//     [Revoke].
+//   - Campaign returns [zk.ErrSessionExpired] as soon as the session ends.
+//   - It returns [ErrBroken] if another client deletes the candidate's znode.
+//   - It returns [ErrMismatch] if the candidate directly ahead of the caller is
+//     a znode that no session owns.
+//   - It returns [zk.ErrBadArguments] if the value argument is one of the
+//     markers that are reserved for [Revoke].
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
@@ -204,16 +205,18 @@ func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 // done. Run gives up the leadership whenever lead returns or panics, and it
 // never runs two calls to lead at the same time.
 //
-// Run campaigns again in these cases:
+// Run keeps going after each of these events:
 //
-//   - The leadership was lost. If lead returns an error after the loss, Run
-//     only logs that error.
-//   - lead returned nil. Run first waits for [Election.Rest].
-//   - The session expired. Create the Election with a [*zk.Member], so that Run
-//     can continue on the member's next session.
-//   - An operator deleted the candidate's znode ([ErrBroken]).
-//   - The campaign was rejected because the tree is full, or because a quota or
-//     a session's limit has been reached. Run logs this, and waits before it
+//   - If the leadership is lost, Run campaigns again. If the lead function
+//     returns an error after the loss, Run only logs that error.
+//   - If lead returns nil, Run waits for [Election.Rest] and then campaigns
+//     again.
+//   - If the session expires, Run campaigns again on the member's next session.
+//     For this to work, create the Election with a [*zk.Member].
+//   - If an operator deletes the candidate's znode ([ErrBroken]), Run campaigns
+//     again.
+//   - If a campaign is rejected because the tree is full, or because a quota or
+//     a session's limit has been reached, Run logs this, and waits before it
 //     tries again.
 //
 // Run returns the context's error when ctx is done. It returns earlier if lead
@@ -499,10 +502,10 @@ func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Zn
 
 // preceded reports whether any candidate is ahead of the candidate at path.
 //
-// It gives an answer even if the znode at path has been deleted in the
-// meantime, so that the caller does not have to start over. If leaders change
-// quickly, a client with high latency that started over each time would never
-// get a result.
+// preceded gives an answer even if the candidate's znode at path has been
+// deleted in the meantime, so that the caller does not have to start its search
+// for the leader over. If leaders change quickly, a client with high latency
+// that started over each time would never get a result.
 func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
 	if _, found, err := s.Preceding(ctx, path, isCandidate); !noNode(err) {
 		return found, err

@@ -10,9 +10,9 @@ import (
 )
 
 // Follow yields every transaction that changes the subtree at path, once and in
-// order. It is like [zk.Session.Feed], but continues when a session ends: it
-// yields an update that has Stale set, and then resumes after the last update
-// on the next session of src.
+// order. It is like [zk.Session.Feed], but continues when a session ends. It
+// then yields an update that has Stale set, gets the next session from src, and
+// resumes after the last update that it has yielded.
 //
 // To maintain a copy of the subtree, set opt.Snapshot. Whenever the changes
 // that you need are not available, Follow then yields a snapshot of the whole

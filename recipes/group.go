@@ -69,9 +69,9 @@ type Group struct {
 	settling atomic.Pointer[quietTime] // lets Settled resume the quiet time of a call that did not succeed
 }
 
-// quietTime records since when a group's znode is known to have had the same
-// children. pzxid is the znode's Stat.Pzxid, which changes whenever a child is
-// created or deleted.
+// quietTime records the time since which no child of a group's znode has been
+// created or deleted, as far as is known. pzxid is the znode's Stat.Pzxid,
+// which changes whenever a child is created or deleted.
 type quietTime struct {
 	pzxid zk.Zxid
 	since time.Time
@@ -205,8 +205,8 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 //
 // If an ACL denies the session read access after the first read, Watch yields
 // [zk.ErrNoAuth] and continues. The sequence ends when ctx is done, or with any
-// other read error. The end of a session ends it only if the group was created
-// with a [*zk.Session].
+// other read error. If the group was created with a [*zk.Session], the sequence
+// also ends when that session does. Otherwise it continues on a new session.
 //
 // Watch copies the whole list each time. For a large group, use [Group.Changes]
 // instead.

@@ -48,9 +48,9 @@ const (
 // previous holder is gone. If the record has no end time yet, readGrace starts
 // the grace period now.
 //
-// seen is the result of the caller's previous call to readGrace. An end time
-// that was computed then is kept, so that reading again does not restart the
-// grace period.
+// seen is the result of the caller's previous call to readGrace. If that call
+// computed when the grace period ends, readGrace keeps that end time, so that
+// reading the record again does not restart the grace period.
 func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
 	if noNode(err) {

@@ -167,13 +167,14 @@ func (k *KeyedLock) Held(key string) (*Held, bool) {
 // Relock acquires the lock for key again if it was lost while the key was
 // locked. If the lock is still valid, Relock returns false without any I/O.
 //
-// If the lock was lost, Relock waits for it and returns true. Others may have
-// held the lock in the meantime, so read the data that it protects again.
-// [KeyedLock.Held] returns the new lock from then on.
+// If the lock was lost, Relock blocks until it has acquired the lock again, and
+// returns true. Others may have held the lock in the meantime, so reread the
+// data that it protects. [KeyedLock.Held] returns the new lock from then on.
 //
 // Relock can return the errors of [KeyedLock.Lock], in which case the key stays
-// locked and its lock stays lost. It returns [ErrReleased] if the key is not
-// locked, or is unlocked during the call.
+// locked within this KeyedLock, but its distributed lock stays lost. Relock
+// returns [ErrReleased] if the key is not locked, or is unlocked during the
+// call.
 func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err error) {
 	if err := k.check(ctx, "relock", key); err != nil {
 		return false, err

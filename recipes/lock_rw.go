@@ -36,9 +36,9 @@ import (
 //
 // Do not use a Lock and an RWLock on the same path, because they do not exclude
 // each other. If either finds that it has overtaken a contender of the other
-// kind, it logs a warning, once per path. A Lock counts as a writer only if
-// both the Lock and the RWLock have Layout set to [Kazoo], and even then the
-// Lock does not wait for readers.
+// kind, it logs a warning, once per path. As a partial exception, an RWLock
+// treats a Lock as a writer, but only if both the Lock and the RWLock have
+// Layout set to [Kazoo]. Even then the Lock does not wait for readers.
 //
 // # Cost
 //
@@ -65,8 +65,9 @@ import (
 //
 //   - In Curator 5.4.0, a downgrade lets waiting writers acquire the lock
 //     (CURATOR-621).
-//   - kazoo's readers also wait for writers that arrived after them, while
-//     those writers wait for the readers (kazoo #649).
+//   - In kazoo, readers and writers can deadlock: a reader also waits for
+//     writers that arrived after it, while those writers wait for the reader
+//     (kazoo #649).
 type RWLock struct {
 	_ noCopy
 
@@ -185,11 +186,13 @@ func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, erro
 // Downgrade returns [zk.ErrBadArguments] if the Held that you pass is not a
 // write lock on this path, or if [Held.Retain] has created other handles on it.
 // In that case nothing has changed. After any other error, you hold neither the
-// write lock nor a read lock. These errors are:
+// write lock nor a read lock:
 //
-//   - [ErrLost] or [ErrReleased] if the write lock had already ended.
-//   - [ErrBroken] if another client has deleted the znode.
-//   - The context's error, and the usual write errors.
+//   - Downgrade returns [ErrLost] or [ErrReleased] if the write lock had
+//     already ended.
+//   - It returns [ErrBroken] if another client has deleted the write lock's
+//     znode.
+//   - It can also return the context's error and the usual write errors.
 func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 	switch {
 	case ctx == nil:

@@ -113,11 +113,11 @@ func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: layout.Lock
 // any lease or place in the wait queue that it created is removed in the
 // background.
 //
-// Besides the errors of [Lock.Acquire], Acquire can return:
+// Besides the errors of [Lock.Acquire], Acquire can fail in these ways:
 //
-//   - A [*DecodeError] that wraps [ErrMismatch] if the data stored at PATH is
-//     not a valid limit.
-//   - ErrMismatch if the semaphore's units are taken up by znodes in
+//   - Acquire returns a [*DecodeError] that wraps [ErrMismatch] if the data
+//     stored at PATH is not a valid limit.
+//   - It returns ErrMismatch if the semaphore's units are taken up by znodes in
 //     PATH/leases that no session owns, because such znodes would never be
 //     released.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
@@ -365,8 +365,8 @@ func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreSt
 }
 
 // capacity returns a guard that fails unless n units are free under the limit
-// t.limit. The transaction must run t.steps before this guard, because they
-// check that the limit still applies.
+// t.limit. The transaction must run the operations in t.steps before this
+// guard, because those operations check that the limit still applies.
 func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }
@@ -405,15 +405,15 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 //
 // A Semaphore without SharedLimit creates PATH as a container, which is
 // deleted, along with the stored limit, once it is unused. If PATH may be such
-// a container and its data has never been updated, SetLimit prevents this by
-// creating the child PATH/keep in one more write. The limit then remains until
-// you delete PATH with [zk.Session.DeleteTree]. If the additional write is
-// rejected, SetLimit logs a warning.
+// a container and its data has never been updated, SetLimit prevents the
+// deletion by creating the child PATH/keep, which takes one more write. The
+// limit then remains until you delete PATH with [zk.Session.DeleteTree]. If the
+// additional write is rejected, SetLimit logs a warning.
 //
-// SetLimit does not add PATH/keep to a container whose data was updated before,
-// so such a container is still deleted when it is unused, and the limit is
-// lost. This happens if Curator created PATH and a Semaphore later filled in
-// the limit.
+// If PATH is a container whose data was updated before the call, SetLimit does
+// not add the protecting child PATH/keep. The container is then still deleted
+// when it is unused, and the limit is lost. PATH is in this state if Curator
+// created PATH and a Semaphore later filled in the limit.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
@@ -443,9 +443,10 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 
 // keep protects a shared limit from being deleted with PATH, by giving PATH a
 // persistent child if PATH may be a container. A Stat does not show whether a
-// znode is a container, so keep infers it: a Semaphore without SharedLimit
-// creates the container together with a child, and never sets its data
-// afterwards.
+// znode is a container, so this method infers it from the version numbers. A
+// Semaphore without SharedLimit creates the container together with a child,
+// and never sets its data afterwards. PATH may therefore be a container if it
+// has had a child, and its data has been updated only once, by SetLimit.
 //
 // st is the Stat of PATH after SetLimit's write. keep returns ErrNoNode if PATH
 // has been deleted since then.

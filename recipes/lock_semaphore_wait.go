@@ -20,9 +20,10 @@ import (
 // own units, it writes this data into the znodes of the following waiters for
 // which enough units are free.
 //
-// Without invitations, waiters would acquire their units one after another, so
-// a semaphore could admit only one waiter in the time that a write takes,
-// however many units were free.
+// If the first waiter did not invite those behind it, each waiter would have to
+// wait for its predecessor's write before it could take its own units. A
+// semaphore would then admit only one waiter at a time, however many units were
+// free.
 const invitation = "__ENTER__"
 
 // maxInvitations is the maximum number of waiters that one transaction invites.

@@ -35,8 +35,8 @@ import (
 //	return sendAlert(ctx) // keep the lease, so that later attempts fail
 //
 // To limit an action to once per interval, give each attempt a new Holder name,
-// for example from crypto/rand.Text. If the name is that of the current holder,
-// Try renews the lease, and so succeeds every time.
+// for example from crypto/rand.Text. If you reuse the current holder's name,
+// Try renews the lease instead of failing, so every attempt succeeds.
 //
 // Do not use [Revoke] on a TimedLease, because the holder would lose the lease
 // instead of being asked to release it.
@@ -50,14 +50,14 @@ import (
 // local clock, counted from when the lease was requested.
 //
 // As long as the Session field supplies a live session, the holder also notices
-// if it loses the lease early. That happens if someone else takes the lease by
-// force, takes it over under the same Holder name or shortens it, or if
-// restoring a backup undoes the lease or its renewal.
+// if it loses the lease early. The lease is lost early if someone else takes it
+// by force, takes it over under the same Holder name, or shortens it. It is
+// also lost early if restoring a backup undoes the lease or its renewal.
 //
 // A holder whose process is paused past the end of the lease keeps working
-// until it next checks. To guard against such a holder, write to the tree
-// through [Held.Fenced], and send the fencing token [Held.Token] with every
-// request to another system.
+// until it next checks its Held. To guard against such a holder, write to the
+// tree through [Held.Fenced], and send the fencing token [Held.Token] with
+// every request to another system.
 //
 // Releasing a TimedLease early with [Held.Release] needs a live session.
 // Without one, Release fails, and others have to wait until the lease expires.
@@ -118,10 +118,10 @@ const (
 	leaseVersion = 1
 	leaseTime    = "2006-01-02T15:04:05"
 
-	// leaseExtension is the name of a child of lease_holder that a renewal
-	// creates if For has grown beyond the TTL that lease_holder was created
-	// with. A znode with a child does not expire, so the child keeps
-	// lease_holder in the tree until the lease ends.
+	// leaseExtension is the name of a child of the lease_holder znode. A
+	// renewal creates this child if the TimedLease's For field has grown beyond
+	// the TTL that lease_holder was created with. A znode with a child does not
+	// expire, so the child keeps lease_holder in the tree until the lease ends.
 	leaseExtension = "extension"
 )
 
@@ -145,20 +145,21 @@ type slot struct {
 }
 
 // Try acquires the lease if it is free, has expired, or is held under the same
-// Holder name. The lease then lasts for the duration For from now, or up to a
-// second longer if the local clock is fast.
+// Holder name. The lease then lasts for the duration in the For field, counted
+// from now. It can last up to a second longer if the local clock is fast.
 //
 // If this TimedLease already holds the lease, Try renews it, and returns the
 // same Held with a later end. If the lease was acquired under the same name
 // elsewhere, or by an earlier process, Try takes it over with a new fencing
 // token, and the previous holder loses it.
 //
-// Besides the context's error and the usual write errors, Try can return:
+// Besides the context's error and the usual write errors, Try can fail in these
+// ways:
 //
-//   - [ErrNotAcquired] if others hold the lease. Nothing has changed in that
-//     case.
-//   - A [*DecodeError] that wraps [ErrMismatch] if the stored data is not a
-//     lease record, or has an unknown version.
+//   - Try returns [ErrNotAcquired] if others hold the lease. Nothing has
+//     changed in that case.
+//   - It returns a [*DecodeError] that wraps [ErrMismatch] if the stored data
+//     is not a lease record, or has an unknown version.
 //
 // If [zk.MaybeApplied] is true for the error, you may have acquired the lease.
 // Call Try again to find out.
@@ -329,10 +330,11 @@ func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.
 // write that leaves nothing behind.
 //
 // Session.Now is not reliable enough to decide that another holder's lease has
-// expired. During an election, a member keeps advancing the last timestamp by
-// its own clock, but a new leader whose clock is behind resumes from that last
-// timestamp. Session.Now is then ahead by the length of the election, and
-// relying on it would end the other holder's lease early.
+// expired. During a Raft election, a member estimates the time by adding what
+// its own clock has counted to the last timestamp that it received. A new
+// leader whose clock is behind, however, resumes from that last timestamp.
+// Session.Now is then ahead by the length of the election, and relying on it
+// would end the other holder's lease early.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
 	// These operations create a child and delete it again. The child's Ctime is
 	// the ensemble's time.
@@ -367,9 +369,10 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		return nil, err
 	}
 	st := results[len(results)-1].Stat
-	// Work out how long the lease has left by the local clock. The ensemble's
-	// time was st.Mtime, to the millisecond, at some moment after the write was
-	// sent. The result is capped at about For, because if s.Now is far ahead of
+	// Work out how long the lease has left by the local clock. The write was
+	// stamped with st.Mtime, to the millisecond, after it was sent, so it is
+	// safe to count the time from st.Mtime to end as if it began at the
+	// sending. Cap the result at about t.For: if s.Now is far ahead of
 	// st.Mtime, the znode's TTL expires before the stored end time.
 	const slack = time.Second + maxTimeLag // the most that rounding and delayStart can add to end
 	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)

@@ -176,10 +176,10 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 // end time from the znode. It ignores a read of data that is older than the
 // last renewal.
 //
-// The zxids of the read and the renewal are compared only if both used the same
-// session. Restoring a backup brings back older zxids, but also ends the
-// session that made the renewal, so a read on another session is always taken
-// into account.
+// To tell whether a read is older than the last renewal, shorten compares their
+// zxids, but only if both used the same session. A read on another session is
+// never ignored, because a backup may have been restored in between. A restore
+// brings back older zxids, and also ends the session that made the renewal.
 func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

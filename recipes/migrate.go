@@ -33,11 +33,11 @@ type Step struct {
 	// the lock, to check that the step's checksum has not changed. Ops must
 	// therefore always return the same operations, and have no side effects.
 	//
-	// The exception is a step that changes something outside the tree, such as
-	// the tables of a database. Such a step does its work in Ops and returns no
-	// operations, and Ops is not called again once it has succeeded. If the
-	// process dies before the success is recorded, another process repeats the
-	// work.
+	// Ops may have side effects only in a step that changes something outside
+	// the tree, such as the tables of a database. Such a step does its work in
+	// Ops and returns no operations, and Ops is not called again once it has
+	// succeeded. If the process dies before the success is recorded, another
+	// process repeats the work.
 	Ops func(ctx context.Context, s *zk.Session) ([]zk.Op, error)
 
 	// Reads declares that the result of Ops depends on what Ops reads from the
@@ -90,11 +90,11 @@ type stepRecord struct {
 //
 // Each step is applied once in the life of the tree, however many processes
 // call Migrate. To keep track, Migrate stores a record of each applied step
-// below the path id. It writes a step and its record in one transaction, which
-// also checks that the migration lock is still held. A step is therefore
-// applied completely and only once, even if the instance that applies it stalls
-// and another instance takes over. An applied step is not undone if a later
-// step fails.
+// below the path given by the id argument. It writes a step and its record in
+// one transaction, which also checks that the migration lock is still held. A
+// step is therefore applied completely and only once, even if the instance that
+// applies it stalls and another instance takes over. An applied step is not
+// undone if a later step fails.
 //
 // Migrate does not know what a step does, so if a step is too large for one
 // transaction, you must split it yourself. Do not modify the records. For
@@ -107,19 +107,19 @@ type stepRecord struct {
 // Otherwise Migrate fails without applying anything.
 //
 // Rolling back your program does not undo any step. The older release gets
-// [ErrUnknownStep] from Migrate, and can carry on if the later steps have left
-// the data that it needs intact.
+// [ErrUnknownStep] from Migrate, and can carry on as long as the data that it
+// needs is still intact after the later steps.
 //
 // # Errors
 //
 // Migrate can return the errors of [Lock.Acquire], or a [*StepError] that wraps
-// one of the following:
+// the cause:
 //
-//   - [ErrMismatch] if a step differs from its record.
-//   - ErrUnknownStep if there are more records than steps.
-//   - [ErrBroken] if a record is missing.
-//   - A [*DecodeError] if a record cannot be decoded.
-//   - The error from the step's Ops function, or from its transaction.
+//   - The StepError wraps [ErrMismatch] if a step differs from its record.
+//   - It wraps ErrUnknownStep if there are more records than steps.
+//   - It wraps [ErrBroken] if a record is missing.
+//   - It wraps a [*DecodeError] if a record cannot be decoded.
+//   - If the step's Ops function or its transaction fails, it wraps that error.
 //
 // If [zk.MaybeApplied] is true for the error, the step may have been applied.
 // Call Migrate again, which finds out from the records.
@@ -133,8 +133,9 @@ type stepRecord struct {
 //
 // # Znodes
 //
-// The znode ID, meaning the path id, is a container for the persistent records
-// meta-0000000000, meta-0000000001 and so on. ID-lock is a Lock. Curator's
+// The znode at the path given by the id argument is a container for the
+// persistent records meta-0000000000, meta-0000000001 and so on. The migration
+// lock is a Lock at the same path plus the suffix "-lock". Curator's
 // MigrationManager uses the same names for its metadata, but a different
 // format, so each rejects the records that the other has written.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {

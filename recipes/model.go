@@ -120,12 +120,13 @@ func (m Model[T]) Value(path string) (*Value[T], error) {
 }
 
 // Get returns the value at path, and the Stat of its znode. Besides the usual
-// read errors, it can return:
+// read errors, it can fail in these ways:
 //
-//   - [zk.ErrNoNode] if there is no value at path.
-//   - A [*DecodeError] if the data cannot be decoded. The Stat is still
-//     returned.
-//   - [zk.ErrBadArguments] if path does not match the template.
+//   - Get returns [zk.ErrNoNode] if there is no value at path.
+//   - It returns a [*DecodeError] if the data cannot be decoded. The Stat is
+//     still returned.
+//   - It returns [zk.ErrBadArguments] if path does not match the Model's
+//     template.
 func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err error) {
 	v, err := m.Value(path)
 	if err == nil {

@@ -108,8 +108,9 @@ type Partitioner struct {
 	// for at least Quiet.
 	//
 	// An instance is considered to be flapping if, twice in a row, it leaves
-	// less than ten times Quiet after joining. It is left out of assignments
-	// until it has remained in the group for that long.
+	// the group before it has been in it for ten Quiet periods. A flapping
+	// instance is left out of assignments until it has remained in the group
+	// for ten Quiet periods.
 	Quiet time.Duration
 
 	// Retry keeps the failure of one shard from ending Run. If Retry is nil,
@@ -146,10 +147,10 @@ func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partit
 // the others, and those of an instance that leaves. Instances get equal numbers
 // of shards only on average.
 //
-// If two of the 64-bit hashes are equal, the instance that comes first in
-// members gets the shard, so all callers that use the same order agree.
-// Duplicates in either list have no effect. If members is empty, so is the
-// result.
+// If two instances have the same 64-bit hash for a shard, the one that comes
+// first in the members list gets the shard, so all callers that use the same
+// order agree. Duplicates in members or items have no effect. If members is
+// empty, the result is empty too.
 //
 // Rendezvous is a pure function that is safe for concurrent use, and returns
 // the same result in every version and on every machine. Its running time is
@@ -217,9 +218,9 @@ var errMoved = errors.New("recipes: the item is another member's now")
 
 // Run joins the group, and works on the shards that are assigned to this
 // instance until ctx is canceled. For each such shard, it acquires the shard's
-// lock and then calls own on a separate goroutine. The lock is not released
-// before own has returned. When shards are reassigned, those that remain with
-// this instance are not disturbed.
+// lock and then calls your function, own, on a separate goroutine. The lock is
+// not released before own has returned. When shards are reassigned, those that
+// remain with this instance are not disturbed.
 //
 // The context passed to own is canceled in these cases:
 //
@@ -229,39 +230,39 @@ var errMoved = errors.New("recipes: the item is another member's now")
 //     cases, Run first lets the running calls of [Partitioner.Do] for that
 //     shard finish.
 //
-// If own returns nil while the shard is still assigned to this instance, the
-// instance keeps the shard, and own is called again only if the lock is lost.
-// If handing over a shard takes longer than a session timeout, Run logs a
-// warning that names the shard.
+// If the own function returns nil while the shard is still assigned to this
+// instance, the instance keeps the shard, and own is called again only if the
+// lock is lost. If handing over a shard takes longer than a session timeout,
+// Run logs a warning that names the shard.
 //
 // # Stopping
 //
 // When Run begins to stop, it leaves the group immediately, so that each shard
-// can move as soon as its call of own has returned, however slow the other
-// calls are. By the time Run returns, all calls of own have returned. The
-// shards have been released and the group has been left, or that cleanup
-// continues in the background.
+// can move as soon as the own function has returned for that shard, however
+// slow the other calls are. By the time Run returns, all calls of own have
+// returned. The shards have been released and the group has been left, or that
+// cleanup continues in the background.
 //
 // # Errors
 //
 // Run returns the context's error when ctx is canceled. It also stops and
-// returns an error in the following cases, and joins to that error whatever the
-// remaining calls of own return:
+// returns an error in the following cases, joined with any errors that the own
+// function returns for the remaining shards:
 //
-//   - Retry is nil, and own returns an error other than the error of its
-//     context. A call of runtime.Goexit in own counts as an error. However, an
-//     error that own returns after its shard was lost or has moved is only
-//     logged.
-//   - A read or a write fails for a reason other than the end of a session or
-//     a limit. With Retry, a failure to acquire a shard's lock is retried
-//     instead.
+//   - Run stops if Retry is nil, and the own function returns an error other
+//     than the error of its context. A call of runtime.Goexit in own counts as
+//     an error. However, an error that own returns after its shard was lost or
+//     has moved is only logged.
+//   - Run stops if a read or a write fails, unless the cause is a limit or the
+//     end of a session. With Retry, a failure to acquire a shard's lock is
+//     retried instead.
 //
-// If a limit keeps Run from joining the group or locking a shard, Run logs a
-// warning, waits and tries again. This applies to a full tree, a quota and a
-// session's limit.
+// If a full tree, a quota or a session's limit keeps Run from joining the group
+// or locking a shard, Run logs a warning, waits and tries again.
 //
-// If own panics and Retry is nil, Run logs own's stack and panics with the same
-// value. If the program crashes as a result, it prints that stack too.
+// If the own function panics and Retry is nil, Run logs the function's stack
+// trace and panics with the same value. If the program crashes as a result, the
+// crash output includes that stack trace too.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {

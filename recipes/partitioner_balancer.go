@@ -49,9 +49,9 @@ func newBalancer(p *Partitioner, s *zk.Session, items *itemList, members []Membe
 	log, quiet := s.Logger().With("path", p.Path), cmp.Or(p.Quiet, time.Second)
 	b := &balancer{p: p, log: log, items: items, roster: roster{self: p.ID, quiet: quiet, log: log}}
 	// After a crash and a restart, the old session's znode looks like another
-	// instance with our ID. That session can last for two timeouts, because a
-	// new leader restarts all session timeouts, so wait that long before
-	// warning.
+	// instance with our ID. That session can last for two session timeouts,
+	// because a new Raft leader restarts the timeouts of all sessions. Wait
+	// that long before warning about a duplicate ID.
 	b.twinTimeout = 2 * s.Timeout()
 	b.due, b.twinStays = time.NewTimer(quiet), time.NewTimer(b.twinTimeout)
 	b.twinStays.Stop()

@@ -10,9 +10,10 @@ import (
 	"github.com/zk/zk"
 )
 
-// An instance is flapping if it has left the group flapStays times in a row,
-// each time within steadyQuiets times Quiet of joining. It stops flapping once
-// it has been continuously present, or continuously absent, for that long.
+// An instance is steady once it has been continuously present in the group, or
+// continuously absent, for steadyQuiets*Quiet. It is flapping if, flapStays
+// times in a row, it has joined and then left before it became steady. It stops
+// flapping once it is steady.
 const (
 	flapStays    = 2
 	steadyQuiets = 10
@@ -55,8 +56,9 @@ func (r *roster) observe(members []Member, now time.Time) {
 		r.stays = map[string]*stay{}
 		for id, token := range newest {
 			// This is our first look at the group, so the instance may have
-			// joined long ago. Starting short at -1 keeps its next departure
-			// from counting as flapping.
+			// joined long ago. The field named short counts brief periods of
+			// membership, and starts at -1 so that the instance's next
+			// departure does not count towards flapping.
 			r.stays[id] = &stay{token: token, since: now, short: -1}
 		}
 	}
@@ -93,9 +95,10 @@ func (r *roster) candidates() []Member {
 }
 
 // settled returns the instances that take part in an assignment: those that are
-// not flapping, and have been in the group for at least Quiet. A newer instance
-// would not take its shards yet, and might never do so. final is false if the
-// result can change merely because time passes.
+// not flapping, and have been in the group for at least Quiet. An instance that
+// joined more recently is left out, because it would not take its shards yet,
+// and might never take them. final is false if the result can change merely
+// because time passes.
 func (r *roster) settled(now time.Time) (members []Member, final bool) {
 	members = slices.DeleteFunc(r.candidates(), func(m Member) bool {
 		return m.ID != r.self && now.Sub(r.stays[m.ID].since) < r.quiet

@@ -122,9 +122,9 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 // If send returns [ErrNotOwner] or a failure to dial (a *net.OpError), Route
 // looks up the owner again and retries. To make use of this, have the receiver
 // serve the request with [Partitioner.Do], and have send return ErrNotOwner
-// whenever the receiver's Do did. Requests then do not fail when a shard moves,
-// but are delayed: by about Quiet after a graceful shutdown, and by a session
-// timeout more after a crash.
+// whenever the receiver's Do has returned that error. Requests then do not fail
+// when a shard moves, but are delayed. The delay is about Quiet after a
+// graceful shutdown, and about Quiet plus a session timeout after a crash.
 //
 // Route returns any other result of send without retrying, because the request
 // may have taken effect. If the request is idempotent, wrap every connection
@@ -141,8 +141,8 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 // A machine that is frozen or switched off does not answer at all. Route
 // therefore cancels send's context within 2 s after the owner has both lost the
 // shard and left the group. If send then returns an error that Route does not
-// retry, [zk.MaybeApplied] is true for Route's error. To detect this case,
-// Route makes a local read every second while a slow send is running.
+// retry, [zk.MaybeApplied] is true for Route's error. To detect that the owner
+// is gone, Route makes a local read every second while a slow send is running.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
 		return badArgument("route", p.Path, "nil function")
@@ -196,10 +196,11 @@ func (p *Partitioner) attempt(
 // routeContexts holds the cancelable contexts that Route passes to its send
 // function. The zero value is ready to use.
 //
-// Such a context must live as long as its parent, because the caller may read a
-// response at any time after Route has returned. With one context per request,
-// they would pile up in a parent that lives as long as the program, so requests
-// with the same parent and the same owner share one context.
+// A context passed to send must live as long as its parent context, because the
+// caller may read a response at any time after Route has returned. If each
+// request had its own context, the contexts would pile up in a parent that
+// lives as long as the program. To avoid this, requests with the same parent
+// and the same owner share one context.
 type routeContexts struct {
 	mu   sync.Mutex
 	live map[routeKey]*routeContext
@@ -251,8 +252,8 @@ type withValuesOf struct {
 
 func (c *withValuesOf) Value(key any) any {
 	// context.Cause and WithCancel find a cancelable context by calling Value
-	// with a private key, to which it answers with itself. That answer must
-	// come from c.Context, and not from c.values.
+	// with a private key, for which that context returns itself. The value for
+	// that key must come from c.Context, and not from c.values.
 	if v := c.Context.Value(key); v == c.Context {
 		return v
 	}

@@ -108,14 +108,14 @@ func (p *Presence) Start(ctx context.Context) error {
 // Set changes the znode's data, and blocks until the data has been written. If
 // the znode does not exist at the moment, Set waits for it to be recreated.
 //
-// Set can return these errors:
+// Set can fail in these ways:
 //
-//   - The usual write errors, after which the data is unchanged.
-//   - The context's error. If [zk.MaybeApplied] is true for that error, the
-//     Presence will still write the data.
-//   - The session's error, if the Presence was created with a [*zk.Session]
-//     that has ended.
-//   - [zk.ErrClosed] after Stop.
+//   - Set can return the usual write errors, after which the data is unchanged.
+//   - It returns the context's error if ctx is done. If [zk.MaybeApplied] is
+//     true for that error, the Presence will still write the data.
+//   - It returns the session's error if the Presence was created with a
+//     [*zk.Session] that has ended.
+//   - It returns [zk.ErrClosed] after Stop.
 func (p *Presence) Set(ctx context.Context, data []byte) error {
 	return p.publisher.set(ctx, "set presence", p.Path, data)
 }
@@ -176,9 +176,9 @@ func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(),
 //	defer p.Close()
 //
 // The TTL is measured from the last renewal, in the ensemble's time, and the
-// leader deletes the znode within a second after it has run out. After a Stop
-// or a crash, the znode remains for at least two thirds of TTL, so a process
-// that restarts within that time finds it still there.
+// ensemble's leader deletes the znode within a second after the TTL has run
+// out. After a Stop or a crash, the znode remains for at least two thirds of
+// TTL, so a process that restarts within that time finds it still there.
 //
 // Several processes may keep the same znode alive. It then remains for at least
 // half of TTL after the last of them has stopped.
@@ -186,24 +186,25 @@ func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(),
 // # Changing the TTL
 //
 // If the znode already exists, a TTLPresence uses it as it is, whether it has a
-// different TTL or none at all. A release that changes TTL therefore needs a
-// new path. Alternatively, delete the znode after the rollout, and it is
-// recreated with the new TTL. Until then the old TTL applies, so the znode can
-// expire between two renewals.
+// different TTL or none at all. If a new release of your program changes TTL,
+// it therefore needs a new path. Alternatively, delete the znode after the
+// rollout, and it is recreated with the new TTL. Until then the old TTL
+// applies, so the znode can expire between two renewals.
 //
 // # Cost
 //
-// Renewing takes one write every third of TTL, in total for all processes that
-// keep the znode alive. Start and Set take one write each, and every write
-// comes with two local reads. A TTLPresence also takes one local watch, and a
-// goroutine from Start to Stop.
+// The znode is renewed three times per TTL, however many processes keep it
+// alive, and each renewal takes one write. Start and Set take one write each,
+// and every write comes with two local reads. A TTLPresence also takes one
+// local watch, and a goroutine from Start to Stop.
 //
 // # Sharing a path with Curator
 //
-// The znode is PATH itself, and is persistent with a TTL. Curator's
-// PersistentTtlNode can help keep the same path alive. In Curator 5.4, for
-// example, it creates PATH as a container, and gives the TTL to a child. PATH
-// is not deleted as long as it has that child, PATH/touch.
+// The znode is PATH itself, and is persistent with a TTL. A program that uses
+// Curator's PersistentTtlNode on the same path helps to keep the znode alive.
+// In Curator 5.4, for example, PersistentTtlNode creates PATH as a container,
+// and gives the TTL to the child PATH/touch. PATH is not deleted as long as
+// that child exists.
 type TTLPresence struct {
 	_ noCopy
 

@@ -178,9 +178,10 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	left := p.maybeCreated || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || left):
-		// The znode is ours, or we can adopt it. A znode with a TTL is shared
-		// by all processes that keep it alive. A persistent znode was left by
-		// this process, either before a restart or on its previous session.
+		// The znode is ours, or it is one of two kinds that we can adopt. One
+		// is a znode with a TTL, which is shared by all processes that keep it
+		// alive. The other is a persistent znode that this process left behind,
+		// either before a restart or on its previous session.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
@@ -216,9 +217,9 @@ var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 // writes the znode's data if one of the following holds, and otherwise marks
 // the znode as published:
 //
-//   - A call to set is waiting.
-//   - The znode may not have our data, because we are adopting it or because a
-//     restored backup has brought back older data.
+//   - A caller of the set method is waiting for its data to be written.
+//   - The znode might not have our data, because we are adopting it or because
+//     a restored backup has brought back older data.
 //   - The znode's TTL must be renewed.
 func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
@@ -230,9 +231,10 @@ func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup)
 	}
 	if p.ttl > 0 {
 		// Estimate how long ago the znode was last written. That write is no
-		// older than our own last write, so the local clock gives an upper
-		// bound. s.Now alone is not enough, because it keeps advancing during
-		// an election. A new leader's time may be behind it, which would make a
+		// older than our own last write, so the local time since our write is
+		// an upper bound. Comparing s.Now with the znode's Mtime is not enough,
+		// because s.Now keeps advancing during a Raft election. The new
+		// leader's timestamps may then be behind s.Now, which would make a
 		// fresh write look old immediately.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
 		w.after = p.ttl/3 - max(age, 0)
@@ -282,9 +284,9 @@ func (p *publication) latest() ([]byte, *setRequest) {
 // its znode exists (E1). A conflict with another writer is not an error,
 // because the caller runs reconcile again.
 func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
-	// The context is never canceled during the write, but it must be
-	// cancelable. If too many writes are pending, a write with a cancelable
-	// context waits, whereas other writes fail.
+	// Use a cancelable context, although it is never canceled during the write.
+	// If too many writes are pending, the session makes a write with a
+	// cancelable context wait, whereas it rejects a write without one.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began := time.Now()

@@ -29,7 +29,8 @@ import (
 // [Rate.Wait] blocks until the caller may proceed, whereas [Rate.Take] and
 // [Rate.Allow] report whether it may proceed now.
 //
-// In any period, a Rate allows at most Events events for each Per, plus Burst
+// The fields Events and Per set the rate, such as 100 events per second. In any
+// period, a Rate allows at most as many events as that rate permits, plus Burst
 // more. Periods are measured in the ensemble's time (see [zk.Session.Now]),
 // which a member may learn a few milliseconds late. Events that were allowed
 // count against the limit even if the caller does not use them.
@@ -53,17 +54,17 @@ import (
 // that is too slow for you, ask for several events in each call.
 //
 // A Wait of more than 30 s may make a second write, which creates a child znode
-// so that PATH does not expire during the wait. An instance may also make this
-// write if its Burst covers a longer time than the Burst of the instance that
-// created PATH.
+// so that PATH does not expire during the wait. The same write may also happen
+// on an instance whose Burst takes longer to refill, at its rate, than the
+// Burst of the instance that created PATH.
 //
 // # Znodes
 //
 // The znode PATH holds the time up to which events are reserved, in
 // microseconds of the ensemble's time. It expires when it is idle, so you can
 // afford a Rate for each user. Its time to live is a minute plus 2^n seconds,
-// where n is large enough to cover the Burst of the instance that created it.
-// The data begins with n zeros to record this.
+// where 2^n seconds is at least the time in which the creating instance's Burst
+// refills. To record n, the stored number has n leading zeros.
 //
 // PATH does not expire if it existed before the Rate first wrote to it, even if
 // it existed only as the parent of another Rate's path. With
@@ -100,14 +101,14 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 // keep such reservations from piling up, limit the number of goroutines that
 // wait, or give ctx a deadline.
 //
-// Besides the usual write errors, Wait can return:
+// Besides the usual write errors, Wait can fail in these ways:
 //
-//   - context.DeadlineExceeded if ctx's deadline is earlier than the time at
-//     which the events may happen. Wait then returns without sleeping, and
-//     reserves nothing.
-//   - The context's error if ctx is canceled during the wait.
-//   - [zk.ErrBadArguments] if n or a field of the Rate is invalid.
-//   - A [*DecodeError] if the stored data cannot be decoded.
+//   - Wait returns context.DeadlineExceeded if ctx's deadline is earlier than
+//     the time at which the events may happen. Wait then returns without
+//     sleeping, and reserves nothing.
+//   - It returns the context's error if ctx is canceled during the wait.
+//   - It returns [zk.ErrBadArguments] if n or a field of the Rate is invalid.
+//   - It returns a [*DecodeError] if the stored data cannot be decoded.
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	got, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {
@@ -247,9 +248,9 @@ const maxRateZeros = 30
 // existing znode keeps its zeros, and a new one gets enough to cover this
 // Rate's burst.
 //
-// The zeros are how instances with other settings learn the time to live,
-// because a Stat does not show it. Leading zeros do not change the number, so
-// earlier releases can still read the data.
+// The leading zeros in the data tell instances with other settings what the
+// znode's time to live is, because a Stat does not show it. Leading zeros do
+// not change the number, so earlier releases can still read the data.
 func (r *Rate) zerosFor(z zk.Znode) int {
 	if z.Stat.Czxid != 0 {
 		return min(len(z.Data)-len(strings.TrimLeft(z.Data, "0")), maxRateZeros)

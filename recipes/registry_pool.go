@@ -135,9 +135,10 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 // meaning that it is the only one, or that at most a fifth of all instances
 // have recent errors. It is false unless at least two instances can be picked.
 //
-// Such an instance is skipped after fewer errors. The limit is a fifth because
-// the other instances can absorb the calls of a fifth, whereas the calls of a
-// third might overload them.
+// An instance that is one of only a few with errors is skipped after fewer
+// errors than usual. "A few" ends at a fifth because, if a fifth of the
+// instances are skipped, the rest can absorb their calls. Skipping a third
+// might overload the rest.
 func (p *instancePool[T]) amongFew(i incarnation) bool {
 	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
@@ -155,9 +156,10 @@ func (p *instancePool[T]) endOutage() {
 	}
 }
 
-// noteError records an error of the instance i. If failing is true and i has
-// reached threshold recent errors, i is skipped until it has fewer again. The
-// result reports whether this error has caused i to be skipped.
+// noteError records an error of the instance i. If failing is true and the
+// number of i's recent errors has reached threshold, i is skipped until that
+// number drops again. The result reports whether this error has caused i to be
+// skipped.
 func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}

@@ -46,12 +46,13 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // session expires, so it may still be picked unless you report its errors, as
 // Do and [Provider.NoteError] do.
 //
-// In two cases, a Provider stops waiting after one second and picks from its
-// last list of instances until it has caught up:
+// In two cases, a Provider waits only one second for an up-to-date list of
+// instances, and then picks from its last list until it has caught up:
 //
-//   - It runs on a client that cannot read a change within that time, because
-//     the connection is down or slow.
-//   - Its session has expired, and no new session has opened within that time.
+//   - The Provider runs on a client that cannot read a change within one
+//     second, because the connection is down or slow.
+//   - The Provider's session has expired, and no new session has opened within
+//     one second.
 //
 // # Cost
 //
@@ -123,10 +124,11 @@ type pickList[T any] struct {
 // reuse by concurrent calls.
 const maxSpareLists = 16
 
-// Provider returns a load balancer for the given service, which uses the
-// strategy pick to choose among the instances. A nil strategy takes the
-// instances in turn. Unlike [RoundRobin], nil needs no copy of the list after a
-// change, so its cost does not grow with the size of the service.
+// Provider returns a load balancer for the given service, which chooses among
+// the instances with the [Strategy] that you pass as pick. If pick is nil, the
+// Provider takes the instances in turn. Unlike with [RoundRobin], it then does
+// not copy the list after a change, so its cost does not grow with the size of
+// the service.
 func (r *Registry[T]) Provider(service string, pick Strategy[T]) *Provider[T] {
 	return &Provider[T]{registry: r, service: service, pick: pick}
 }
@@ -353,13 +355,13 @@ func (p *Provider[T]) NoteError(in Instance[T]) {
 // error makes Pick skip the instance only if one of these conditions also
 // holds:
 //
-//   - Its last 5 calls have failed.
-//   - 14 of its last 64 calls have failed.
-//   - 4 of its last 64 calls have failed, and few instances have had errors
+//   - The last 5 calls to the instance have failed.
+//   - Of the last 64 calls to the instance, 14 have failed.
+//   - Of the last 64 calls, 4 have failed, and few instances have had errors
 //     within Window: either only this one, or at most a fifth of all instances.
-//   - Its last 2 calls have failed, and none of its calls has succeeded for
-//     2 s.
-//   - Threshold is 1.
+//   - The last 2 calls have failed, and no call to the instance has succeeded
+//     for 2 s.
+//   - The Provider's Threshold is 1.
 //
 // If a call succeeds while Pick is skipping all instances, all of them become
 // eligible again.
@@ -408,13 +410,13 @@ func (p *Provider[T]) Close() {
 //
 // A Strategy must follow these rules:
 //
-//   - It must be safe for concurrent use, because each Pick calls it on the
-//     caller's goroutine.
+//   - A Strategy must be safe for concurrent use, because each Pick calls it on
+//     the caller's goroutine.
 //   - It must not keep an index for later, because the next call may get
 //     different instances.
-//   - It must not keep the slice or overwrite its elements, because later calls
-//     reuse the slice. If it sorts the slice, later calls may get it in that
-//     order.
+//   - It must not keep the slice of instances or overwrite its elements,
+//     because later calls reuse the slice. If it sorts the slice, later calls
+//     may get it in that order.
 //
 // Any state that a Strategy keeps is local to this process. Use each Strategy
 // with only one Provider.
@@ -426,8 +428,8 @@ type Strategy[T any] func(instances []Instance[T]) int
 // different instance.
 //
 // The strategy's only state is a counter in this process, so all processes
-// begin with the same instance. It takes constant time and no lock, and is safe
-// for concurrent use.
+// begin with the same instance. The strategy takes constant time and no lock,
+// and is safe for concurrent use.
 func RoundRobin[T any]() Strategy[T] {
 	var picks atomic.Uint64
 	return func(instances []Instance[T]) int {
@@ -445,13 +447,14 @@ func Random[T any]() Strategy[T] {
 
 // Sticky returns a strategy that keeps picking the same instance, identified by
 // its ID, for as long as that instance can be picked. If the instance has had
-// too many errors (see [Provider.NoteError]) or is no longer enabled, the
-// strategy inner chooses another instance, which Sticky then keeps picking.
+// too many errors (see [Provider.NoteError]) or is no longer enabled, the inner
+// strategy chooses another instance, which Sticky then keeps picking.
 //
-// Apart from the state of inner, Sticky remembers only that ID, and it searches
-// the list for the ID only after the list has changed. It holds its own lock
-// while it calls inner. It is therefore safe for concurrent use even if inner
-// is not, but inner must not call back into it.
+// Apart from the state of the inner strategy, Sticky remembers only the ID of
+// the instance that it picked last. It searches the list for that ID only after
+// the list has changed. Sticky holds its own mutex while it calls inner, so it
+// is safe for concurrent use even if inner is not. For the same reason, inner
+// must not call back into the sticky strategy.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
 	var mu sync.Mutex // guards last and at
 	var last string

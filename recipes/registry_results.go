@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Even a healthy instance has Provider.Threshold errors in every
-// Provider.Window if it gets enough calls. These limits distinguish an instance
-// that is really failing. An instance at which 5 % of the calls fail at random
-// reaches them about once in a million calls.
+// These limits on failed calls tell an instance that is really failing from a
+// healthy one. Provider.Threshold alone cannot do that, because even a healthy
+// instance has that many errors in every Provider.Window if it gets enough
+// calls. If 5 % of the calls to an instance fail at random, it reaches these
+// limits about once in a million calls.
 const (
 	failingInARow = 5
 	failingOf64   = 14
@@ -21,8 +22,9 @@ const (
 	amongFewOf64 = 4
 
 	// silentAfter is the time without a success after which two errors in a row
-	// mark an instance as failing. Errors that arrive slowly, such as timeouts,
-	// then do not have to reach failingInARow.
+	// mark an instance as failing. An instance whose errors arrive slowly, such
+	// as timeouts, is thus detected before it has failingInARow errors in a
+	// row.
 	silentAfter = 2 * time.Second
 )
 
@@ -37,9 +39,9 @@ type results struct {
 func (r *results) noteSuccess() { r.failed, r.succeeded = r.failed<<1, time.Now() }
 
 // noteError records a failed call, and reports whether the instance now counts
-// as failing. An instance that has never succeeded always does. amongFew means
-// that there are other instances, and that only a few instances have had an
-// error within Provider.Window.
+// as failing. An instance that has never had a successful call always counts as
+// failing. amongFew means that there are other instances, and that only a few
+// instances have had an error within Provider.Window.
 func (r *results) noteError(amongFew bool) (failing bool) {
 	r.failed = r.failed<<1 | 1
 	inARow, of64 := bits.TrailingZeros64(^r.failed), bits.OnesCount64(r.failed)

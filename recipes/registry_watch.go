@@ -16,13 +16,16 @@ import (
 //
 // Watch continues after yielding these errors:
 //
-//   - A [*DecodeError] for a znode that cannot be decoded as an instance, once
-//     for each write to that znode. The znode is left out of the list.
-//   - [zk.ErrNoAuth], if an ACL denies the session read access after the first
-//     read.
+//   - Watch yields a [*DecodeError] for a znode that cannot be decoded as an
+//     instance, once for each write to that znode. The znode is left out of the
+//     list.
+//   - It yields [zk.ErrNoAuth] if an ACL denies the session read access after
+//     the first read.
 //
-// The sequence ends when ctx is done, or with any other read error. The end of
-// a session ends it only if the registry was created with a [*zk.Session].
+// The sequence that Watch returns ends when ctx is done, or after a read error
+// that is not listed above. If the registry was created with a [*zk.Session],
+// the sequence also ends when that session does. Otherwise it continues on a
+// new session.
 //
 // Watch decodes only the znodes that have changed, but it copies the whole list
 // each time. For a large service, use [Registry.Changes] instead.

@@ -72,12 +72,13 @@ type Allowance uint8
 const (
 	// Can allows operations with and without the property. It is the default.
 	Can Allowance = iota
-	// Must requires the property. Depending on the field of the Rule, it
-	// rejects a create that is not ephemeral, a create that is not sequential,
-	// or a read without a watch.
+	// Must makes a property mandatory. Depending on which field of the Rule is
+	// set to Must, the schema rejects a create that is not ephemeral, a create
+	// that is not sequential, or a read without a watch.
 	Must
-	// Cannot forbids the property. Depending on the field of the Rule, it
-	// rejects an ephemeral create, a sequential create, or a watch.
+	// Cannot forbids the property. Depending on which field of the Rule is set
+	// to Cannot, the schema rejects an ephemeral create, a sequential create,
+	// or a watch.
 	Cannot
 )
 

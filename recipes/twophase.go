@@ -497,13 +497,14 @@ func (p *Proposal) undecided() []zk.Op {
 // the vote has been recorded, or if the same vote was recorded earlier. A vote
 // cannot be changed.
 //
-// Besides the usual write errors, Vote can return:
+// Besides the usual write errors, Vote can fail in these ways:
 //
-//   - [ErrVoted] if the site has already cast the opposite vote.
-//   - [ErrDecided] if the proposal was decided before the site voted.
-//   - [ErrBroken] if another client has deleted the proposal, or the site's
-//     znode in it.
-//   - A [*DecodeError] if the site's stored vote cannot be decoded.
+//   - Vote returns [ErrVoted] if the site has already cast the opposite vote.
+//   - It returns [ErrDecided] if the proposal was decided before the site
+//     voted.
+//   - It returns [ErrBroken] if another client has deleted the proposal, or the
+//     site's znode in it.
+//   - It returns a [*DecodeError] if the site's stored vote cannot be decoded.
 //
 // After ErrVoted or ErrDecided, continue with [Proposal.Decision]. Both errors
 // are normal after a restart, when Proposals yields old proposals again.
@@ -557,9 +558,9 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 		}
 		if err == nil && !known {
 			// Another site may have cast the last missing vote at the same
-			// moment, so that neither transaction wrote the decision. Try to
-			// write it now. An error can be ignored, because a caller of
-			// Decision then decides.
+			// moment as ours, in which case neither vote's transaction wrote
+			// the decision. Try to write it now. An error can be ignored,
+			// because a caller of Decision then writes the decision.
 			p.decide(ctx, s, false)
 		}
 		return err
@@ -595,12 +596,14 @@ const decideJitter = 100 * time.Millisecond
 // time for voting runs out first, Decision writes the decision itself, and
 // aborts the proposal unless all sites have voted to commit.
 //
-// Besides the context's error and the usual write errors, Decision can return:
+// Besides the context's error and the usual write errors, Decision can fail in
+// these ways:
 //
-//   - [ErrBroken] if another client has deleted the proposal or its decision.
-//   - A [*DecodeError] if the stored decision cannot be decoded.
-//   - The session's error if the session ends, but only if the TwoPhase was
-//     created with a [*zk.Session].
+//   - Decision returns [ErrBroken] if another client has deleted the proposal
+//     or its decision.
+//   - It returns a [*DecodeError] if the stored decision cannot be decoded.
+//   - It returns the session's error if the session ends, but only if the
+//     TwoPhase was created with a [*zk.Session].
 func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err

@@ -240,10 +240,10 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 }
 
 // SetIf is a compare-and-set. It stores x only if the znode has been neither
-// written nor recreated since [Value.Get] returned the Stat at. If at is zero,
-// SetIf stores x only if the znode still does not exist. When the condition
-// does not hold, SetIf fails with [zk.ErrBadVersion]. In all other respects it
-// is like [Value.Set].
+// written nor recreated since [Value.Get] returned the Stat that you pass as
+// the at argument. If that Stat is zero, SetIf stores x only if the znode still
+// does not exist. When the condition does not hold, SetIf fails with
+// [zk.ErrBadVersion]. In all other respects it is like [Value.Set].
 //
 // A Stat that was read before a backup was restored is no longer valid, so call
 // Get again after a restore.
@@ -266,9 +266,9 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // returns the new value. No other write can come between the value that fn
 // received and the value that Update stores.
 //
-// fn runs on the caller's goroutine. It must have no side effects, because it
-// can be called several times, either after a conflict with another writer or
-// after it has returned an error.
+// fn runs on the caller's goroutine. It must have no side effects, because
+// Update can call it several times: again after a conflict with another writer,
+// and even after fn has returned an error.
 //
 // If fn returns an error, Update changes nothing and returns that error. The
 // error is never based on an outdated value: fn has seen a value that was
@@ -342,9 +342,10 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 //   - [zk.ErrNoAuth], if an ACL denies the session read access after the first
 //     read.
 //
-// The sequence ends when ctx is done, or with any other read error. If the
-// Value was created with a [*zk.Session], the sequence also ends when that
-// session does. With a [*zk.Member], it continues on a new session.
+// The sequence that Watch returns ends when ctx is done, or after a read error
+// that is not listed above. If the Value was created with a [*zk.Session], the
+// sequence also ends when that session does. With a [*zk.Member], it continues
+// on a new session.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) { (&valueWatch[T]{value: v}).all(ctx, v.decode, yield) }
 }

@@ -31,12 +31,12 @@ type liveSnapshot[T any] struct {
 // up to date until ctx is canceled. After that, [Live.Get] keeps returning the
 // last value, and [Live.Err] reports why the updates have stopped.
 //
-// The error that Live returns is the error of the first read. If it is a
-// [*DecodeError], Live also returns a usable Live, which holds Default until a
-// valid value is written. It cannot fall back on an earlier value, because the
-// last valid value is only kept in memory. Unless your program can run on
-// Default, treat this error as fatal, so that a rolling restart stops at its
-// first instance.
+// If the first read fails, this method returns the read's error. With a
+// [*DecodeError], it also returns a usable [Live], which holds Default until a
+// valid value is written. The Live cannot fall back on an earlier value,
+// because the last valid value is only kept in memory. Unless your program can
+// run on Default, treat this error as fatal, so that a rolling restart stops at
+// its first instance.
 //
 // # Failures after the first read
 //
@@ -79,9 +79,10 @@ func (v *Value[T]) Live(ctx context.Context) (*Live[T], error) {
 	return l, err
 }
 
-// follow watches the znode and publishes each new value in l. It sends the
-// result of the first read to the channel first, unless that read fails with an
-// error other than a *DecodeError, which follow returns instead.
+// follow watches the znode and publishes each new value in l. It reports the
+// outcome of the initial read, nil or a *DecodeError, on the channel named
+// first. If that read fails with any other error, follow returns the error
+// instead of sending it.
 func (l *Live[T]) follow(ctx context.Context, v *Value[T], log *slog.Logger, first chan error) error {
 	values := func(yield func(T, error) bool) { l.watch.all(ctx, v.decodeIsolated, yield) }
 	for x, err := range values {
@@ -139,9 +140,11 @@ func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 // valid. Otherwise Get may return an outdated value, and Err returns the
 // reason:
 //
-//   - A [*DecodeError], if the stored value cannot be decoded or is invalid.
-//   - [zk.ErrNoAuth], while an ACL denies the session read access.
-//   - The error that has stopped the updates, such as the context's error.
+//   - Err returns a [*DecodeError] if the stored value cannot be decoded or is
+//     invalid.
+//   - It returns [zk.ErrNoAuth] while an ACL denies the session read access.
+//   - Once the updates have stopped, it returns the error that stopped them,
+//     such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
 // Stale reports whether the value may be out of date. That is the case if the

@@ -27,9 +27,10 @@ func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err 
 	return merged, taken, nil
 }
 
-// withMissing returns the JSON object stored, extended by the fields that only
-// defaults has, at any depth. taken lists the names of the added fields. If
-// stored is not an object, it is returned unchanged.
+// withMissing adds to the stored JSON object the fields that it lacks and the
+// defaults object has, at any depth. It returns the merged object, and lists
+// the names of the added fields in taken. If the stored JSON is not an object,
+// it is returned unchanged.
 func withMissing(stored, defaults json.RawMessage) (merged json.RawMessage, taken []string) {
 	var has, all map[string]json.RawMessage
 	if json.Unmarshal(stored, &has) != nil || has == nil || json.Unmarshal(defaults, &all) != nil {

@@ -14,9 +14,9 @@ import (
 // extended by the fields of the stored JSON that the Go type does not have.
 // This keeps an older program from erasing what a newer program wrote.
 //
-// known is the result of decoding stored into the Go type and encoding it
-// again, so it shows which fields the type has. t is the Go type, or nil for a
-// value inside an interface.
+// The known argument is the result of decoding the stored JSON into the Go type
+// and encoding it again, so it shows which fields the type has. t is the Go
+// type, or nil for a value inside an interface.
 func withUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
 	switch {
 	case bytes.Equal(stored, known):
@@ -155,9 +155,10 @@ func (p pairing) pairByIndex() {
 // and returns that field's values in both versions of the list. It returns nil
 // if no field has distinct values in both versions. after must not be empty.
 //
-// It prefers a field called Name or ID, then a string, and then a number. Among
-// several fields of the same kind, it takes one that is unchanged at every
-// index, or else the first.
+// As the identifying field, elementKeys prefers one called Name or ID, then a
+// string field, and then a number field. Among several fields of the same kind,
+// it takes one whose values are the same, index by index, in both versions of
+// the list. If there is none, it takes the first.
 func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
 	was, is := scalarsByPath(before), scalarsByPath(after)
 	for _, paths := range keyFields(after) {

@@ -41,8 +41,9 @@ func (w *valueWatch[T]) all(ctx context.Context, decode func(zk.Znode) (T, error
 }
 
 // watchDecoded yields the result of calling decode on a znode, first for its
-// current state and then after each change. It skips states and ends in the
-// same way as Value.Watch.
+// current state and then after each change. Like Value.Watch, it skips
+// intermediate states if the consumer is slow, and its sequence ends in the
+// same cases.
 func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {

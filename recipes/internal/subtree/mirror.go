@@ -160,9 +160,10 @@ func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 // long that takes.
 func (m *Mirror) catchUp(ctx context.Context, src Source) error {
 	s := src.Session
-	// wanted is the number of events that the published version must reflect.
-	// If another caller replaces the watch while we wait for readMu, the first
-	// read on the new watch is recent enough, so wanted becomes 1.
+	// wanted is how many of the watch's events the published version must
+	// reflect before we can return. If another caller replaces the watch while
+	// we wait for readMu, any read on the new watch is recent enough. In that
+	// case wanted becomes 1, which the first such read satisfies.
 	first, wanted := m.watch.Load(), uint64(1)
 	if first != nil && first.session == s.ID() {
 		wanted = first.heard.Load()
@@ -224,9 +225,10 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		}
 	}()
 	update := func(v *zk.View) error {
-		// Events that have arrived since todo was taken may describe changes
-		// from before or after the view v. Add them to todo but also leave them
-		// in w, so that both this read and the next cover them.
+		// Events that have arrived since the backlog todo was taken from the
+		// watch w may describe changes from before or after the view v. Add
+		// them to todo but also leave them in w's backlog, so that both this
+		// read and the next cover them.
 		w.locked(func() { todo.Add(&w.todo) })
 		if m.refused != nil {
 			todo.Recheck(src.Dir)

@@ -13,7 +13,7 @@ import (
 // Tree is an immutable map from paths to znodes, sorted by zkpath.Compare. A
 // nil *Tree is the empty map.
 //
-// It is implemented as a treap whose ranks (priorities) are hashes of the
+// A Tree is implemented as a treap whose ranks (priorities) are hashes of the
 // paths, so the same set of paths always produces the same shape. Two versions
 // of a Tree share the nodes that they have in common, which lets [Diff] skip
 // the unchanged parts.

@@ -89,9 +89,9 @@ type ClientConfig struct {
 	// similarly, because they close the connection when they receive a request
 	// that they do not know. Legacy has two effects:
 	//
-	//   - Creates, including those in transactions, and Children return a zero
-	//     Stat, because they use older requests (opcodes 1 and 8) whose replies
-	//     have no Stat.
+	//   - The Children method and all create operations, including those in
+	//     transactions, return a zero Stat. They use older requests (opcodes 1
+	//     and 8) whose replies have no Stat.
 	//   - Newer features fail with ErrUnimplemented, without a request being
 	//     sent. These are containers, TTLs, persistent watches, MultiRead,
 	//     Ephemerals, Descendants, Identities, CheckWatches, RemoveWatches and
@@ -110,10 +110,10 @@ type ClientConfig struct {
 	// TLS, if not nil, makes the client connect over TLS.
 	//
 	// If TLS.ServerName is empty, a server's certificate must be valid for the
-	// host in the server's address, or for the name in discover.Names that
-	// resolved to that address. If the client has learned the address from the
-	// members' announcements, the certificate may be for any name in Servers or
-	// discover.Names.
+	// host in the server's address, or for the name that the client resolved to
+	// get that address (see discover.Names). Members also announce their own
+	// addresses to clients. At an address that the client has learned in this
+	// way, it accepts a certificate for any name in Servers or discover.Names.
 	TLS *tls.Config
 
 	// Dial opens a connection to a server. It must return early if ctx is done.
@@ -449,11 +449,11 @@ func (c *Client) Done() <-chan struct{} { return c.over }
 // has ended for this client, Err returns [zk.ErrSessionExpired],
 // [zk.ErrAuthFailed] or [zk.ErrClosed].
 //
-// The session also expires if most servers report that it belongs to another
-// ensemble, or that it has seen writes that were lost. The errors of the
-// client's calls then match [zk.ErrOtherHistory] too. A server makes this
-// report only after it has turned the client away for the length of the session
-// timeout.
+// The client also treats its session as expired if most of its servers report
+// that the session belongs to another ensemble, or has seen writes that the
+// ensemble has lost. The errors of the client's calls then match
+// [zk.ErrOtherHistory] too. A server makes this report only after it has
+// rejected the client's connections for the length of the session timeout.
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -31,10 +31,11 @@ type clientRequest struct {
 	body   func([]byte) []byte    // appends the body; called under the client's lock
 	decode func(*zkproto.Decoder) // reads the body of a successful reply; nil if there is none
 
-	// register is set if the request asks for a watch, and the field watch is
-	// then the path to be watched. register adds the watcher to the client's
-	// tables, given the reply's code. The client calls it with c.mu held,
-	// before handling any event that follows the reply.
+	// register is a callback that adds a watcher to the client's tables of
+	// watches. It is set only if the request asks for a watch, whose path is
+	// then in the field watch. The client calls register with the reply's error
+	// code and with c.mu held, before handling any event that follows the
+	// reply.
 	register func(zk.Code)
 	watch    string
 

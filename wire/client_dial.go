@@ -89,9 +89,9 @@ func (d *tcpDialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // lookUpAll resolves the host names of all servers and caches their IP
-// addresses. It is called after a successful dial, because the DNS may later
-// fail together with the connected member, just when the client needs another
-// server's address.
+// addresses. It is called after a successful dial, before the addresses are
+// needed. A later outage may take down both the connected member and the DNS,
+// and the client then needs another server's address without a lookup.
 func (d *tcpDialer) lookUpAll(ctx context.Context) {
 	d.mu.Lock()
 	due := time.Since(d.lookedUp) >= lookUpAllEvery
@@ -193,9 +193,10 @@ func (cfg *ClientConfig) connect(ctx context.Context, server string, handshake f
 		return nc, nil
 	}
 	nc.Close()
-	// Classify this error too, because it can be a permanent TLS failure. With
-	// TLS 1.3, a client does not learn until its first read that the server has
-	// rejected its certificate.
+	// Even though the dial has succeeded, the handshake's error can be a
+	// permanent TLS failure, so check for that here too. With TLS 1.3, a client
+	// does not learn until its first read that the server has rejected its
+	// certificate.
 	return nil, classifyFailure(err, cfg.TLS, cfg.TLS == nil)
 }
 

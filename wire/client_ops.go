@@ -302,8 +302,9 @@ func (c *Client) Ping(ctx context.Context) error {
 // them, the session ends for this client with [zk.ErrAuthFailed].
 //
 // A credential with the scheme sasl performs a SASL login, as described for
-// ClientConfig.Auth. If the server rejects that login, AddAuth also fails with
-// ErrAuthFailed, but the session continues without the SASL identity.
+// ClientConfig.Auth. If the server rejects that login, AddAuth fails with
+// ErrAuthFailed. Unlike with other schemes, the session then continues, without
+// the SASL identity.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		if a.Scheme == "sasl" {
@@ -396,9 +397,10 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 // configuration in the format of [Client.Config]. Describe the change in one of
 // two ways:
 //
-//   - Pass a "server.ID=..." line for each new member in joining, and the IDs
-//     of the members to remove in leaving.
-//   - Pass the complete new list of "server.ID=..." lines in members.
+//   - Set the argument joining to one "server.ID=..." line for each new member,
+//     and the argument leaving to the IDs of the members to remove.
+//   - Set the argument members to the complete new list of "server.ID=..."
+//     lines.
 //
 // The change is made only if the current configuration has the version from.
 // Pass -1 to skip this check.

@@ -227,7 +227,7 @@ func (c *Client) Do(ctx context.Context, op Op) (zk.Result, error) {
 // not exist, [zk.ErrNoChildrenForEphemerals], [zk.ErrNoAuth],
 // [zk.ErrQuotaExceeded], [zk.ErrTooLarge] or [zk.ErrBadArguments].
 //
-// Like every write of a Client, it can also fail with [zk.ErrUnavailable],
+// Like every write of a Client, Create can also fail with [zk.ErrUnavailable],
 // [zk.ErrSessionExpired] or [zk.ErrClosed]. If the error has MaybeApplied set,
 // the write may or may not have been applied.
 func (c *Client) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (zk.Znode, error) {

@@ -284,11 +284,11 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 			continue
 		}
 		if i == w.table || w.table < watchPersistent {
-			// Leave the watch on the server in two cases. Either another
-			// watcher shares it, or it is a one-shot watch on a path that has
-			// other watches. In the second case, ZooKeeper 3.8.0 would remove a
-			// persistent watch together with the one-shot watch, so the client
-			// just ignores the event when it arrives.
+			// Do not remove the watch from the server if another watcher shares
+			// it. Do not remove a one-shot watch from a path that has other
+			// watches either, because ZooKeeper 3.8.0 would remove a persistent
+			// watch along with it. The client just ignores the one-shot watch's
+			// event when it arrives.
 			return
 		}
 		t = watchTypes[w.table]

@@ -24,9 +24,10 @@ type addressBook struct {
 
 	mu sync.Mutex // guards byAddress, and the fields found and failed of each source
 
-	// byAddress is true if the last certificate matched the host in the dialed
-	// address rather than the name of a source. The next connection then tries
-	// that host first.
+	// byAddress is true if the last server's TLS certificate was for the host
+	// in the dialed address, rather than for the name that was resolved to get
+	// that address. The next connection then first checks the certificate
+	// against the host in its own address.
 	byAddress bool
 }
 
@@ -67,9 +68,10 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 	return b, nil
 }
 
-// servers looks up all sources and returns their addresses. If a host name
-// cannot be resolved, its lookup returns the name itself rather than an error.
-// In that case, the source keeps the addresses from its last successful lookup.
+// servers returns the servers' addresses, after looking up each configured
+// source of addresses, such as a host name. If a host name cannot be resolved,
+// its lookup returns the name itself rather than an error. In that case, the
+// addresses from that name's last successful lookup stay in use.
 func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	for i := range b.sources {
 		s := &b.sources[i]

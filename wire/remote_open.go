@@ -185,9 +185,10 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 		}
 	}
 	// Log a permanent error as a warning, unless Open is about to return that
-	// error to the user. Open will not return it if the client has connected
-	// before, or if Open has made enough attempts to give up, but keeps trying
-	// because some server may still work.
+	// error to the user. The warning is needed in two cases. In the first, the
+	// client has connected before, so Open has already returned. In the second,
+	// Open has made enough attempts to give up, but keeps trying because some
+	// server may still work.
 	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {

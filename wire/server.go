@@ -104,7 +104,7 @@ type Server struct {
 	// session causes no work for the rest of the ensemble, but the session
 	// cannot move to another member.
 	//
-	// Use this option for large numbers of clients that create no ephemeral
+	// Use LocalSessions for large numbers of clients that create no ephemeral
 	// znodes. A local session's attempt to create an ephemeral znode is
 	// rejected, unless UpgradeLocalSessions is set too.
 	LocalSessions bool
@@ -299,9 +299,10 @@ func (s *Server) stopError() error {
 // them on another member. It does not wait for the requests of Go clients (see
 // [Open]), which resend their unanswered writes after they have reconnected.
 //
-// If a barrier or a latch of package recipes has just opened, and Go clients
-// may still be about to pass it, Shutdown first keeps serving for up to a
-// second. See [zk.Member.AwaitClients].
+// If a barrier or a latch of package recipes has just opened, Go clients that
+// were waiting at it may not have passed it yet. To let them pass, Shutdown
+// keeps serving for up to a second before it stops the server. See
+// [zk.Member.AwaitClients].
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	if s.Member != nil {

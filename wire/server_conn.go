@@ -83,10 +83,10 @@ type conn struct {
 	usage    usage
 
 	// lastRecentCode helps to diagnose older clients that fail on newer error
-	// codes. It holds the code of the last reply if older clients do not know
-	// that code, and this client has sent nothing since. Otherwise it is 0. If
-	// the connection ends while it is set, the server logs the code as the
-	// likely cause.
+	// codes. It is set to the error code of a reply if older clients do not
+	// know that code, and is reset to 0 when this client sends its next
+	// request. If the connection ends while the field is set, the server logs
+	// the code as the likely cause.
 	lastRecentCode atomic.Int32
 
 	wake chan struct{} // capacity 1: tells the writer that there are requests or events
@@ -257,8 +257,8 @@ func (c *conn) read() error {
 		r.at, r.codes = time.Now(), c.codes
 		// On a read-only connection, reject writes and syncs here instead of
 		// leaving that to the member. The client may have resumed a regular
-		// session, and the member would not reject the requests of such a
-		// session.
+		// (not read-only) session on this connection, and the member would not
+		// reject that session's writes and syncs.
 		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
 			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
 		}
@@ -300,9 +300,10 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
-	// Apply the limits only if this connection has queued requests. A blocked
-	// reader is woken only when the connection's own writer removes a request,
-	// so with an empty queue it would never be woken.
+	// Apply the limits only if this connection has queued requests. The reader
+	// goroutine blocks at a limit until this connection's writer goroutine
+	// removes a request from the queue. With an empty queue, the reader would
+	// therefore block forever.
 	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued ||
 		outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
@@ -354,9 +355,10 @@ func (c *conn) submit(r *request) *zk.Call {
 // head returns a copy of the oldest request in the queue. If that request is a
 // write, head makes sure that it has been submitted to the member.
 //
-// If the queue is empty, ok is false, and head removes and returns all pending
-// watch events instead. It is safe to send them now, because they belong before
-// the reply to any future request.
+// If the request queue is empty, head returns false for ok. In place of a
+// request, it then removes and returns all pending watch events. The caller can
+// safely send those events now, because they belong before the reply to any
+// future request.
 func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -83,10 +83,11 @@ func (f *frames) need(n int) error {
 	return nil
 }
 
-// room makes space in the buffer for another read, when the caller needs n
-// bytes in total. A buffer grows only when it is full, and beyond the pooled
-// size it at most doubles. A client therefore cannot make the server allocate
-// memory just by announcing a long frame.
+// room makes space in the buffer for another read from the connection. n is the
+// total number of bytes that the caller needs. A buffer grows only when it is
+// full of received data. Once it has the size of a pooled buffer, each step at
+// most doubles it. A client therefore cannot make the server allocate memory
+// just by announcing a long frame.
 func (f *frames) room(n int) {
 	have := f.w - f.r
 	switch {

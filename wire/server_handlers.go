@@ -60,10 +60,11 @@ func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return zkproto.AppendStrings(b, paths), z, err
 }
 
-// handleSync executes a sync request. If necessary, it first renews the
-// session's lease with the leader, which the reply to a ping does not
-// guarantee. A successful sync therefore tells the client that its session will
-// last for two thirds of its timeout, counted from when the sync was sent.
+// handleSync executes a sync request. If less than two thirds of the session's
+// timeout remain on its lease, handleSync first renews the lease with the
+// leader. A successful sync therefore tells the client that its session will
+// last for two thirds of its timeout, counted from when the sync was sent. The
+// reply to a ping gives no such guarantee.
 func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if time.Until(c.session.Deadline()) < c.timeout*2/3 {
 		if err := c.listener.Renew(c.ctx); err != nil {
@@ -104,8 +105,10 @@ var errScheme = errors.New("wire: a client may not claim this scheme")
 // handleAuth executes an auth request, with which a client adds an identity to
 // its session. The result depends on the scheme:
 //
-//   - digest is accepted, because the identity is derived from a password.
-//   - ip is ignored, because the server already knows the client's address.
+//   - The scheme digest is accepted, because the identity is derived from a
+//     password.
+//   - The scheme ip is ignored, because the server already knows the client's
+//     address.
 //   - Any other scheme is rejected, because the client could claim any identity
 //     without proof (DM-111).
 func handleAuth(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {

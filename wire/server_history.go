@@ -17,10 +17,10 @@ import (
 // for example after a rollback. The server cannot tell which, because
 // ZooKeeper's handshake does not identify the ensemble.
 //
-// At first, the server therefore just closes the connection, as ZooKeeper does,
-// so that the client can try another address. If the client keeps coming back,
-// it evidently has no other server, and is told that its session has expired
-// (SS-17).
+// Because the client may only have dialed the wrong ensemble, the server at
+// first just closes the connection, as ZooKeeper does. The client can then try
+// another address. If the client keeps coming back, it evidently has no other
+// server, so the server tells it that its session has expired (SS-17).
 
 // otherHistoryPassword is sent in the password field of a connect response, to
 // say that the session has expired because the client is from another history.
@@ -81,9 +81,11 @@ type strangers struct {
 	visits map[stranger]visits
 }
 
-// stranger identifies a client from another history. The key includes the last
-// zxid that the client has seen, so that the count of its attempts starts over
-// if the client reaches its own ensemble in between and sees a newer zxid.
+// stranger is the key under which the server counts the connection attempts of
+// a client that has seen a zxid that this ensemble has never used. The key
+// includes the last zxid that the client has seen. The count therefore starts
+// over if the client reaches its own ensemble between two attempts, and sees a
+// newer zxid there.
 type stranger struct{ session, zxid int64 }
 
 // visits records when a client from another history first tried to connect, and

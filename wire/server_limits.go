@@ -45,11 +45,11 @@ type Limits struct {
 	// default is 4 MiB. The limit applies separately to requests and to watch
 	// events:
 	//
-	//   - If the unanswered requests exceed it, the server stops reading from
-	//     the connection. In a transaction (a multi), each step after the first
-	//     counts as 256 extra bytes.
-	//   - If the watch events that the client has not read exceed it, the
-	//     server closes the connection.
+	//   - If the unanswered requests exceed this byte limit, the server stops
+	//     reading from the connection. In a transaction (a multi), each step
+	//     after the first counts as 256 extra bytes.
+	//   - If the watch events that the client has not read exceed this byte
+	//     limit, the server closes the connection.
 	Queued int
 
 	// Handshake is the time that a client has to send its first request after

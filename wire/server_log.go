@@ -106,10 +106,11 @@ func (c *conn) logNoRequest(what string, err error) {
 	c.logViolation(what + ": " + err.Error())
 }
 
-// countDisconnect updates the counters and logs the reason after a connection
-// with a session has ended. A client that sent nothing for a whole session
-// timeout is counted as a protocol violation, regardless of whether the
-// session's expiry or the read deadline ended the connection (WP-17, SS-10).
+// countDisconnect is called after a connection with a session has ended. It
+// updates the counters, and logs why the connection ended. If the client sent
+// nothing for a whole session timeout, that counts as a protocol violation. It
+// makes no difference whether the session's expiry or the read deadline then
+// ended the connection (WP-17, SS-10).
 func (c *conn) countDisconnect(why error) {
 	if !c.leaving.Load() {
 		c.srv.stats.dropped.Add(1)

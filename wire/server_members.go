@@ -136,7 +136,8 @@ func (c *conn) clientStat(path string, st zk.Stat) zk.Stat {
 
 // announce publishes this server's client address in the ensemble, so that
 // clients that are connected to other members learn of it (WP-87). If the host
-// has set an address with Member.SetClientAddr, that address takes precedence.
+// program has set an address with Member.SetClientAddr, clients learn that
+// address instead.
 func (s *Server) announce() {
 	addr := s.registry.clientAddr(s.Member.Addr())
 	if addr == "" {

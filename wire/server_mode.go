@@ -102,8 +102,8 @@ const watchEvery = 500 * time.Millisecond
 //     requests.
 //   - If the member loses its leader, the server keeps serving for LeaderGrace,
 //     and then serves nothing.
-//   - If Server.ReadOnly is set, the server then serves reads, once the member
-//     has had no leader for readOnlyAfter.
+//   - If Server.ReadOnly is set, the server serves reads after that grace
+//     period, once the member has had no leader for the duration readOnlyAfter.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {

@@ -97,10 +97,10 @@ func reconfigError(m *zk.Member, err error) error {
 // removeReplaced handles the members that a reconfig request lists as both
 // leaving and joining, and returns leave without their IDs.
 //
-// If such a member is unreachable, it is removed now, so that its replacement
-// can join under the same ID. If it is reachable, it is not removed, because
-// removal would stop it. Its entry in join then updates the existing member
-// instead.
+// If a member that is both leaving and joining is unreachable, it is removed
+// now, so that its replacement can join under the same ID. If the member is
+// reachable, it is not removed, because removal would stop it. Its entry in the
+// list join is then applied as an update to the existing member.
 func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave []string) ([]string, error) {
 	joins := func(id string) bool { return slices.ContainsFunc(join, func(s serverLine) bool { return s.ID == id }) }
 	if !slices.ContainsFunc(leave, joins) {
@@ -161,9 +161,9 @@ func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join [
 // order, every intermediate configuration has a quorum if the final
 // configuration does.
 //
-// It fails with ErrNoQuorumForConfig if the final configuration would have no
-// quorum of reachable voters. If there is only one member to demote or remove,
-// it leaves that check to the leader.
+// orderLosses fails with ErrNoQuorumForConfig if the configuration after all
+// changes would have no quorum of reachable voters. If there is only one member
+// to demote or remove, orderLosses leaves that check to the leader.
 func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serverLine) error {
 	if len(losing) < 2 {
 		return nil

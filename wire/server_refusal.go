@@ -13,15 +13,16 @@ import (
 // ErrorCodes selects the error codes that a [Server] sends to ZooKeeper clients
 // when it rejects a request.
 //
-// The choice matters because some clients cannot handle ZooKeeper's newer codes
-// -120, -123, -124, -125 and -127. When they receive one, kazoo 2.8 hangs and
-// node-zookeeper-client crashes. The Java client knows these codes, but a
-// server cannot tell the Java client from the other two.
+// The choice of codes matters because some clients cannot handle ZooKeeper's
+// newer codes -120, -123, -124, -125 and -127. When they receive one, kazoo 2.8
+// hangs and node-zookeeper-client crashes. The Java client knows these codes,
+// but a server cannot tell the Java client from the other two.
 //
-// If the server substitutes an older code, it logs the real reason, subject to
-// the rate limit of [Server.Logger]. Clients created with [Dial] or [Open]
-// always get the exact error. For Dial, the server appends that error to the
-// reply, where other ZooKeeper clients ignore it.
+// If the server sends an older error code in place of a newer one, it logs the
+// real reason, subject to the rate limit of [Server.Logger]. Clients created
+// with [Dial] or [Open] always get the exact error. For clients from Dial, the
+// server appends the exact error to the reply, in a place that other ZooKeeper
+// clients ignore.
 type ErrorCodes int
 
 const (

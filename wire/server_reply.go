@@ -66,10 +66,10 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 // reply appends the reply to r, the oldest request in the queue, to the output
 // buffer. It returns false if the connection is ending.
 //
-// Before the reply, it inserts the pending watch events whose zxids are at most
-// the reply's zxid. This way, a client receives the event for a change before
-// any reply that reflects the change, and never receives the event for a later
-// change ahead of an earlier reply (WT-20, CG-9).
+// Ahead of the reply, the method inserts the pending watch events whose zxids
+// are at most the reply's zxid. This way, a client receives the event for a
+// change before any reply that reflects the change, and never receives the
+// event for a later change ahead of an earlier reply (WT-20, CG-9).
 func (c *conn) reply(r *request) bool {
 	if o := operations[r.op]; o != nil && o.slow && !c.flush() {
 		return false
@@ -122,11 +122,12 @@ func (c *conn) reply(r *request) bool {
 // as the reply to a ping. This is usually the last zxid that the member has
 // applied.
 //
-// While this connection has writes in flight, applied returns the last zxid
-// that was sent to the client instead. A newer zxid would release watch events
-// that must not be sent before the replies to those writes. applied holds c.mu
-// throughout, so that no write can be submitted between the check and the call
-// of Member.Applied.
+// While this connection has writes in flight, the method returns the last zxid
+// that was sent to the client instead. A reply is preceded by all watch events
+// up to its zxid, so a newer zxid would send events that have to wait for the
+// replies to those writes. The method holds c.mu throughout, so that no write
+// can be submitted between the check for writes in flight and the call to
+// Member.Applied.
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -202,8 +202,9 @@ func decodeAddWatch(d *zkproto.Decoder, r *request) {
 const unknownMode = zk.CreateMode(1 << 15)
 
 // maxTTL is 2^40 ms, which is just above the longest valid TTL (DM-19).
-// createOp caps a client's TTL at this value, so that an excessive TTL is still
-// rejected.
+// createOp caps a client's TTL at this value before it converts the TTL to a
+// time.Duration. An excessive TTL therefore cannot overflow, and is still
+// rejected as too long.
 const maxTTL = 1 << 40
 
 // createOp converts a create request to a zk.Op. It does not reject an invalid

@@ -149,9 +149,10 @@ func (x *saslExchange) advance(users map[string]string, step *saslStep) error {
 			x.nonce)
 		return nil
 	case fips140.Enforced():
-		// FIPS mode forbids MD5, but this check must come after the challenge
-		// has been issued. If the first step failed, confirmUpgrade would assume
-		// that SASL is off, and would admit every client.
+		// FIPS mode forbids MD5, so the login must fail. It must not fail in
+		// the first step, which issues the challenge: confirmUpgrade takes an
+		// error in that step to mean that SASL is off, and would admit every
+		// client.
 		return errNoMD5
 	}
 	fields, err := parseDigestResponse(step.token)

@@ -271,12 +271,12 @@ var requestNames = map[zkproto.Opcode]string{
 // metric under ZooKeeper's name for it, and omits the metrics that have no
 // equivalent in zk.
 //
-// Each value is one of the following:
+// The type of a value depends on the metric:
 //
-//   - a string, an int64 or a float64
-//   - a [zk.Summary] of durations or of numbers
-//   - a map from namespaces (the children of the root) to numbers, or to
-//     summaries of numbers
+//   - A simple metric is a string, an int64 or a float64.
+//   - A distribution is a [zk.Summary] of durations or of numbers.
+//   - A metric that is kept for each namespace (each child of the root) is a
+//     map from namespaces to numbers, or to summaries of numbers.
 func (s *Server) Figures(ctx context.Context) iter.Seq2[string, any] {
 	return func(yield func(string, any) bool) {
 		if s.Member != nil {

@@ -20,9 +20,10 @@ import (
 // request with the session ID and the password below, which no real session can
 // have.
 //
-// A server that does not support the upgrade answers that the session has
-// expired. This server confirms the upgrade instead, and passes the connection
-// to the member (RS-1).
+// A server that does not support the Remote's protocol treats the upgrade
+// request as an ordinary connect request, and answers that the session has
+// expired. This package's Server confirms the upgrade instead, and passes the
+// connection to the member (RS-1).
 const (
 	upgradeSession  = 0x7f7a6b2d75700001
 	upgradePassword = "zk remote session"

@@ -18,14 +18,14 @@
 // until those exit too. It does not wait for a daemon that has left the Unix
 // session, for example with setsid.
 //
-// If zkctl receives SIGTERM, it forwards the signal to the command, and after
-// the command has exited, to the processes that the command has left behind. If
-// zkctl is killed or hangs, a second zkctl process stops the command and all
-// its processes.
+// If zkctl lock receives SIGTERM, it forwards the signal to the command. After
+// the command has exited, zkctl sends the signal to the processes that the
+// command has left behind. If zkctl is killed or hangs, a second zkctl process
+// stops the command and all its processes.
 //
-// If someone deletes the holder's znode, the command's processes are stopped
-// immediately, but the next holder may already have started by then. To avoid
-// that overlap, end the holder's session instead of deleting its znode.
+// If someone deletes the lock holder's znode, the command's processes are
+// stopped immediately, but the next holder may already have started by then. To
+// avoid that overlap, end the holder's session instead of deleting its znode.
 //
 // On Linux, zkctl lock needs /proc. On macOS, it can miss a process whose
 // parent exits right after starting it. On Windows, it kills the processes
@@ -37,20 +37,21 @@
 // the file is corrupt, has an ACL that the server rejects, or has a znode that
 // is too large.
 //
-// Neither command writes to /zookeeper, and both keep ephemeral znodes and
-// their ancestors. If an ephemeral znode is in the way, they skip the file's
-// znodes at that path and below, restore the rest, and exit with code 5.
+// zkctl restore and zkctl import never write to /zookeeper, and keep ephemeral
+// znodes and their ancestors. If an ephemeral znode exists at a path that the
+// file contains, the commands skip the file's znodes at that path and below,
+// restore the rest, and exit with code 5.
 //
-// Sequential znodes that are created afterwards get higher numbers than the
-// restored ones. After zkctl restore, their numbers are also higher than those
-// of znodes that were deleted before the backup. zkctl prints a warning if it
-// cannot advance a counter that far.
+// Sequential znodes that are created after a restore or an import get higher
+// numbers than the restored ones. After zkctl restore, their numbers are also
+// higher than those of znodes that were deleted before the backup. zkctl prints
+// a warning if it cannot advance a parent's sequence counter that far.
 //
 // A znode's ACL may forbid the writes that are needed to restore the znode or
 // its children. zkctl then temporarily adds its own identities to that ACL, or
-// world:anyone if it has none. On an existing znode, this needs the admin
-// permission. If zkctl is killed in the meantime, run it again to set the
-// correct ACLs.
+// adds world:anyone if it has no identities. On an existing znode, this change
+// needs the admin permission. If zkctl is killed in the meantime, run it again
+// to set the correct ACLs.
 //
 // The file for zkctl import must be in UTF-8, or in UTF-16 with a byte order
 // mark. It has one JSON object for each znode, with only these fields:
@@ -65,9 +66,9 @@
 //   - container is true if a new znode should be a container. Alternatively,
 //     ttl gives a new znode a time to live, such as "90s".
 //   - creates is the znode's sequence counter, which must be higher than the
-//     number of every sequential child. If it is missing, a child counts as
-//     sequential if the last ten digits of its name form a number below a
-//     million.
+//     number of every sequential child. If the field is missing, zkctl derives
+//     the counter from the children's names. A child then counts as sequential
+//     if the last ten digits of its name form a number below a million.
 //
 // # Queues and schedules
 //

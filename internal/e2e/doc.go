@@ -32,9 +32,9 @@
 //   - "kill leader" kills the leader's process.
 //   - "restart" restarts all members that were killed.
 //
-// Any other line that the program prints is shown in the test's log. The
-// program exits with status 0 once it has run all its cases, whether or not
-// they passed.
+// If a suite's program prints a line that has none of the forms above, the line
+// is shown in the test's log. The program exits with status 0 once it has run
+// all its cases, whether or not they passed.
 //
 // # Sharing recipes with other libraries
 //

@@ -17,9 +17,9 @@
 // registers, and use transactions, sessions, TTL znodes, watches, change feeds
 // and the recipes.
 //
-// With even seeds, half of the sessions belong to Go clients instead of
-// members. The clients' connections also break, stall and lose replies. One
-// client has a high latency, and one has a low bandwidth.
+// If the seed is an even number, half of the sessions belong to Go clients
+// instead of members. The clients' connections also break, stall and lose
+// replies. One client has a high latency, and one has a low bandwidth.
 // TestClientsOnPoorLinks additionally sends values that are so large that
 // transferring one over such a link takes longer than a session's lease.
 //
@@ -28,14 +28,15 @@
 // The simulation records histories of operations, and checks them with the
 // linearizability checker Porcupine. It checks the grants of locks and
 // semaphores by comparing their times and fencing tokens. For properties that a
-// history cannot express, it takes samples and compares:
+// history cannot express, it takes samples and makes these comparisons:
 //
-//   - the leases of sessions with the deletion of their ephemeral znodes
-//   - caches, and copies of the tree that are built from watch events, with the
-//     tree at the same zxid
-//   - znodes with the values that their owners last wrote
-//   - timestamps and sequence numbers with zxids
-//   - the members with each other
+//   - It compares the lease of a session with the time at which the session's
+//     ephemeral znodes are deleted.
+//   - It compares caches, and copies of the tree that are built from watch
+//     events, with the tree at the same zxid.
+//   - It compares znodes with the values that their owners last wrote.
+//   - It compares timestamps and sequence numbers with zxids.
+//   - It compares the members with each other.
 //
 // After all faults have been healed, writes must succeed, and so must every
 // call that is waiting in a recipe. To show that the checkers can detect a

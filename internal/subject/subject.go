@@ -17,19 +17,19 @@ import (
 
 // spellings has one function for each text form in which a stored ACL may name
 // a certificate's subject (DM-109). Each function formats one attribute of the
-// subject. The first function is the form of the Go version that this program
-// was built with.
+// subject. The first function produces the form of the Go version that this
+// program was built with.
 //
 // ZooKeeper prints subjects with Java's X500Principal.getName. Releases of zk
 // up to 171ec3c4 used pkix.RDNSequence.String of the Go version that they were
 // built with. Stored ACLs keep that text forever, so the output of these
 // functions must never change.
 //
-// Invariant: the function read can recover the subject from each of its
-// spellings, so two different subjects never share an identity. In the cases
-// where Java or Go would print one value with the text of a different value,
-// these functions deviate from them, and print the value's encoding or its
-// correct text.
+// Invariant: a subject can be parsed back from each of its spellings (see the
+// function read), so two different subjects never share an identity. Java and
+// Go sometimes print an attribute's value with the same text as a different
+// value. In those cases, the functions in spellings deviate from Java and Go,
+// and print the value's encoding or its correct text.
 var spellings = func() []func(attribute) string {
 	list := []func(attribute) string{attribute.go126, attribute.go127, attribute.java17, attribute.java25}
 	if unnamed := (pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{1, 2}, Value: "a"}}}); unnamed.String() == "1.2=a" {
@@ -192,9 +192,9 @@ var (
 // per character, so ASCII text in a BMPString is printed with a NUL before each
 // character.
 //
-// Java 17 would print non-ASCII text in a BMPString or a T61String as the text
-// of a different value. Two subjects must not share an identity, so this method
-// uses Java 25's spelling for such text.
+// Java 17 garbles non-ASCII text in a BMPString or a T61String, so two
+// different values could print the same. Two certificate subjects must not
+// share an identity, so this method formats such text as Java 25 does.
 func (a attribute) java17() string {
 	keyword := javaKeywords[a.oid]
 	if keyword != "" && a.isText && a.value.Tag == asn1.TagBMPString && isASCII(a.text) {

@@ -16,9 +16,10 @@ type SocketOptions struct {
 	KeepAlive, UserTimeout time.Duration
 }
 
-// These are the options that tests expect on a connection that zk has accepted,
-// that a member has dialed, and that a client has dialed. PlainSocket has the
-// options of a connection that package net has made without zk.
+// These are the socket options that tests expect on each kind of connection.
+// AcceptedSocket is for a connection that zk has accepted, MemberSocket for one
+// that a member has dialed, and ClientSocket for one that a client has dialed.
+// PlainSocket is for a connection that package net has made without zk.
 var (
 	AcceptedSocket = SocketOptions{true, true, 15 * time.Second, 3500 * time.Millisecond}
 	MemberSocket   = SocketOptions{true, true, 2 * time.Second, 3500 * time.Millisecond}

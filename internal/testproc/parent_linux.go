@@ -11,12 +11,13 @@ import (
 // dieWithParent configures cmd so that the kernel kills its process when the
 // current process dies.
 //
-// Linux sends the signal when the thread that started cmd exits, even if the
-// rest of the process lives on. dieWithParent therefore locks the calling
-// goroutine to its thread, until the goroutine calls release. The call to
-// release is required: if the goroutine exited while still locked, Go would
-// terminate the thread, and the kernel would kill any children that other
-// goroutines had started on that thread in the same way.
+// Linux kills the child process when the thread that started cmd exits, even if
+// the rest of the process lives on. dieWithParent therefore locks the calling
+// goroutine to its thread, until the goroutine calls release.
+//
+// The goroutine must call the returned function release. If it exited while
+// still locked, Go would terminate the thread. The kernel would then kill any
+// children that other goroutines had started on that thread with dieWithParent.
 func dieWithParent(cmd *exec.Cmd) (release func()) {
 	runtime.LockOSThread()
 	if cmd.SysProcAttr == nil {

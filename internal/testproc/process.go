@@ -66,9 +66,9 @@ func Launch(cmd *exec.Cmd) (_ *Process, err error) {
 	}
 	if cmd.WaitDelay == 0 {
 		// If the process exits while one of its own children keeps the output
-		// pipes open, cmd.Wait would block forever, and so would Kill. This
-		// delay is longer than Timeout, so that Process.Wait still fails the
-		// test in that case.
+		// pipes open, cmd.Wait would block forever, and so would Kill.
+		// WaitDelay limits that wait. It is longer than Timeout, so that
+		// Process.Wait times out first and still fails the test.
 		cmd.WaitDelay = 2 * Timeout
 	}
 	started := make(chan error)

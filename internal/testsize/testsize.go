@@ -12,8 +12,8 @@ import (
 //
 // Call Default and the other functions of this package from a test, not from an
 // initializer. The go command tracks only the environment variables that are
-// read while the tests run, so it would otherwise reuse a cached result after
-// ZK_TEST_LONG has changed.
+// read while the tests run. If ZK_TEST_LONG were read only in an initializer,
+// go test would reuse a cached result after the variable has changed.
 func Default() bool {
 	v := os.Getenv("ZK_TEST_LONG")
 	return v == "" || v == "0"

@@ -21,9 +21,10 @@ type Decoder struct {
 	malformed error
 }
 
-// NewDecoder returns a Decoder that reads from b. If decoding fails, Err
-// returns the error malformed. The caller supplies that error because only the
-// caller knows whether b is a bad request or part of a damaged file.
+// NewDecoder returns a Decoder that reads from b. If decoding fails, the
+// Decoder's Err method returns the error that was passed as the argument
+// malformed. The caller supplies that error because only the caller knows
+// whether b is a bad request or part of a damaged file.
 func NewDecoder(b []byte, malformed error) *Decoder {
 	return &Decoder{rest: b, malformed: malformed}
 }

@@ -8,10 +8,11 @@ import (
 	"github.com/zk/zk"
 )
 
-// uncountedMark begins an extension of zk that a server may add to the reply to
-// a multiRead. The extension carries zk.ReadResult.Uncounted, the number of
-// child creations that the 32-bit Stat.Cversion has lost by overflowing
-// (DM-30). It follows the last result, where ZooKeeper's clients ignore it.
+// uncountedMark identifies the start of extra data that a zk server may add to
+// the reply to a multiRead. This extension to the protocol carries
+// zk.ReadResult.Uncounted, the number of child creations that the 32-bit
+// Stat.Cversion has lost by overflowing (DM-30). The extension follows the last
+// result, where ZooKeeper's clients ignore it.
 const uncountedMark = 0x7a6b20636f756e74 // "zk count"
 
 // AppendUncounted appends uncountedMark to b, followed by the Uncounted field

@@ -61,9 +61,9 @@ type Options struct {
 	// Addr is the address of the client port, in the form "127.0.0.1:port". If
 	// it is empty, Start picks a free port.
 	Addr string
-	// ID is the server's number in the ensemble that the server.N lines in
-	// Config describe. Start then waits until that ensemble serves clients.
-	// Zero means a standalone server.
+	// ID is the server's number N in an ensemble, whose server.N lines must be
+	// in Config. If ID is set, Start waits until that ensemble serves clients.
+	// If ID is 0, the server runs standalone.
 	ID int
 	// Config holds additional lines for zoo.cfg, each in the form "key=value".
 	Config []string

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package adaptertest provides the fixtures and checks that the tests of the
-// adapters in the directory integrations share. Those tests run in simulated
-// time. The package is part of the root module, so that the tests in all of the
-// adapters' modules can import it.
+// Package adaptertest provides shared fixtures and checks for testing the
+// adapters, which are in the directory integrations. The adapters' tests run in
+// simulated time. The package is part of the root module, so that the tests in
+// all of the adapters' modules can import it.
 package adaptertest
 
 import (

@@ -80,10 +80,12 @@ func (c *Conn) Hear(ev zk.Event) {
 // therefore collects the completed writes both before and after it collects the
 // events:
 //
-//   - A reply is safe to send once the events that were collected after it have
-//     been sent, because those include all events of its write.
-//   - An event is sent only after the replies with lower zxids, which may have
-//     arrived as late as the second collection.
+//   - The replies to the writes that were collected before the events are safe
+//     to send after those events, because the events of these writes are all
+//     among them.
+//   - An event must follow all replies with lower zxids. Some of those writes
+//     may have completed after the first collection, so the writes are
+//     collected again after the events.
 func (c *Conn) Pump() {
 	take := func() {
 		for {

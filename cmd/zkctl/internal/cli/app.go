@@ -57,9 +57,10 @@ func Main(args []string) int {
 	code := report(a.out.err, untilSignal(a.execute, args))
 	interrupt.Release() // let Ctrl-C kill zkctl, because closing the session may hang on a stalled server
 	a.conn.close()
-	// If Ctrl-C arrived between two commands of a script, terminate by that
-	// signal. This applies even if the script seems to have succeeded, because
-	// the interrupt may have closed the script's pipe early.
+	// If Ctrl-C arrived between two commands of a script, kill this process
+	// with SIGINT instead of exiting normally. This applies even if the script
+	// seems to have succeeded, because the interrupt may have closed the
+	// script's pipe early.
 	if a.shell.reading {
 		interrupt.Raise()
 	}

@@ -117,9 +117,9 @@ func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.
 // is the normal way to finish the migration, so beginCutover keeps it from
 // counting as a failure.
 //
-// If migrate runs as a single command, a second Ctrl-C then kills zkctl. In the
-// shell it does not, because the shell still has to close its session and
-// restore the terminal.
+// If migrate runs as a single command, a second Ctrl-C kills zkctl after this
+// call. In zkctl's shell, a second Ctrl-C does not kill zkctl, because the
+// shell still has to close its session and restore the terminal.
 func (g *jobCommands) beginCutover() {
 	interrupt.Accept()
 	if !g.conn.shared {

@@ -167,8 +167,8 @@ func jobNames(ctx context.Context, q *rawQueue, names []string, id string) ([]st
 }
 
 // printCount reports the result of a command that has changed n jobs. On
-// success, it prints n, as the field key if the output is JSON. On failure, it
-// returns err with n added to the message.
+// success, it prints n. In JSON output, the argument key is the name of the
+// field that holds n. On failure, it returns err with n added to the message.
 func (g *queueCommands) printCount(key, doing string, n int, err error) error {
 	switch {
 	case err != nil:

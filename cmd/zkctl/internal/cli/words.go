@@ -146,8 +146,9 @@ func scanWord(text string) (word, rest, doubt string, err error) {
 
 // mayOpenQuote reports whether a quote character inside a word is certainly
 // meant as sh quoting, and not as data. prefix is the part of the word before
-// the quote. The result is true for words that would not be plain data in zkCli
-// either, such as a flag, a path, or a word that starts with a quote.
+// the quote. The result is true for a flag, a path, a word that starts with a
+// quote, and other words that even ZooKeeper's zkCli would not treat as plain
+// data.
 func mayOpenQuote(prefix string) bool {
 	return prefix == "" || strings.IndexByte(`'"-/`, prefix[0]) >= 0 ||
 		slices.Contains([]string{"@", "text:", "base64:"}, prefix)

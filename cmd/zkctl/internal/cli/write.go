@@ -151,9 +151,9 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if err != nil {
 		return err
 	}
-	// Ignore a write error that a signal has caused. For an ephemeral znode, a
-	// signal is the normal way to end the command. For other znodes, the signal
-	// makes the command fail anyway.
+	// Ignore an error in printing the path if a signal has caused it. If the
+	// command has created an ephemeral znode, a signal is the normal way to end
+	// the command. For other znodes, the signal makes the command fail anyway.
 	if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil && cmd.Context().Err() == nil {
 		return err
 	}

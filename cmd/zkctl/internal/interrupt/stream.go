@@ -56,10 +56,10 @@ func await[T any](patient func() bool, call func() (T, error)) (none T, err erro
 	return none, ctx.Err()
 }
 
-// finishing reports whether the last command of this run has accepted the
-// signals. I/O then gets extra time despite a signal, because that command may
-// still have to print its result, and zkctl may still have to read the end of
-// the script.
+// finishing reports whether zkctl's last command has declared that the signals
+// received so far are not a failure (see [Accept]). I/O then gets extra time
+// despite a signal, because that command may still have to print its result,
+// and zkctl may still have to read the end of the script.
 func finishing() bool {
 	mu.Lock()
 	defer mu.Unlock()
@@ -79,9 +79,10 @@ func (r reader) Read(p []byte) (int, error) {
 }
 
 // TextReader is like [Reader], for text in which truncation cannot be detected.
-// Ctrl-C may also kill the program that writes to a pipe, which looks like a
-// normal end of the input. If the input ends in the middle of a line, the
-// reader therefore waits briefly, and fails if a signal arrives.
+// If the text comes from a pipe, Ctrl-C might kill the program that writes to
+// the pipe, and the truncated input then seems to end normally. If the input
+// ends in the middle of a line, the reader therefore waits briefly for a
+// signal, and fails if one arrives.
 func TextReader(r io.Reader) io.Reader {
 	if IsRegular(r) {
 		return Reader(r)

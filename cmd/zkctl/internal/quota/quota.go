@@ -64,10 +64,10 @@ func FormatLimits(q map[string]int64) string {
 		q["byteHardLimit"], q["countHardLimit"])
 }
 
-// Create creates the two znodes of a quota, and any missing parents. The path
-// in the argument at is [Root] followed by the path that the quota limits.
-// Create uses a single transaction, because an ACL might allow only some of the
-// znodes to be created.
+// Create creates the two znodes of a quota, and any missing parents. The
+// argument "at" is the path under which the quota is stored: [Root], followed
+// by the path that the quota limits. Create uses a single transaction, because
+// an ACL might allow only some of the znodes to be created.
 func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 	acl, err := c.InheritedACL(ctx, at)
 	if err != nil {
@@ -91,8 +91,8 @@ func Create(ctx context.Context, c *tree.Client, at, limits string) error {
 }
 
 // Delete deletes the two znodes of a quota, and then those of their ancestors
-// below [Root] that have become empty. The path in the argument at is Root
-// followed by the path that the quota limits.
+// below [Root] that have become empty. The argument "at" is the path under
+// which the quota is stored: Root, followed by the path that the quota limits.
 func Delete(ctx context.Context, c *tree.Client, at string, version int32) error {
 	if _, err := c.Txn(ctx, wire.OpDelete(at+"/zookeeper_limits", version),
 		wire.OpDelete(at+"/zookeeper_stats", zk.AnyVersion)); err != nil {

@@ -27,10 +27,10 @@ const (
 // awaitStandalone delays the first start of a member while another server in
 // its zoo.cfg still runs standalone. It returns false if ctx is canceled.
 //
-// This happens when an operator grows a single server into an ensemble. The
-// standalone server has the data, but does not listen for other members until
-// it is restarted. If the new members did not wait, they would bootstrap an
-// empty ensemble without that server.
+// The delay is needed when an operator grows a standalone server into an
+// ensemble. The standalone server has the data, but does not listen for other
+// members until it is restarted. If the new members did not wait, they would
+// bootstrap an empty ensemble without that server.
 func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 	if f.hasMemberData() {
 		return true
@@ -88,10 +88,10 @@ const builtInZnodes = 4
 // which means that other configured servers belong to a different ensemble.
 // Other errors are returned unchanged.
 //
-// New servers form such a separate ensemble if they start while the server with
-// the data is down. Either side may get the error, so the advice depends on
-// whether this member has any znodes. It never tells the user to delete
-// anything.
+// New servers form a separate, empty ensemble if they start while the old
+// server that has the data is down. Both the old server and the new ones can
+// then get the mismatch error, so the advice depends on whether this member has
+// any znodes. The advice never tells the user to delete anything.
 func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
 		return err

@@ -38,10 +38,10 @@ type hold struct {
 // planHold decides whether the member must wait before it serves clients, and
 // sets f.hold if so. The member is held in these cases:
 //
-//   - It has ZooKeeper's files to take over.
-//   - It was still held when it last stopped.
-//   - It is new, and waits for zkctl migrate on --migrate-addr.
-//   - It is new, and has peers that may have ZooKeeper's files.
+//   - The member has ZooKeeper's files to take over.
+//   - The member was still waiting to serve clients when it last stopped.
+//   - The member is new, and waits for zkctl migrate on --migrate-addr.
+//   - The member is new, and has peers that may have ZooKeeper's files.
 func (f *Config) planHold() error {
 	h := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}
 	isNew := f.Dir == "" || !f.hasMemberData()
@@ -70,9 +70,9 @@ func (f *Config) planHold() error {
 	if h.dirs, err = f.filesToTakeOver(); err != nil {
 		return err
 	}
-	// If ZooKeeper's files have been taken over before, a new member without
-	// peers cannot get the newer data from anyone else. Fail now, before
-	// anything is written to --dir.
+	// If an earlier member has already taken over ZooKeeper's files, those
+	// files are outdated. A new member without peers cannot get the current
+	// data from anyone else, so fail now, before anything is written to --dir.
 	if isNew && f.PeerAddr == "" && len(f.peers) == 0 {
 		if err := h.memo.CheckMarker(h.dirs); err != nil {
 			return fmt.Errorf("ZooKeeper's files: %w", err)

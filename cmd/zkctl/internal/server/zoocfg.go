@@ -148,9 +148,10 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	}
 	quorum, err := r.ReadQuorum(servers)
 	r.fail(err)
-	// Keep ZooKeeper's quorum rule for the takeover. If the rule is a plain
-	// majority and this member's ID is not one of ZooKeeper's, the members use
-	// a majority of their own instead.
+	// Save ZooKeeper's quorum rule, because the takeover of ZooKeeper's files
+	// needs it. Do not save the rule if it is a plain majority and this
+	// member's ID is not that of a ZooKeeper server. The takeover then counts a
+	// majority of the members instead.
 	if !alone && (self.ID != "" || !quorum.IsMajority()) {
 		f.zooQuorum = quorum
 	}

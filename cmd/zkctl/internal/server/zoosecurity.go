@@ -65,9 +65,10 @@ func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	r.replaceByFlags(r.TakePrefix("ssl.trustStore."), hasCA || none, "--tls-ca")
 }
 
-// readIneffective takes the SASL settings that provide no protection by
-// themselves, and ignores them with a warning. It matches their exact keys, so
-// that a misspelled security setting still prevents the member from starting.
+// readIneffective ignores, with a warning, the SASL settings of zoo.cfg that
+// provide no protection by themselves. It matches only their exact keys. A
+// misspelled security setting therefore remains unsupported, and prevents the
+// member from starting.
 func (r *zooReader) readIneffective() {
 	take := func(why string, keys ...string) {
 		for _, key := range keys {
@@ -105,10 +106,11 @@ func (r *zooReader) readTLS() {
 }
 
 // readHostnameChecks handles the settings that control whether a certificate
-// must match its host name. They are safe to ignore. Members always check
-// instead that a peer's certificate names the peer's ID, so the settings for
-// the quorum cannot loosen that check. The setting ssl.hostnameVerification is
-// for clients, and has no effect on ZooKeeper's servers either.
+// must match its host name. These settings are safe to ignore. Instead of the
+// host name, members always check that a peer's certificate names the peer's
+// ID, and ZooKeeper's settings for connections between servers cannot loosen
+// that check. The setting ssl.hostnameVerification is for clients, and has no
+// effect on ZooKeeper's servers either.
 func (r *zooReader) readHostnameChecks() {
 	for _, key := range [...]string{"ssl.quorum.hostnameVerification", "ssl.quorum.clientHostnameVerification"} {
 		if s, _ := r.takeBool(key, ""); s.Key != "" {

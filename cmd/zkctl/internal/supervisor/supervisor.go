@@ -129,10 +129,10 @@ func Main(pipe string, command []string) error {
 	if err != nil {
 		return exit.Usagef("%s is for zkctl lock alone", Arg)
 	}
-	// Signals for the process group are the command's to handle, so catch and
-	// discard them to keep the supervisor alive. Do not catch a signal that is
-	// already ignored, as under nohup, so that the command inherits the ignored
-	// state.
+	// A signal that is sent to the process group is meant for the command, but
+	// reaches the supervisor too. Catch and discard such signals to keep the
+	// supervisor alive. Do not catch a signal that is already ignored, as under
+	// nohup, so that the command inherits the ignored state.
 	for _, s := range []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGPIPE} {
 		if !signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)

@@ -19,7 +19,7 @@
 // as the data of the znode /zookeeper. Each member also keeps a [Memo] in its
 // data directory, so that it remembers its part after a restart.
 //
-// If ZooKeeper is still running, the members wait for zkctl migrate instead.
-// That command copies the tree through a separate port, verifies the copy, and
-// then calls [Finish] to let the members serve.
+// If ZooKeeper is still running, the members do not copy its files, and wait
+// for zkctl migrate instead. That command copies the tree through a separate
+// port, verifies the copy, and then calls [Finish] to let the members serve.
 package takeover

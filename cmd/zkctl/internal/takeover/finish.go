@@ -41,9 +41,12 @@ func (g *Gate) finish(ctx context.Context, s sight) error {
 
 // promise records on disk that the ensemble replaces this member's ZooKeeper
 // files, so that a later start can detect whether ZooKeeper has written to them
-// since. It writes both the memo and the marker file. lastLog is the zxid in
-// the name of ZooKeeper's newest log file, and format is the memo's text, which
-// is one of the constants vouched and tookOver.
+// since. It writes both the [Memo] in the member's data directory and the
+// marker file next to ZooKeeper's files.
+//
+// lastLog is the zxid in the name of ZooKeeper's newest log file. format is the
+// format string for the memo's text, and must be the constant vouched or the
+// constant tookOver.
 func (g *Gate) promise(format string, lastLog int64) error {
 	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
 		return err
@@ -89,9 +92,9 @@ func (g *Gate) wroteAfter(epoch, lastLog int64) (bool, error) {
 	if lastLog>>32 > epoch {
 		return true, nil
 	}
-	// If the file currentEpoch shows no later epoch, do not read ZooKeeper's
-	// snapshots and logs. They are no longer needed, so damage in them should
-	// not stop the member.
+	// If ZooKeeper's file currentEpoch shows no epoch later than the given one,
+	// do not read ZooKeeper's snapshots and logs. They are no longer needed, so
+	// damage in them should not stop the member.
 	if current, _ := zkdata.ReadEpoch(g.Dirs); current <= epoch {
 		return false, nil
 	}

@@ -50,10 +50,10 @@ type Gate struct {
 	// takeover.
 	Announce func(context.Context) error
 
-	// Admit opens the member's migration port to zkctl migrate. Set it if that
-	// command is to fill a new ensemble. Admit is called once the takeover
-	// record tells all members to wait for the migration, and is called again
-	// only if it fails.
+	// Admit opens the member's migration port to zkctl migrate. Set Admit if a
+	// new ensemble is to get its data from zkctl migrate. The Gate calls Admit
+	// as soon as the takeover record tells all members to wait for the
+	// migration, and repeats the call only if Admit has failed.
 	Admit func(context.Context) error
 
 	report    *reporter
@@ -193,10 +193,12 @@ func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 
 // awaitOthers makes a member without ZooKeeper files wait to hear from the
 // other voters, so that it does not serve an empty tree before a member with
-// files has started the takeover. It sets g.unopposed once all other voters
-// have shown that they have no files. If only a majority of the voters is known
-// to have none, it first waits for the rest, for as long as the constant
-// patience allows.
+// files has started the takeover.
+//
+// awaitOthers sets g.unopposed once all other voters have shown that they have
+// no ZooKeeper files. If only a majority of the voters is known to have no
+// files, it waits for the remaining voters before it sets g.unopposed, for at
+// most the duration of the constant patience.
 func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	if !g.announced {
 		if err := g.Announce(ctx); err != nil {

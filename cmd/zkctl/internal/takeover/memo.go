@@ -90,8 +90,8 @@ func scan(text, format string) (n int64, ok bool) {
 // log file that a restarted ZooKeeper creates.
 //
 // Call Check before opening the member. Once the member is open, its vote alone
-// could give the other members a quorum, and they would serve the outdated
-// copy.
+// could give the other members a quorum, and they would serve an outdated copy
+// of ZooKeeper's data.
 func (m *Memo) Check(dirs []string) error {
 	lastLog, ok := m.lastLog()
 	if m.text != overtaken && (!ok || zkdata.NewestLog(dirs) <= lastLog) {

@@ -38,9 +38,10 @@ func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
 			return g.abstain(ctx, err)
 		}
 	}
-	// Read the files again for each new offer. Skip the read if this call only
-	// retries a write that conflicted with another member's, or only polls for
-	// another server that confirms the files (see lacksWitness).
+	// Read ZooKeeper's files again for each new offer. Skip the read if this
+	// call only retries an offer whose write conflicted with another member's
+	// write. Also skip it while this member is only waiting for another member
+	// to confirm the files (see lacksWitness).
 	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {
 		g.lastLog = zkdata.NewestLog(g.Dirs)
 		files, unlogged, err := g.load()
@@ -90,9 +91,9 @@ func serverOf(dirs []string) string {
 // lacksWitness reports whether this member's ZooKeeper files cannot be trusted
 // yet, because they have a snapshot without its log and no witness confirms
 // them. A witness is another member whose files are at exactly the same
-// position. It shows that this server was a follower that had just caught up
-// from a snapshot. Without a witness, the log may exist in a directory that the
-// operator has not named.
+// position. A witness shows that the log is missing only because this server
+// was a follower that had just caught up from a snapshot. Without a witness,
+// the log might exist in a directory that the operator has not named.
 func (g *Gate) lacksWitness(s sight) bool {
 	if g.unlogged == nil {
 		return false
@@ -158,9 +159,11 @@ func (g *Gate) choose(ctx context.Context, s sight) (awaited string, err error) 
 	return "", s.store(ctx, g.Member)
 }
 
-// mayLackWrites reports whether the copy may lack writes that ZooKeeper has
-// acknowledged. That is possible if the servers whose files no member has
-// offered could have formed a ZooKeeper quorum by themselves.
+// mayLackWrites reports whether the copy of ZooKeeper's data might lack writes
+// that ZooKeeper has acknowledged. The copy is made only from files that a
+// member has offered. Writes might be missing if the remaining ZooKeeper
+// servers, whose files nobody has offered, could have formed a quorum by
+// themselves.
 func (g *Gate) mayLackWrites(s sight, voters []zk.MemberInfo) bool {
 	switch {
 	case g.position.Epoch == 0: // ZooKeeper ran standalone

@@ -40,9 +40,10 @@ type record struct {
 	// files. Once From is set, the tree may contain an unverified copy.
 	From string `json:"from,omitempty"`
 
-	// Copied means that the member From has verified its copy. Offers then
-	// holds the second round of offers, which shows whether that member's files
-	// are still the newest.
+	// Copied is true once the member named in the field From has verified its
+	// copy of ZooKeeper's files. The field Offers then holds the members'
+	// second round of offers, which shows whether the copied files are still
+	// the newest.
 	Copied bool `json:"copied,omitempty"`
 
 	// Oldest says when the oldest copied znode was created, which identifies
@@ -108,10 +109,11 @@ func (r record) hasMajority(voters []zk.MemberInfo) bool {
 }
 
 // missesQuorum reports whether the ZooKeeper servers whose files have not been
-// offered could have acknowledged a write by themselves. It checks the quorum
-// rule of every offer, and also own, which is the caller's rule. The caller
-// passes its rule separately because a member of an earlier release may have
-// dropped the rules when it rewrote the record.
+// offered could have acknowledged a write by themselves. It checks the
+// ZooKeeper quorum rule that is stored in each offer, and also the caller's
+// rule, which is the argument own. The caller passes its rule separately
+// because a member of an earlier release may have dropped the stored rules when
+// it rewrote the record.
 func (r record) missesQuorum(own zoocfg.Quorum) bool {
 	missing := func(server string) bool { return r.speakerFor(server) == "" }
 	for _, o := range r.Offers {

@@ -181,9 +181,9 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
-		// Read the newly changed znodes in the next round. As long as one
-		// request can read them all, dirty also keeps the znodes that have
-		// changed in earlier rounds.
+		// Read the newly changed znodes in the next round. The set dirty also
+		// keeps the znodes that have changed in earlier rounds, as long as one
+		// request can read the whole set.
 		maps.Copy(dirty, later)
 	}
 	return lost, err

@@ -61,8 +61,9 @@ func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 //   - For a backup that zkctl has made, it reports the backup's own root and
 //     znodes, instead of the ensemble that would result from restoring the
 //     backup.
-//   - name may be a pipe. Inspect copies the pipe to a temporary file first,
-//     because a snapshot can be told from a backup only by its end.
+//   - The argument name can be a pipe. Inspect copies the pipe to a temporary
+//     file first, because it has to read the end of a file to tell a snapshot
+//     from a backup.
 func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
 	if !interrupt.IsStream(name) {
 		return inspectFile(ctx, name, name)

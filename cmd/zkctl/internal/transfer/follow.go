@@ -103,9 +103,10 @@ func (f *follower) noteLoss(why error) error {
 // copyChanges copies the znodes that have changed at the source. If a sweep is
 // in progress, it also compares the sweep's next batch.
 //
-// The flag all is set for the final call. copyChanges then first syncs with the
-// source's leader, so that it sees every acknowledged write, and runs the sweep
-// to its end.
+// The argument all is true in the final call of a migration. In that call,
+// copyChanges first syncs with the source's leader, so that it sees every
+// acknowledged write. It also completes any sweep (a comparison of the whole
+// subtree) that is in progress.
 func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	m := f.m
 	if f.w == nil || m.to.Err() != nil {

@@ -96,9 +96,10 @@ func (p *Plan) describe() (lines []string) {
 	return lines
 }
 
-// describeLeftOut describes the differences that describe does not list: the
-// znodes that cannot be created because an ephemeral znode is in the way, and
-// the sequence counters of existing znodes that are too low.
+// describeLeftOut describes two kinds of difference that the method describe
+// does not list. The first is a znode that cannot be created because an
+// ephemeral znode is in the way. The second is an existing znode whose sequence
+// counter is too low.
 func (p *Plan) describeLeftOut() (lines []string) {
 	for _, path := range p.occupied {
 		lines = append(lines, "create "+path+" (an ephemeral znode is there)")
@@ -227,9 +228,10 @@ func (t Target) plan(ctx context.Context, list []*Record, counters map[string]in
 	return p, nil
 }
 
-// inheritedACL returns the ACL for a missing parent that the copy must create,
-// although it has no record. It uses the ACL of the nearest ancestor whose
-// record has one, and otherwise inherits the ACL from the target's tree.
+// inheritedACL returns the ACL for a parent znode that the copy must create,
+// but that is not among the records being copied. It uses the ACL of the
+// nearest ancestor whose record has an ACL. If there is no such ancestor, the
+// parent inherits its ACL from the target's tree.
 func (t Target) inheritedACL(ctx context.Context, p *Plan, path string) ([]backup.ACL, error) {
 	for above := path; above != "/"; {
 		above = zkpath.Parent(above)

@@ -23,9 +23,9 @@ const slowCount = 100_000
 // sequential znodes do not reuse numbers. It removes the finished entries from
 // the plan's skips.
 //
-// It first tries to set the counters directly, which only zk's members support.
-// If the server rejects that, it advances them by creating and deleting a child
-// once for each number.
+// The method first tries to set the sequence counters directly, which only zk's
+// members support. If the server rejects that request, the method advances each
+// counter by creating and deleting one child for each number to skip.
 func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 	if !a.C.CountsUp {
 		err := a.skipInBatches(ctx, a.advanceBatch)
@@ -47,9 +47,10 @@ func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 }
 
 // dropSlowSkips limits the work of a restore on a server that cannot set a
-// sequence counter directly. Skipping the numbers of deleted znodes one by one
-// could take hours, so it keeps at most slowCount of them in the plan. It warns
-// the user about each parent whose old numbers may therefore be reused.
+// sequence counter directly. On such a server, the sequence numbers of deleted
+// znodes have to be skipped one by one, which could take hours. dropSlowSkips
+// therefore leaves at most slowCount such numbers in the plan. It warns the
+// user about each parent whose old numbers may therefore be reused.
 func (a *applier) dropSlowSkips() {
 	left := int64(slowCount)
 	for _, path := range slices.Sorted(maps.Keys(a.plan.vacant)) {

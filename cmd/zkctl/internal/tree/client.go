@@ -64,9 +64,10 @@ func (c *Client) IsMember(ctx context.Context) (bool, error) {
 			c.Member = new(false)
 		case zk.ErrNoNode, zk.ErrUnimplemented:
 			c.Member = new(true)
-		// A read-only server of either kind returns this code. Assume that it
-		// is a member, so that a copy from a member without a quorum is still
-		// complete.
+		// Both a zk member and Apache ZooKeeper return this code in read-only
+		// mode. Assume that the server is a member. Otherwise a copy from a
+		// member without a quorum would lack the x509 spellings that members
+		// hide.
 		case zk.ErrNotReadOnly:
 			return true, nil
 		default:

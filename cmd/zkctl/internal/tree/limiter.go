@@ -54,8 +54,9 @@ func (p *Limiter) Wait(ctx context.Context, znodes int) error {
 }
 
 // Reserve counts the given number of znodes against the limit without blocking,
-// and returns the time at which they may be read. That is the time by which all
-// earlier reservations are paid for, rounded down to the start of a burst.
+// and returns the time at which they may be read. That is the time at which all
+// earlier reservations would have been read at the limited rate, rounded down
+// to the start of a burst.
 func (p *Limiter) Reserve(znodes int) (at time.Time) {
 	if p == nil {
 		return at

@@ -29,14 +29,16 @@ func CreateParents(ctx context.Context, c *Client, path string, acl []zk.ACL) er
 }
 
 // InheritedACL returns the ACL for the znodes that zkctl creates on its own
-// inside dir, and for dir itself if it does not exist. The ACL is derived from
-// that of dir, or of its nearest existing ancestor, by the rule of
-// session.Share. A member does the same for layout.ACLForLock, but over
-// ZooKeeper's protocol the client has to compute the ACL itself.
+// inside dir, and for dir itself if it does not exist. It applies the rule of
+// session.Share to the ACL of dir, or to the ACL of its nearest existing
+// ancestor. A member computes the same ACL when a request asks for
+// layout.ACLForLock, but over ZooKeeper's protocol the client has to compute
+// the ACL itself.
 //
-// If the session may not read the existing ACL in full, InheritedACL returns
-// the open ACL, because a partial copy would lock other users out. In that case
-// it also warns the user if dir does not exist.
+// If the session is not allowed to read all of the ACL that is to be inherited,
+// InheritedACL returns the open ACL, because a partial copy would lock other
+// users out. If dir does not exist yet, InheritedACL also warns the user about
+// this fallback.
 func (c *Client) InheritedACL(ctx context.Context, dir string) ([]zk.ACL, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.RequestTimeout)
 	defer cancel()

@@ -183,10 +183,10 @@ func (t *Tree) remove(path string) {
 	}
 }
 
-// create replays the creation of a znode from the log. creates is the parent's
-// sequence counter after the creation. If the znode already exists, the
-// snapshot captured it after this entry, so create keeps its data, which may be
-// newer.
+// create replays the creation of a znode from the log. The argument creates is
+// the parent's sequence counter after the creation. If the znode already
+// exists, the snapshot captured it after this log entry was applied. The method
+// then keeps the existing data, which may be newer.
 func (t *Tree) create(path string, n *storedNode, creates int32) {
 	parent := t.nodes[parentKey(path)]
 	if parent == nil {

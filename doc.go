@@ -8,8 +8,9 @@
 // The data is a tree of znodes. A znode is like a file that can also have
 // children, and is named by a path such as "/app/config". Every instance of the
 // service opens a [Member], which holds a full copy of the tree. Together the
-// members form an ensemble, and replicate the tree with Raft. A program reads
-// and writes the tree through a [Session]:
+// members form an ensemble, and replicate the tree with Raft, which elects one
+// member as the ensemble's leader. A program reads and writes the tree through
+// a [Session]:
 //
 //	m, err := zk.Open(ctx, zk.Config{Dir: "data"})
 //	s, err := m.Session(ctx)
@@ -90,13 +91,15 @@
 // # Know that a session is alive
 //
 // A [Session] owns ephemeral znodes and watches. It lives as long as its
-// heartbeats reach the ensemble's leader within the session's timeout. A
-// session is in one of these states:
+// heartbeats reach the ensemble's leader within the session's timeout. Each
+// heartbeat that the leader acknowledges extends the session's lease, which is
+// the period during which no leader can expire the session. A session is in one
+// of these states:
 //
 //   - [StateActive] while the leader confirms that the session is alive.
-//   - [StateSuspended] when those confirmations have stopped. The session
-//     enters this state before the ensemble can expire it, and
-//     [Session.Context] is canceled.
+//   - [StateSuspended] when those confirmations have stopped and the lease has
+//     run out. The session enters this state before the ensemble can expire it,
+//     and [Session.Context] is canceled.
 //   - [StateExpired] or [StateClosed] once the session has ended.
 //
 // A process that is paused can lose a lock, and then resume working as if it
@@ -117,8 +120,8 @@
 //
 // # Read errors
 //
-// Every read can return the following errors, which other comments call the
-// usual read errors:
+// Every read can return the following errors, which the documentation calls
+// "the usual read errors":
 //
 //   - [ErrBadArguments] if the context is nil or the path is invalid.
 //   - [ErrUnavailable] if the context is done, in which case the error also
@@ -130,8 +133,8 @@
 //
 // # Write errors
 //
-// Every write can return the read errors above, and also the following. Other
-// comments call the two lists together the usual write errors.
+// Every write can return the read errors above, and also the following. The
+// documentation calls the two lists together "the usual write errors".
 //
 //   - [ErrTooLarge] if a value, an ACL or the transaction exceeds its limit.
 //   - [ErrThrottled] if too many writes are waiting, or the session has reached

@@ -189,10 +189,10 @@ const (
 	ErrLimitReached Code = -1017
 )
 
-// Error describes a failed call. errors.Is matches an Error against both its
-// Code and its underlying cause, so most callers do not need to inspect the
-// fields. [Session.Err] is an exception in that it returns a bare Code instead
-// of an Error.
+// Error describes a failed call. The function errors.Is matches an Error
+// against both its Code and its underlying cause, so most callers do not need
+// to inspect the fields. Unlike other calls, [Session.Err] returns a bare Code
+// instead of an Error.
 type Error struct {
 	Op   string // the operation, such as "create"
 	Path string // the path of the znode concerned, if any

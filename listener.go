@@ -525,10 +525,10 @@ type WatchSet struct {
 // is the last zxid that the client has seen. The session needs no permissions
 // on the watched znodes.
 //
-// If a one-shot watch has missed a change that is newer than the zxid in the
-// argument since, the event is reported immediately, with the zxid -1, and that
-// watch is not set again. If the client's zxid does not belong to this
-// ensemble's history (see [ErrOtherHistory]), every znode counts as changed.
+// If a one-shot watch has missed a change that is newer than the client's last
+// zxid, the event is reported immediately, with the zxid -1, and that watch is
+// not set again. If the client's zxid does not belong to this ensemble's
+// history (see [ErrOtherHistory]), every znode counts as changed.
 //
 // If the watches would exceed the session's limit, SetWatches fails with
 // [ErrThrottled], and neither reports events nor sets watches.

@@ -81,7 +81,7 @@ type Recovered struct {
 // ones, but only if the current time in microseconds is greater than the
 // highest zxid ever used. If the clocks were ever ahead, that may not be the
 // case, and tokens that were issued by lost writes can be issued again. See "If
-// the zxid is ahead of the clock" in [Recovery].
+// the zxid is ahead of the clock" in the [Recovery] guide.
 //
 // # Errors
 //

@@ -323,7 +323,7 @@ type Stats struct {
 
 	// SpaceWarning explains why writes that grow the tree are being rejected,
 	// or soon will be, and names the member and the limit concerned. It is
-	// empty while there is enough space. It is set if the tree has reached 80 %
+	// empty while there is enough space. It is set if the tree has reached 80%
 	// of its size limit, if a voter's disk is nearly full, or if
 	// Config.MaxDataBytes allows the tree to outgrow this member's memory.
 	SpaceWarning string

@@ -201,8 +201,8 @@ const (
 //
 // A member confirms with a quorum that it is up to date once every
 // [Config.Heartbeat]. If the last confirmation is older than d, a Fresh read
-// requests a new confirmation, and waits for it no longer than the timeout
-// [Config.Election].
+// requests a new confirmation, and waits for it for at most Raft's election
+// timeout ([Config.Election]).
 //
 // On a Remote, the read also fails if no member answers within d, or within a
 // sixth of the session's timeout if that is longer.

@@ -102,13 +102,13 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 }
 
 // OpAdvanceSequence returns an operation that raises a znode's sequence
-// counter, so that its next sequential child gets a number that is at least the
-// argument next. It is meant for tools that copy a tree, so that the copy does
-// not reuse sequence numbers.
+// counter, so that its next sequential child gets a number no lower than the
+// value that you pass as next. It is meant for tools that copy a tree, so that
+// the copy does not reuse sequence numbers.
 //
 // The operation never lowers the sequence counter, and fires no watch. The
 // znode's Cversion rises by two for each sequence number that is skipped. The
-// argument next must be between 0 and 10^15. Until all members are upgraded,
+// value of next must be between 0 and 10^15. Until all members are upgraded,
 // the upper limit is 10^10.
 //
 // The session needs [PermCreate] on the znode. The operation can fail with:
@@ -125,8 +125,8 @@ func OpAdvanceSequence(path string, next int64) Op {
 // WithTTL returns a copy of a create operation that gives the new znode a time
 // to live (TTL). The znode is deleted once it has no children and its data has
 // not been set for the duration d. The leader deletes it within a second of
-// that time. The duration must be between one millisecond and 34 years, and
-// only the modes Persistent and Sequential can have a TTL.
+// that time. The duration must be between one millisecond and 34 years, and an
+// [Ephemeral] or [Container] znode cannot have a TTL.
 //
 // If all voters are down for a while, the deletion of a TTL znode may be
 // delayed by the length of that outage. If the voters crashed rather than shut

@@ -55,9 +55,9 @@ import (
 // # Cost
 //
 // Reads are local on a member. The commit is one write, which may have at most
-// Config.MaxTxnOps operations. Besides fn's own writes, the commit contains
-// guards, which are operations that check for changes: one or two for each
-// znode that fn read, and one for each child that it listed. If fn wrote
+// [zk.Config.MaxTxnOps] operations. Besides fn's own writes, the commit
+// contains guards, which are operations that check for changes: one or two for
+// each znode that fn read, and one for each child that it listed. If fn wrote
 // nothing, there is no write.
 //
 // Each conflict costs one more write. To limit conflicts, transactions that

@@ -275,9 +275,10 @@ func (h *Held) Guard() zk.Op { return h.grant.guard() }
 func (h *Held) Guards() []zk.Op { return h.grant.guards() }
 
 // Fenced returns a view of the Held's session in which every write also checks
-// the Held. Create, Txn and all other writes are rejected unless you still hold
-// the Held at the moment when the write is applied. Pass the fenced session to
-// another recipe in place of a [*zk.Member] to fence that recipe's writes too:
+// the Held. Create, Txn and all other writes are rejected unless you are still
+// the holder at the moment when the write is applied. Pass the fenced session
+// to another recipe in place of a [*zk.Member] to fence that recipe's writes
+// too:
 //
 //	jobs := recipes.NewCounter(h.Fenced(), "/app/jobs")
 //
@@ -310,7 +311,7 @@ func (h *Held) Fenced() *zk.Session {
 // conclude that the znode it was writing to is missing, and try to create it.
 var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
-// Verify checks with the ensemble's leader that you still hold the Held, which
+// Verify checks with the ensemble's leader that you are still the holder, which
 // takes one round trip. Unlike [Held.Valid], it detects that the holder's znode
 // was deleted even if this member has not learned of that yet. It returns nil
 // if the Held is valid, and otherwise the error of [Held.Err] or the error of

@@ -15,7 +15,7 @@ import (
 
 // Layout selects the naming scheme for the znodes that a recipe creates, so
 // that the recipe can share a path with programs that use Curator or kazoo.
-// Whichever layout a recipe writes, it still recognises the znode names of the
+// Whichever layout a recipe writes, it still recognizes the znode names of the
 // other clients that it knows.
 //
 // The zero value means Curator, except for a Queue, where it means Kazoo.
@@ -90,7 +90,7 @@ func newUUID() string {
 const uuidNumberAt = 28
 
 // numberedUUID returns a random UUID that carries the number n in its last
-// eight hex digits. The UUID has version 8, so that uuidNumber can recognise
+// eight hex digits. The UUID has version 8, so that uuidNumber can recognize
 // it.
 func numberedUUID(n int) string {
 	id := []byte(newUUID())
@@ -116,7 +116,7 @@ func distinct(names []string) []string { return slices.Compact(slices.Sorted(sli
 type Part uint8
 
 // These are the roles that PartOf can return. PartNone means that the name is
-// not recognised.
+// not recognized.
 const (
 	PartNone      Part = iota
 	PartLocker         // holds or awaits a Lock, a Semaphore, or a kazoo or LeaderSelector election

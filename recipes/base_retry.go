@@ -23,7 +23,7 @@ import (
 // to 5 s between calls, and has no other cost.
 //
 // Again returns nil as soon as fn returns nil. It returns fn's error if the
-// error is not a recoverable loss, or if ctx is done. Use [Ended] to recognise
+// error is not a recoverable loss, or if ctx is done. Use [Ended] to recognize
 // the latter case.
 //
 // fn may be interrupted at any point, and Again does not undo what fn has done

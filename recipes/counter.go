@@ -78,8 +78,8 @@ const (
 	//
 	// If the eight bytes spell a decimal number, such as "10000000", the
 	// Counter assumes that somebody typed them by hand, and returns a
-	// [*DecodeError]. As a result, Int64BE cannot store the few values whose
-	// bytes look like such text. They all lie beyond ±6e17, and [Counter.Add]
+	// *DecodeError. As a result, Int64BE cannot store the few values whose
+	// bytes look like such text. They all lie beyond ±6e17, and Counter.Add
 	// skips them.
 	Int64BE Encoding = iota
 	// Int32BE stores the value as four bytes in big-endian order, like

@@ -186,7 +186,7 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 //
 // Run can return:
 //
-//   - The context's error when ctx is canceled. [Ended] recognises this error.
+//   - The context's error when ctx is canceled. [Ended] recognizes this error.
 //   - [zk.ErrBadArguments] for invalid arguments or options, including a
 //     Schedule whose Next method does not return a later time.
 //   - [*DecodeError] if the job's stored data cannot be decoded.

@@ -7,8 +7,9 @@
 // one process or instances on different machines.
 //
 // The sections below introduce the recipes, followed by the rules and errors
-// that they have in common. In the examples, m is a *zk.Member. The guides in
-// the docs directory have a few lines of code for each common task.
+// that they have in common. In the examples, m is a *zk.Member, which zk.Open
+// returns. The guides in the docs directory have a few lines of code for each
+// common task.
 //
 // Two helpers are useful with most recipes. Wrap work in [Again] if it should
 // resume after a network partition, and call [Ended] before you log an error,
@@ -77,7 +78,7 @@
 //
 //	live, err := recipes.NewValue[Config](m, "/config").Live(ctx)
 //	...
-//	config := live.Get() // takes no I/O
+//	config := live.Get() // does no I/O
 //
 // Other recipes for shared data are:
 //
@@ -125,7 +126,7 @@
 // constructor that takes the required ones. Set any other options before the
 // first call, and do not change them afterwards.
 //
-// Create recipes with the *zk.Member. Each call then uses the member's current
+// Create recipes with a *zk.Member. Each call then uses the member's current
 // session, so the recipe keeps working after a session expires. A recipe that
 // is created with a *zk.Session stops working when that session ends.
 //
@@ -203,6 +204,11 @@
 // same thing: [Held.Lost] is closed, and [Held.Err] gives the reason. A lost
 // Held stays lost, even if the session recovers.
 //
+// A holder that is cut off from the ensemble loses its Held when the lease of
+// its session runs out. That lease is the period during which the ensemble
+// cannot expire the session, and each acknowledged heartbeat extends it (see
+// [zk.StateActive]).
+//
 // A holder whose process is paused notices the loss of its Held late, and may
 // keep working in the meantime. Protect against such a holder by fencing its
 // writes with [Held.Fenced] and [Held.Token].
@@ -223,9 +229,10 @@
 //     can get the lock. If someone breaks the lock, however, the function is
 //     canceled just afterwards. If someone lifts a barrier, the function that
 //     runs under the barrier is not canceled.
-//   - A wait that times out on a healthy ensemble normally does not match
-//     zk.ErrUnavailable. It does match if its context is done within the first
-//     few round trips, or if the outcome of a write is unknown.
+//   - If a wait times out on a healthy ensemble, its error normally does not
+//     match zk.ErrUnavailable. The error does match if the context is done
+//     within the first few round trips, or if the outcome of a write is
+//     unknown.
 //   - You can repeat a wait that has timed out, but you do not keep your place
 //     in a queue or at a barrier between the two calls. [Rate.Wait] reserves
 //     nothing beyond its deadline.
@@ -238,16 +245,16 @@
 //   - If instances are configured with different limits or counts, each
 //     compares the shared count with its own setting. A [TimedLease] with one
 //     slot shares no slot with a TimedLease that has several. A [Rate] first
-//     waits out whatever a lower Rate on the same path has reserved. The
-//     documentation of [DoubleBarrier], [TwoPhase], [Cron] and [Partitioner]
-//     says whose setting applies.
+//     waits out the time that a Rate with a lower limit has reserved on the
+//     same path. The documentation of [DoubleBarrier], [TwoPhase], [Cron] and
+//     [Partitioner] says whose setting applies.
 //
 // # Sharing paths with Curator and kazoo
 //
 // The recipes name and arrange their znodes as the ZooKeeper libraries Apache
 // Curator (Java) and kazoo (Python) do, so that programs in other languages can
-// take part. Only if you share paths with such programs do you need to set a
-// [Layout] or an [Encoding], or to use [Queue.PutID], [Queue.PutPriority],
+// take part. Unless you share paths with such programs, you do not need to set
+// a [Layout] or an [Encoding], or to use [Queue.PutID], [Queue.PutPriority],
 // [Queue.Remove] or [ShardedQueue].
 //
 // The [specification] lists the guarantees of each recipe.

@@ -19,7 +19,8 @@ import (
 
 // Semaphore limits how many callers can do something at the same time, across
 // all instances. It has Limit units, and a caller acquires one or more of them.
-// Each unit that is held is called a lease.
+// Each unit that is held is called a lease, which is not the same as the lease
+// of a session.
 //
 //	downloads := recipes.NewSemaphore(m, "/app/downloads", 3)
 //	err := recipes.Do(ctx, downloads.Acquire, func(ctx context.Context, h *recipes.Held) error {

@@ -74,8 +74,9 @@ import (
 type Partitioner struct {
 	_ noCopy
 
-	// With a *zk.Member as Session, Run continues after a session has expired.
-	// With a *zk.Session, Run returns when that session ends.
+	// Session provides the session. With a *zk.Member, Run continues after a
+	// session has expired. With a *zk.Session, Run returns when that session
+	// ends.
 	Session zk.SessionSource
 
 	Path  string
@@ -85,7 +86,7 @@ type Partitioner struct {
 	// Addr is the address at which other instances can reach this one, in any
 	// form, such as host:port. Owner and Route report it to their callers.
 	//
-	// The address is stored in the data of each shard's lock, and [Revoke]
+	// The address is stored in the data of each shard's lock, and Revoke
 	// overwrites that data. An instance that has an Addr therefore releases a
 	// shard whose lock is revoked, and queues for the lock again.
 	Addr string
@@ -93,7 +94,7 @@ type Partitioner struct {
 	// Assign decides which instance should own each shard. It is given the IDs
 	// of the instances and the names of the shards, both sorted and without
 	// duplicates, and returns a map from shard to ID. A shard that is missing
-	// from the map gets no owner. The default is [Rendezvous].
+	// from the map gets no owner. The default is Rendezvous.
 	//
 	// Assign is called on Run's goroutine, and must return the same result on
 	// all instances.

@@ -108,7 +108,7 @@ func (h *history) deleteOps() []zk.Op {
 // if the entry has no history that s is allowed to read.
 //
 // The argument own must be 1 if the Stat st already counts the caller's own
-// delivery of the job, and otherwise 0. This lets readHistory recognise a job's
+// delivery of the job, and otherwise 0. This lets readHistory recognize a job's
 // first delivery, which has no history and so needs no read.
 func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
 	if e.due == 0 || deliveriesOf(st) <= own || !q.keepsHistory() {

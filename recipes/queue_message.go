@@ -40,8 +40,8 @@ import (
 //
 // # Znodes
 //
-// The claim is the ephemeral znode at Path. The job's own znode stays where it
-// was put until the job is acknowledged. See [Queue] for the layout.
+// The claim is the ephemeral znode at [Held.Path]. The job's own znode stays
+// where it was put until the job is acknowledged. See [Queue] for the layout.
 type Message[T any] struct {
 	Value T
 	// Result is an optional result for the consumer to set. If the job was
@@ -144,8 +144,9 @@ func (m *Message[T]) withKind(args ...any) []any {
 
 // Attempt returns the number of the current attempt, starting at 1. This is the
 // count that [Retry.Times] limits. Unlike [Message.Deliveries], it leaves out
-// deliveries that ended in a snooze or a graceful shutdown. When a job is
-// requeued with a delay, its count is capped at 100.
+// deliveries that ended in a graceful shutdown, or in a snooze (see
+// [Message.Nack]). When a job is requeued with a delay, its count is capped at
+// 100.
 func (m *Message[T]) Attempt() int { return m.attempts }
 
 // Redelivered reports whether the job was claimed before by a consumer that did

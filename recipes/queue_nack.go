@@ -19,8 +19,8 @@ import (
 // Nack requeues the job, so that it can be received again once the given delay
 // has passed on the ensemble's clock. With a delay of zero, the job is
 // available immediately. The job keeps its sequence number, priority and ID.
-// When a handler of [Queue.Work] calls Nack, the delivery does not use up an
-// attempt.
+// When a handler of [Queue.Work] calls Nack, this is called snoozing the job,
+// and the delivery does not use up an attempt.
 //
 // If ctx is already done, Nack still tries for one second, as Ack does. If the
 // delay cannot be stored because of a limit, such as a full tree or a quota,

@@ -14,8 +14,8 @@ import (
 )
 
 // Put adds a job to the end of the queue, like [Queue.Enqueue] without options.
-// In the Kazoo layout, the job is stored with priority 100. If the queue is
-// full, Put blocks until there is room or ctx is done.
+// In the Kazoo layout, the job is stored with the default priority, 100. If the
+// queue is full, Put blocks until there is room or ctx is done.
 //
 // Put returns [ErrMismatch] if the queue is filled by znodes that are not jobs.
 // It can also return the codec's error, the context's error and the usual write

@@ -51,10 +51,10 @@ import (
 // # Znodes
 //
 // The layout is that of Curator's service discovery. Each instance is a znode
-// BASE/SERVICE/ID that holds the instance in Curator's JSON format, and the
-// directories above it are containers. The znode is ephemeral for a [Dynamic]
-// instance, also has a sequence number for [DynamicSequential], and is
-// persistent for [Static] and [Permanent].
+// BASE/SERVICE/ID that holds the instance in Curator's JSON format, where BASE
+// is the Base field. The directories above the znode are containers. The znode
+// is ephemeral for a [Dynamic] instance, also has a sequence number for
+// [DynamicSequential], and is persistent for [Static] and [Permanent].
 type Registry[T any] struct {
 	_ noCopy
 
@@ -79,7 +79,8 @@ func NewRegistry[T any](s zk.SessionSource, base string) *Registry[T] {
 	return &Registry[T]{Session: s, Base: base}
 }
 
-// Instance is a process that offers a service.
+// Instance describes a process that offers a service, and says how to reach it.
+// Publish one with [Registry.Register], or get one from a [Provider].
 type Instance[T any] struct {
 	Name    string // the name of the service
 	ID      string // unique within the service; if it is empty, Register generates an ID

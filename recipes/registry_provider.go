@@ -337,7 +337,7 @@ func (p *Provider[T]) giveBack(c *pickList[T]) {
 	}
 }
 
-// NoteError reports that a call to an instance has failed. It takes no I/O, and
+// NoteError reports that a call to an instance has failed. It does no I/O, and
 // affects only this Provider. The error counts only against the instance's
 // current registration, as identified by ID and Registered, so a restarted
 // instance begins with no errors.

@@ -93,7 +93,7 @@ type TwoPhase struct {
 	// Timeout, so the shortest one among the callers that wait for the decision
 	// takes effect.
 	//
-	// Only [Proposal.Decision] enforces the Timeout, so a late vote still
+	// Only Proposal.Decision enforces the Timeout, so a late vote still
 	// counts if the proposal has not been decided yet.
 	Timeout time.Duration
 }
@@ -103,7 +103,7 @@ func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{S
 
 var (
 	// ErrDecided means that a vote came too late, because the proposal had
-	// already been decided without it. Call [Proposal.Decision] to learn the
+	// already been decided without it. Call Proposal.Decision to learn the
 	// decision.
 	ErrDecided = errors.New("recipes: already decided")
 
@@ -111,7 +111,7 @@ var (
 	// cannot be changed.
 	ErrVoted = errors.New("recipes: already voted differently")
 
-	// ErrUndecided is returned by [Proposal.Forget] if the proposal has not
+	// ErrUndecided is returned by Proposal.Forget if the proposal has not
 	// been decided yet.
 	ErrUndecided = errors.New("recipes: not decided yet")
 )

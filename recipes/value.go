@@ -24,7 +24,7 @@ import (
 //	if err != nil {
 //		return err
 //	}
-//	workers := live.Get().Workers // takes no I/O
+//	workers := live.Get().Workers // does no I/O
 //
 // Reads return this member's copy of the value, which may be behind other
 // members. If a read must see the latest write, call [zk.Session.Sync] first.
@@ -63,7 +63,7 @@ type Value[T any] struct {
 
 	// MergeDefault makes reads take from Default every field that the stored
 	// value lacks. A field that a new release adds then has its default value
-	// until somebody stores it. MergeDefault requires the [JSON] codec.
+	// until somebody stores it. MergeDefault requires the JSON codec.
 	//
 	// JSON objects, whether structs or maps, are merged field by field. Any
 	// other stored value overrides the default, even if it is zero or null, and

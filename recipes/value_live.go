@@ -152,7 +152,7 @@ func (l *Live[T]) Err() error { return l.now.Load().err }
 // [zk.Session.Stale]), or if it learned of a change more than 3 s ago and has
 // not read that change yet.
 //
-// Stale takes no I/O. Poll it if you need it, because [Live.Changed] does not
+// Stale does no I/O. Poll it if you need it, because [Live.Changed] does not
 // signal when its result changes.
 func (l *Live[T]) Stale() bool { return l.watch.fresh.stale() }
 

@@ -9,8 +9,9 @@ import (
 
 // ACLOfDeleted is a placeholder ACL scheme that asks the member to copy the ACL
 // of a znode that the same transaction deletes. A queue uses it when it
-// recreates a job's znode, but may not read the job's ACL in full. The ID of
-// the ACL entry is the end of the deleted znode's path.
+// recreates a job's znode and cannot copy the ACL itself, because the ACL's
+// password hashes are hidden from its session (see HidesHashes). The ID of the
+// ACL entry is the end of the deleted znode's path.
 //
 // A member that runs an earlier release rejects the scheme.
 const ACLOfDeleted = "acl of the deleted"

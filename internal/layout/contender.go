@@ -111,7 +111,7 @@ func SortQueue(names []string) {
 // Holders returns how many contenders at the head of a sorted wait queue hold
 // the lock. If the queue begins with readers, all readers before the first
 // other contender hold the lock. Otherwise, only the first contender holds it.
-// The function name returns the name of a contender's znode.
+// The name callback returns the name of a contender's znode.
 //
 // Holders looks only at names. If one of the counted znodes is not owned by a
 // session, the caller should treat it as waiting: such a znode blocks the lock,

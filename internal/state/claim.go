@@ -218,8 +218,8 @@ func (s *State) countDelivery(mark string) {
 }
 
 // Claimable returns the number n of jobs in a queue that could be claimed at
-// the time now, counting no further than most. If next is not 0, it is the time
-// at which another job becomes due.
+// the given time. It stops counting when n reaches the most argument. If next
+// is not 0, it is the time at which another job becomes due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := min(t.roomForClaims(queue), int64(most))
 	if room <= 0 {

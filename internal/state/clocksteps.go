@@ -61,10 +61,12 @@ func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 }
 
 // Explain reports whether the recorded clock steps can be trusted to compute
-// the age of a znode that was written at the time since. They can if recording
-// began before that time, and if the record accounts for more than half of
-// ahead, the number of milliseconds by which the timestamps are now ahead of
-// the voters' clocks.
+// the age of a znode. The since argument is the znode's mtime, and the ahead
+// argument is the number of milliseconds by which the log's timestamps are now
+// ahead of the voters' clocks.
+//
+// The record can be trusted if it began before the znode was written, and if it
+// accounts for more than half of that distance.
 func (l *ClockSteps) Explain(since, ahead int64) bool { return since > l.Since && l.Ahead > ahead/2 }
 
 // note records the clock step and the Ahead value that a stamp carries. last is

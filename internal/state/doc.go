@@ -6,10 +6,11 @@
 //
 // The package must be deterministic: given the same state, request and leader's
 // [Stamp], every member and every release must compute the same next state. For
-// that reason, no result may depend on a clock, lock, goroutine, random number,
-// map iteration order or floating-point number. The current time and the
-// leader's settings arrive in the Stamp. New behaviour is enabled by a new data
-// format (see [NewestFormat]), so that old logs replay unchanged.
+// that reason, the package uses no clock, lock, goroutine or floating-point
+// arithmetic, and no result may depend on a random number or on the iteration
+// order of a map. The current time and the leader's settings arrive in the
+// Stamp. New behaviour is enabled by a new data format (see [NewestFormat]), so
+// that old logs replay unchanged.
 //
 // # Applying the log
 //

@@ -107,16 +107,17 @@ func (t *tree) suspendDeadline(n *Znode) {
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
 // DeadlinesSet returns a counter from which the leader learns how fast writers
-// create znodes that it will have to delete. The counter is the total weight of
-// the znodes of the given class, including those that have already expired. It
-// does not grow just because a znode is renewed or loses a child.
+// create znodes that it will have to delete. The counter is the total weight
+// (see Content.weight) of the znodes of the given class, including those that
+// have expired and been deleted. It does not grow just because a znode is
+// renewed or loses a child.
 //
 // The counter is not replicated, and starts over when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
 // OldestDue returns the age in milliseconds of the oldest znode of the given
 // class that is due for deletion, or 0 if none is due. The age is measured from
-// the znode's last write. See Reaps for the meaning of now.
+// the znode's last write. The now callback is the same as in Reaps.
 func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64) {
 	t.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
 		age = max(now-n.mtime, 0)
@@ -130,8 +131,9 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 // limit, and then reports whether more znodes are due. The requests fit into
 // one batch, and the caller must fill in their Term.
 //
-// The function now returns the current time as it applies to a znode that was
-// last written at mtime, that is, without the clock jumps since then.
+// The caller supplies the current time through the now callback. Clock jumps
+// must not age a znode, so the callback gets the znode's mtime, and returns the
+// current time minus the jumps since that mtime.
 //
 // Most znodes are deleted in bulk by ReqSweep requests. A sweep cannot skip a
 // znode, so each znode that is too large for a sweep gets its own ReqReap, and

@@ -28,8 +28,9 @@ type history struct {
 	term  uint64      // the term of the leader to which the current range belongs
 }
 
-// zxidRange is a range of zxids that includes both ends. No request has the
-// zxid first, which only marks the position before the range's first request.
+// zxidRange is a range of zxids that includes both ends. The lower end is not
+// the zxid of any request. It only marks the position before the range's first
+// request.
 type zxidRange struct{ first, last Zxid }
 
 // OtherHistory is an error that matches ErrOtherHistory, and whose text

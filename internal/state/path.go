@@ -88,9 +88,10 @@ type Trail struct {
 	in   []int // the lengths of the prefixes of path that are in the set, ascending
 }
 
-// Follow finds out which of path and its ancestors are in the set, whose
-// membership test is the function in. It returns their lengths in ascending
-// order, so path[:n] is in the set for each returned n.
+// Follow finds out which of path and its ancestors are in the set. The in
+// callback reports whether the set contains a given path. Follow returns the
+// lengths of the matching paths in ascending order, so path[:n] is in the set
+// for each returned n.
 func (t *Trail) Follow(path string, in func(path string) bool) []int {
 	known := sharedPath(t.path, path)
 	for len(t.in) > 0 && t.in[len(t.in)-1] > known {

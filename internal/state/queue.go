@@ -30,10 +30,10 @@ func QueueOf(c *Change) string {
 // snapshots. Every create and delete updates it, in all formats, so a member
 // never has to pause to build it.
 //
-// The index lists the free entries, which are those that may be claimed once
-// they are due. An entry is free if it has no claim. If the job has an order
-// key, its entry must also be the first with that key, and no job with that key
-// may be claimed.
+// The index lists the free entries, which are the jobs that a consumer can
+// claim once they are due. A job without an order key is free if it is not
+// claimed. A job with an order key is free only if it is the first job with
+// that key, and no job with that key is currently claimed.
 type queueIndex struct {
 	size    int // the number of entries plus the number of claims
 	free    *sorted[freeEntry]

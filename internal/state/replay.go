@@ -49,6 +49,7 @@ func (s *State) Replay(data []byte, st Stamp) ([]Outcome, error) {
 
 // Settle clears the fields in which the state reports the effects of applied
 // requests, such as Changes and Ended. Call it after acting on those effects.
+// It does not clear the Journal, which has its own Clear method.
 func (s *State) Settle() {
 	clear(s.Changes)
 	s.Changes, s.Ended, s.Replaced, s.Taken, s.OverSoft, s.TTLs = s.Changes[:0], s.Ended[:0], nil, 0, "", 0

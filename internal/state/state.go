@@ -232,9 +232,10 @@ func (s *State) OpenEpoch(e Epoch, st Stamp) {
 	}
 }
 
-// Apply applies one encoded request that the member from has submitted, and
-// returns the request's outcome. It appends the resulting events for watchers
-// to s.Changes. Every request consumes a zxid, even if it is rejected (DM-37).
+// Apply applies one encoded request and returns its outcome. The from argument
+// is the ID of the member that submitted the request. Apply appends the
+// resulting events for watchers to s.Changes. Every request consumes a zxid,
+// even if it is rejected (DM-37).
 func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	s.takeZxid()
 	q, ok := readRequest(raw, s.ops)
@@ -356,11 +357,13 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 	return out
 }
 
-// acceptsRequest reports whether the session accepts the request q, which the
-// member from has submitted. Apart from attaching and killing, a request must
-// carry the AttachZxid of the session's current owner (SS-18). A session that
-// began as a local session has an AttachZxid of 0, so it also requires that its
-// owner's requests come from its own member.
+// acceptsRequest reports whether the session accepts the request q. The from
+// argument is the ID of the member that submitted q.
+//
+// A ReqAttach or a ReqKill is always accepted. Any other request must carry the
+// AttachZxid of the session's current owner (SS-18). A session that began as a
+// local session has an AttachZxid of 0, so its owner's requests must also come
+// from the member that hosts the session.
 func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
 	case ReqAttach, ReqKill:

@@ -386,9 +386,8 @@ func ChildBefore(c *Content, dir, name string) (found *Znode) {
 	return found
 }
 
-// Precedes returns the sibling of n that comes most closely before n in order
-// of sequence number, among the siblings whose names satisfy match. It returns
-// nil if there is none.
+// Precedes returns the nearest sibling before n, in order of sequence number,
+// whose name satisfies match. It returns nil if there is none.
 func (t *tree) Precedes(n *Znode, match func(name string) bool) (found *Znode) {
 	p := t.nodes.get(zkpath.Parent(n.Path()))
 	if p.extra().sequence == nil {

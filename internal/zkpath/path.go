@@ -73,7 +73,7 @@ func Sequence(path string) (seq int64, ok bool) {
 	switch digits := len(path) - i; {
 	case digits < 10:
 		return 0, false
-	case digits == 10: // the usual case, which every comparison of two sequential znodes reaches
+	case digits == 10: // the usual case, which needs no further parsing
 		return seq, true
 	}
 	// The name ends in more than ten digits. Either the sequence number has

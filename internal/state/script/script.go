@@ -26,8 +26,9 @@ type Watching interface {
 }
 
 // Play runs the script in text on a new state. It returns the script with the
-// actual output of each command in place of the recorded output. Play calls
-// each after every command, and stops if each returns an error.
+// actual output of each command in place of the recorded output. The callback
+// in the last argument is called after every command, and Play stops if it
+// returns an error.
 func Play(text string, w Watching, each func(*state.State) error) (now string, err error) {
 	defer func() {
 		if f, ok := recover().(failure); ok {
@@ -188,8 +189,8 @@ func (g *player) number(s string) int64 {
 	return n
 }
 
-// option returns the value of the field of f that has the form key=value, or
-// otherwise if there is no such field.
+// option looks for a field of the form key=value in f, and returns the value.
+// If there is no such field, it returns the default in its last argument.
 func option(f []string, key, otherwise string) string {
 	for _, s := range f {
 		if v, ok := strings.CutPrefix(s, key+"="); ok {

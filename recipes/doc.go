@@ -217,9 +217,11 @@
 // Canceling the context later does not release the Held that the call returned.
 // For a context that is tied to the Held, see [Held.Context].
 //
-// A call whose context is canceled leaves nothing behind in the tree. The
-// exception is [Rate.Wait]: if it is canceled, the events that it has reserved
-// stay reserved, and delay later callers.
+// A call that waits for something leaves nothing behind in the tree if its
+// context is canceled. The exception is [Rate.Wait]: if it is canceled, the
+// events that it has reserved stay reserved, and delay later callers. A
+// canceled write, such as [Barrier.Set], may still take effect, which
+// [zk.MaybeApplied] reports.
 //
 // # Exceptions to the common rules
 //

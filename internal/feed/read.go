@@ -15,9 +15,10 @@ const Now state.Zxid = -1
 type Query struct {
 	After state.Zxid // the cursor: return the changes after this zxid; may be Now
 
-	// Children adds a change of the kind state.Children for the parent after
-	// each creation and deletion, provided that the parent is in the subtree
-	// and the reader may read it. The child itself need not be readable.
+	// If Children is set, each creation or deletion of a znode is followed by a
+	// change of the kind state.Children for the znode's parent. This requires
+	// that the parent is in the feed's subtree, and that the reader may read
+	// the parent. The child itself need not be readable.
 	Children bool
 
 	// Wait asks the session's backend to block until the page has something new
@@ -97,9 +98,10 @@ type pageBuilder struct {
 	bytes    int
 }
 
-// endBefore ends the page where the ring is missing transactions. If the page
-// already has changes, the reader gets those now, and gets the error from its
-// next call.
+// endBefore ends the page at a point where the ring is missing transactions.
+// code is the error for that gap, and is returned if the page is empty. If the
+// page already has changes, the reader gets those now, and gets the error from
+// its next call to Read.
 func (b *pageBuilder) endBefore(code state.Code) (Page, state.Code) {
 	if len(b.page.Changes) == 0 {
 		return Page{}, code

@@ -23,9 +23,9 @@ type Waiter struct {
 // after parameter is the reader's cursor, the zxid up to which it has seen all
 // such changes. Wait itself does not block.
 //
-// It returns nil if the ring already has newer requests, in which case the
-// reader should read again. Otherwise, the reader waits for the Waiter's Woken
-// channel, and must then call Leave.
+// Wait returns nil if the ring has already advanced past the reader's cursor,
+// in which case the reader should read again. Otherwise it returns a Waiter.
+// The reader waits on the Waiter's Woken channel, and must then call Leave.
 func (r *Ring) Wait(path string, after state.Zxid) *Waiter {
 	r.mu.Lock()
 	defer r.mu.Unlock()

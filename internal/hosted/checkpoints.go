@@ -19,9 +19,10 @@ import (
 // each batch only costs a comparison of two numbers.
 
 const (
-	// recentChecks is how many recent digests a member remembers, and therefore
-	// by how many batches the leader's digest may lag behind the log entry that
-	// carries it. It is enough for 128 members that write concurrently.
+	// recentChecks is how many recent digests a member remembers, one per
+	// batch. A digest from the leader can only be checked if it is at most that
+	// many batches older than the log entry that carries it. The number is
+	// enough for 128 members that write concurrently.
 	recentChecks = 128 * proposer.MaxInflight
 
 	// Like ZooKeeper, a member also keeps a history of digests for operators
@@ -41,10 +42,11 @@ type checkpoints struct {
 
 // add records the digest after a batch that used a zxid.
 //
-// It must not be called for a batch without requests. A configuration change
-// alters the digest without using a zxid, so two digests would exist for the
-// same zxid, and a member that started from a snapshot taken after the change
-// would know only the second.
+// add must not be called for a batch without requests. Such a batch can contain
+// a configuration change, which alters the digest without using a zxid.
+// Recording it would give one zxid two digests, from before and after the
+// change. A member that started from a snapshot taken after the change would
+// know only the second digest.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
 	c.recent[c.last] = now

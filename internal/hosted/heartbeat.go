@@ -20,9 +20,9 @@ import (
 )
 
 // heartbeater renews the leases of this member's sessions. It sends the leader
-// a single heartbeat for all sessions, three times per shortest session
-// timeout. A newly opened session also gets an immediate heartbeat, which does
-// not include the other sessions.
+// a single heartbeat for all sessions, at an interval of a third of the
+// shortest session timeout. A newly opened session also gets an immediate
+// heartbeat, which does not include the other sessions.
 type heartbeater struct {
 	ensemble *ensemble.Ensemble
 	replica  *Replica

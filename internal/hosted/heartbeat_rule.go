@@ -30,13 +30,14 @@ type renewalFacts struct {
 
 // decide chooses whether the next heartbeat renews a session. The aim is to
 // keep a session alive only while its owner can use its locks, because the
-// session would otherwise just keep the locks from others.
+// session would otherwise only prevent others from acquiring those locks.
 //
-// A heartbeat renews the session at the leader even if the response is lost, in
-// which case the owner stays suspended. A suspended session is therefore
-// renewed only once this member is up to date. Unless the session is external,
-// the attempts stop after three quarters of its timeout, which is enough for
-// three heartbeats.
+// A heartbeat renews a session at the leader even if the response is lost. A
+// suspended session would then stay suspended, and keep locks that its owner
+// cannot use. To limit this, the member tries to renew a suspended session only
+// once the member is up to date. Unless the session belongs to an external
+// client, the member also stops trying after three quarters of the session's
+// timeout, which is enough for three heartbeats.
 func (f renewalFacts) decide() renewal {
 	switch {
 	case f.suspended && !f.current:
@@ -49,8 +50,9 @@ func (f renewalFacts) decide() renewal {
 
 // lagsTooFar reports whether a member has fallen so far behind the leader that
 // it must stop renewing a session with the given timeout. The limit on the lag
-// is ensemble.MaxLag or half the timeout, whichever is shorter. Half the
-// timeout lets other sessions get this session's locks within three timeouts.
+// is ensemble.MaxLag or half the timeout, whichever is shorter. Capping the lag
+// at half the timeout makes the session expire early enough for other sessions
+// to get its locks within three timeouts.
 func lagsTooFar(lag, timeout time.Duration) bool { return lag >= min(ensemble.MaxLag, timeout/2) }
 
 // revival records when the heartbeater first tried to renew a suspended session

@@ -19,9 +19,10 @@ import (
 //
 // A local session can be upgraded to a replicated session. Requests normally
 // identify the session's current owner by attachZxid, the zxid of the request
-// that opened or attached the session. A local session uses 0, which no attach
-// can produce, and keeps it after the upgrade. Requests can therefore be
-// submitted for the session before the outcome of its upgrade is known (SS-24).
+// that opened or attached the session. A local session has the attachZxid 0,
+// which no attach can produce, and keeps that value after the upgrade. Because
+// the value does not depend on the upgrade's zxid, requests can be submitted
+// for the session before the outcome of its upgrade is known (SS-24).
 
 // A session's scope says who knows about the session. A local session starts in
 // scopeMember, and an upgrade takes it through scopeUpgrading to scopeEnsemble.
@@ -268,9 +269,9 @@ func (s *Session) Upgrade(ctx context.Context) error {
 			s.finishUpgrade(out.Code, sent)
 		}
 	}
-	// Change the scope before the request can be applied. Once the request is
-	// applied, the leader can expire the session, so only the leader may extend
-	// its lease from then on (D28).
+	// Stop treating the session as local before the upgrade request can be
+	// applied. Once the request is applied, the leader can expire the session,
+	// so only the leader may extend the session's lease from then on (D28).
 	s.scope.Store(scopeUpgrading)
 	if err := s.m.Ensemble.Writes.Enqueue(ctx, c, false); err != nil {
 		s.scope.Store(scopeMember)

@@ -104,9 +104,9 @@ func (m *Manager) CheckOpen(op string) error {
 	return &zkerr.Error{Op: op, Code: state.ErrClosed}
 }
 
-// SetLeaving blocks new sessions if now is true, and allows them again
-// otherwise. They are blocked during a graceful shutdown, so that a recipe that
-// keeps a znode alive cannot open a new session to recreate the znode.
+// SetLeaving(true) blocks new sessions, and SetLeaving(false) allows them
+// again. New sessions are blocked during a graceful shutdown, so that a recipe
+// that keeps a znode alive cannot open a new session to recreate the znode.
 func (m *Manager) SetLeaving(now bool) {
 	m.leaving.Store(now)
 	m.Ensemble.Membership.SetStopping(now)
@@ -316,9 +316,9 @@ func (m *Manager) Killed(id state.SessionID) bool {
 // restart, this releases the previous process's locks immediately instead of
 // after a session timeout.
 //
-// No other process can still be using these sessions, because only one process
-// can use a data directory, and the ensemble rejects requests from an earlier
-// incarnation of the member (D18).
+// No other process can still be using an orphaned session, because only one
+// process can use a data directory, and the ensemble rejects requests from an
+// earlier incarnation of the member (D18).
 func (m *Manager) CloseOrphans(ctx context.Context, name string) {
 	for _, rec := range m.Replica.orphans(m.cfg.ID, name) {
 		c := closeCall(rec.ID, rec.AttachZxid)

@@ -50,9 +50,10 @@ func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.Stat
 // after it has obtained the state, because a restore or a quorum recovery may
 // have replaced the tree while the read was waiting.
 //
-// The new tree lacks the ephemeral znodes of the old sessions, although their
-// owners' leases may still be running. An expired session that saw this tree
-// could wrongly conclude that those owners have gone.
+// After a restore or a recovery, the tree lacks the ephemeral znodes of all
+// earlier sessions, although those sessions' leases may still be running. An
+// expired session that read this tree could wrongly conclude that the owners of
+// those znodes have gone.
 func (s *Session) hasExpired() bool {
 	why, _ := s.Ended()
 	return why == state.ErrSessionExpired
@@ -195,9 +196,11 @@ func (s *Session) GetACL(
 
 // withoutRespellings removes duplicate x509 entries from an ACL that is about
 // to be returned. The same certificate subject can be stored in several
-// spellings, and an entry is dropped if the ACL also has it in the usual
-// spelling. Otherwise, a script that removes only the spelling that it knows
-// would leave the other entries in place, and revoke nothing (DM-109).
+// spellings, and an entry is dropped if the ACL has the same entry in the usual
+// spelling. This matters for a script that revokes access by reading the ACL,
+// removing the spelling that it knows, and writing the ACL back. If the script
+// saw the other spellings, it would write them back too, and revoke nothing
+// (DM-109).
 func withoutRespellings(acl []state.ACL) []state.ACL {
 	certificates := map[state.ACL]bool{}
 	for _, a := range acl {

@@ -191,10 +191,11 @@ func (r *Replica) HeardTime(now int64) {
 // Now, it also uses the time that the leader reports when it polls this member,
 // so it does not lag by the time that an entry takes to be applied.
 //
-// Time never goes backwards, not even relative to a value that it would have
-// returned had someone called it. After an outage, the next poll may report no
-// time, and the next entry may carry a timestamp from before the outage. Every
-// knownTime is therefore passed to show before it is replaced.
+// Time never goes backwards, even across periods in which nobody calls it. Its
+// sources can go backwards, though: after an outage, the leader's next poll may
+// report no time, and the next log entry may carry a timestamp from before the
+// outage. Before a knownTime is replaced, it is therefore passed to the show
+// method, which raises a lower bound on the results of Time.
 func (r *Replica) Time() time.Time {
 	return time.UnixMilli(r.show(max(r.Now(), r.heard.Load().continued())))
 }

@@ -147,10 +147,12 @@ func (s *Session) Confirm(ctx context.Context) error {
 // renewInterval returns how often the session needs a heartbeat, which is
 // normally three times per timeout.
 //
-// An external session may need heartbeats more often. An idle client also pings
-// three times per timeout, and each ping then has to wait for the next
-// heartbeat. If the timeout is short and the margin takes up a large part of
-// it, the two delays together would be longer than the lease.
+// The session of an external client may need more frequent heartbeats, because
+// two delays add up. An idle client pings only three times per timeout, and
+// each ping then has to wait for the member's next heartbeat. The lease lasts
+// for the timeout minus s.Margin. If the timeout is short and the margin takes
+// up a large part of it, the two delays together would be longer than the
+// lease.
 func (s *Session) renewInterval() time.Duration {
 	third := s.Timeout / 3
 	if s.external {
@@ -194,7 +196,8 @@ func (s *Session) releaseOwnLease(t *state.State) {
 
 // ReleaseClientLease tells the ensemble that the client of an external session
 // has given up its lease. It does so only if the ensemble is waiting for that
-// lease to run out, and confirmed then returns true.
+// lease to run out. In that case it first calls the confirmed function, and
+// does nothing if the result is false.
 func (s *Session) ReleaseClientLease(confirmed func() bool) {
 	awaited := false
 	s.m.Replica.Read(func(t *state.State) { awaited = t.AwaitsRelease(s.ID, s.attachZxid) })

@@ -174,7 +174,8 @@ func (t *turns) markDirty(q *waitQueue) {
 
 // stamped is called with each new timestamp of the state. If the ensemble's
 // time has jumped forward, the local timers would fire too late, so stamped
-// marks the queues that have a timer for another check.
+// marks every queue that has a timer as dirty. The next call to Wake checks
+// those queues again.
 func (t *turns) stamped(now int64, at time.Time) {
 	ahead := now - at.Sub(t.origin).Milliseconds()
 	if ahead <= t.ahead+clockSlack {
@@ -200,10 +201,10 @@ func (l Locked) callDirty() {
 	t.dirty = t.dirty[:0]
 }
 
-// callWaiters wakes the local waiters of q whose turn has come. It also sets
-// q's timer for the next time at which another waiter could get its turn
-// without any write, because a delayed job becomes due or a woken waiter has
-// not responded.
+// callWaiters wakes the local waiters of q whose turn has come. Another waiter
+// can get its turn without any write, when a delayed job becomes due or when a
+// woken waiter fails to respond in time. callWaiters sets q's timer for the
+// earliest such moment.
 func (l Locked) callWaiters(q *waitQueue) {
 	st, local := l.r.st, time.Now()
 	for id, waiter := range q.overdue {
@@ -236,9 +237,10 @@ func (l Locked) callWaiters(q *waitQueue) {
 	}
 }
 
-// call gives the first waiters in line their turn, one waiter for each free
-// job. It returns the time until the first of them counts as unresponsive, or 0
-// if no waiter has a turn.
+// call wakes the waiters at the front of the queue, one for each free job, so
+// that they try to claim a job. It returns the time until the first woken
+// waiter counts as unresponsive, or 0 if there is no woken waiter left to wait
+// for.
 func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Duration) {
 	if jobs == 0 {
 		q.spare = 0

@@ -101,9 +101,10 @@ func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []
 	})
 }
 
-// maxStepsOfJob limits how many steps fillInACLs searches backwards for the
-// deletion of a job whose ACL it has to copy. A transaction deletes a job
-// shortly before the step that recreates it.
+// maxStepsOfJob limits a search in fillInACLs. When a transaction deletes a job
+// and recreates it, the new znode gets the ACL of the deleted one. The delete
+// step comes shortly before the create step, so fillInACLs looks back at most
+// this many steps to find it.
 const maxStepsOfJob = 64
 
 func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
@@ -136,8 +137,9 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 }
 
 // encode builds the log request for a transaction. The caller holds the lock
-// from lockOrder, which ensures that a request carries the ID of a formerly
-// local session only if the session's upgrade is already queued.
+// from lockOrder. If a local session is being upgraded to a replicated one,
+// that lock ensures that the upgrade is queued before any request that carries
+// the session's ID.
 func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	if state.HasRun(t.Steps) {
 		if _, format := s.m.Replica.Ensemble(); format < state.FormatRuns {
@@ -180,9 +182,9 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 // transaction fail. guards is the number of leading steps that are checks added
 // by a guarded session.
 //
-// The reason includes the znode's actual version only if the znode has not been
-// set since the transaction, and never reveals anything that the session may
-// not read.
+// For a version mismatch, out.Reason includes the znode's actual version only
+// if the znode's data has not been written since the failed transaction. It
+// never reveals anything that the session may not read.
 func (s *Session) Explain(steps []state.Op, guards int, out state.Outcome) state.Outcome {
 	if out.Code != state.ErrBadVersion && out.Code != state.ErrQuotaExceeded {
 		return out

@@ -161,10 +161,10 @@ func (l *Link) await(ctx context.Context, c *call) (done bool) {
 // gaveUpLocked returns the cause for the error of a call whose ctx is done. If
 // the Link has no connection, the cause also says why.
 //
-// That connection error is wrapped, so that errors.Is can match it, only if it
-// is a rejection by a member. Any other connection error is included as text,
-// because an error such as a dial's deadline could be mistaken for the call's
-// own.
+// If the Link has no connection because a member has rejected it, the cause
+// wraps that rejection, so that errors.Is can match it. Any other connection
+// error is included only as text. Otherwise a dial's timeout, for example,
+// could be mistaken for the deadline of the call itself.
 func (l *Link) gaveUpLocked(ctx context.Context) error {
 	if l.failure == nil {
 		return wait.Cause(ctx)
@@ -179,10 +179,10 @@ func (l *Link) gaveUpLocked(ctx context.Context) error {
 // only a limited number at a time, each for a short while. If the member
 // responds with ErrThrottled, callWhenRoom retries with backoff.
 //
-// It keeps retrying as long as other requests of the same kind are getting
-// through. The taken parameter counts those requests, and stuck is a time
-// limit: if the count does not change for that long, a slot may never become
-// free, so callWhenRoom returns the error.
+// callWhenRoom keeps retrying as long as other requests of the same kind are
+// getting through, which the taken parameter counts. The stuck parameter is a
+// time limit. If the count does not change for that long, the member might
+// never have room again, so callWhenRoom returns the ErrThrottled error.
 func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
 	var seen uint64
 	var since time.Time
@@ -301,8 +301,9 @@ func (w *window) remove(c *call) {
 // applied at most once, no matter how often the connection fails. The first
 // guards operations in ops are the checks of a guarded session.
 //
-// If ctx is canceled while the outcome is unknown and late is not nil, late is
-// called with the outcome on a separate goroutine once it is known.
+// The late callback is optional. If ctx is canceled before the transaction's
+// outcome is known, the callback gets the outcome once it is known, on a
+// separate goroutine.
 func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {

@@ -21,8 +21,8 @@ import (
 const oldVersion = 1
 
 // upgraded reports whether all members of the ensemble speak the current
-// protocol version. The data format shows this, because a member of a release
-// before f698658 keeps its ensemble at format 5.
+// protocol version. It can tell from the data format, because the ensemble
+// stays at format 5 as long as any member runs a release before f698658.
 func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
 
 // sendOldHello repeats the handshake in oldVersion, for a member of a release

@@ -12,9 +12,9 @@ import (
 )
 
 // maxHeld limits the bytes of requests that a member buffers while the client
-// is not reading its replies. One request of the maximum size is allowed on
-// top. A client that follows the protocol cannot send that much without an
-// acknowledgement.
+// is not reading its replies. The member allows one request of the maximum size
+// in addition. A client that follows the protocol never reaches the limit,
+// because it must wait for an acknowledgement before it has sent that much.
 const maxHeld = 2 * maxFlight
 
 // busyBuffer is the size of the read buffer that a busy connection borrows, so

@@ -118,11 +118,11 @@ func (e Ensemble) disowns(w *Welcome) bool {
 }
 
 const (
-	// strayAnswers is how many consecutive responses must come from other
-	// ensembles, when all addresses lead to other ensembles, before the client
-	// concludes that its own ensemble was replaced. One response per address is
-	// not enough, because an address may belong to a load balancer that has
-	// just one wrong backend.
+	// strayAnswers applies when all addresses lead to ensembles other than the
+	// client's. The client concludes that its own ensemble was replaced only
+	// after this many consecutive responses from other ensembles. One response
+	// per address is not enough, because an address may belong to a load
+	// balancer that has just one wrong backend.
 	strayAnswers = 8
 
 	// strayPatience applies when most addresses lead to the same other

@@ -386,9 +386,10 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 		l.timeouts = 0
 	}
 	l.home.learnMembers(l.ensemble, p.Names)
-	// p.N is the time that was left on the member's lease, which the member
-	// measured after the client had sent the renewal. Adding p.N to the time of
-	// sending therefore makes the client's lease end before the member's.
+	// p.N is the time that was left on the member's lease when the member
+	// handled the renewal. The client counts p.N from the earlier moment at
+	// which it sent the renewal, so the client's lease ends before the
+	// member's.
 	l.owner.Renewed(sent.Add(time.Duration(p.N)))
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -439,9 +440,8 @@ func (l *Link) Close(ctx context.Context) (over bool) {
 }
 
 // Now estimates the ensemble's time, as the time in the last reply plus the
-// time that has since passed on the monotonic clock. It never goes backwards,
-// not even relative to a value that it would have returned had someone called
-// it.
+// time that has since passed on the monotonic clock. The estimate never goes
+// backwards, even across periods in which nobody calls Now.
 func (l *Link) Now() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()

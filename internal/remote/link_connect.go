@@ -41,10 +41,11 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
 		case refused && opening && code != state.ErrThrottled && (m.confirmed() || l.ensemble.ID == ""):
-			// An error from Dial does not say which ensemble has rejected us,
-			// so it may come from an address that leads to another ensemble. If
-			// the client knows its ensemble, it gives up only after as many
-			// rejections as there are servers.
+			// An error from Dial does not say which ensemble has rejected the
+			// client, so the rejection might come from a wrong address that
+			// leads to another ensemble. A client that knows its ensemble's ID
+			// therefore gives up only after as many rejections as there are
+			// servers.
 			refusals++
 			if l.ensemble.ID == "" || refusals >= len(m.servers) {
 				l.home.noteFailure(err)
@@ -161,11 +162,12 @@ func (l *Link) interval() time.Duration {
 	return l.hello.Timeout / 6
 }
 
-// patience returns how long the Link waits for a member to respond. The timeout
-// doubles after every eagerAttempts timeouts, up to four times its initial
-// value, so that a slow network eventually works. It grows faster while a new
-// session is being opened, because the write that opens the session may take
-// seconds, and there is no lease yet that could run out during the wait.
+// patience returns how long the Link waits for a member to respond. The wait
+// doubles each time another eagerAttempts attempts have timed out, up to four
+// times its initial value, so that a slow network eventually works. The wait
+// grows faster while a new session is being opened, because the write that
+// opens the session may take seconds, and there is no lease yet that could run
+// out during the wait.
 func (l *Link) patience() time.Duration {
 	rounds := l.timeouts / eagerAttempts
 	if l.hello.Session == 0 {
@@ -175,9 +177,9 @@ func (l *Link) patience() time.Duration {
 }
 
 // helloPatience returns how long the Link waits for a Welcome. This is normally
-// the same as patience. For a new session it grows by one further step after
-// repeated timeouts, because the write that opens the session can take that
-// long on busy hosts.
+// the result of l.patience. For a new session, the wait becomes four times that
+// result after repeated timeouts, because the write that opens the session can
+// take that long on busy hosts.
 func (l *Link) helloPatience() time.Duration {
 	if l.hello.Session == 0 && l.timeouts >= 2*eagerAttempts {
 		return 4 * l.patience()

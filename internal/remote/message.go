@@ -340,9 +340,10 @@ type Reply struct {
 	Changes []feed.Change
 	Stale   bool
 
-	// bytes holds the data of the reply's only node, instead of Node.Data, if
-	// the request has asBytes set. This saves a caller that needs a byte slice
-	// from copying a string once more. It is nil for null data.
+	// bytes is used instead of Node.Data if the request has asBytes set. It
+	// holds the data of the reply's only node, and is nil for null data. A
+	// caller that needs a byte slice thus avoids the extra copy of converting a
+	// string.
 	bytes []byte
 }
 

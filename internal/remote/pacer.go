@@ -46,9 +46,9 @@ const (
 // messages back until the network can deliver them soon, which it judges by how
 // fast the peer acknowledges data.
 //
-// Without it, socket buffers and proxies would accept megabytes at once. On a
-// slow link, a lease renewal could then be stuck behind that data for longer
-// than the lease lasts (RS-14).
+// Without flow control, socket buffers and proxies would accept megabytes at
+// once. On a slow link, a lease renewal could then be stuck behind that data
+// for longer than the lease lasts (RS-14).
 type pacer struct {
 	delay time.Duration // how much latency the bytes in flight may add; 0 turns the pacer off
 
@@ -79,9 +79,10 @@ func (p *pacer) acknowledged(n int) {
 	}
 }
 
-// room returns an upper bound on the bytes that take will append if n bytes are
-// queued. The bound allows for take exceeding the limit by one part of a
-// message, and for a few extra frame headers.
+// room returns an upper bound on how many bytes the take method will append if
+// n bytes are queued. That method can exceed the limit on bytes in flight by
+// one part of a split message, so the bound includes one such part, and a few
+// extra frame headers.
 func (p *pacer) room(n int) int {
 	if p.delay == 0 || n == 0 {
 		return n
@@ -93,9 +94,10 @@ func (p *pacer) room(n int) int {
 	return min(n, limit-p.flight+limit/4) + 16*headBytes
 }
 
-// take appends to out as much of queued as may be sent now, and returns the
-// extended out and the rest of queued. queued must consist of complete frames.
-// Long messages are split into parts.
+// take moves as many bytes as may be sent now from the queued slice to the end
+// of the out slice. It returns the extended out slice and the bytes that remain
+// queued. The queued slice must consist of complete frames. Long messages are
+// split into parts.
 func (p *pacer) take(out, queued []byte) (_, rest []byte) {
 	if p.delay == 0 {
 		return append(out, queued...), nil

@@ -119,8 +119,9 @@ func (g *Pager) ReadView(v *state.View, c *state.Content) state.Code {
 }
 
 // walkBelow adds children of dir to the page, each together with its
-// descendants. It skips the children whose names are less than or equal to
-// after. It reports whether the page had room for all the others.
+// descendants. It starts with the first child whose name is greater than the
+// after parameter. It returns false if the page filled up before all of those
+// znodes were added.
 func (g *Pager) walkBelow(v *state.View, dir string, c *state.Content, after string) bool {
 	if g.readable(c) {
 		state.ChildrenAfter(c, dir, after, func(child *state.Znode) bool {

@@ -45,9 +45,10 @@ func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType
 	return missed
 }
 
-// missedWhileAbsent handles a watch on a znode that does not exist now. If the
-// znode existed at any time since q.Since, the children of its nearest existing
-// ancestor must have changed since then, and the result is EventOverflow.
+// missedWhileAbsent handles a watch on a znode that does not exist now. The
+// znode might have existed at some time after the zxid q.Since, but only if the
+// children of its nearest existing ancestor have changed since then.
+// missedWhileAbsent returns EventOverflow if they have, and 0 otherwise.
 func missedWhileAbsent(t *state.State, q *Request) watch.EventType {
 	var above *state.Znode
 	for path := q.Path; above == nil; above = t.Find(path) {

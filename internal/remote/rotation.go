@@ -29,10 +29,11 @@ type Dialer struct {
 // servers, meaning the addresses that Dialer.Servers has returned, one after
 // another.
 //
-// When all servers have failed, it tries one learned address, meaning an
-// address that the members have announced, and then starts over with the
-// servers. It tries only one learned address per round, because a client behind
-// a proxy may be unable to reach any of them (RS-15).
+// When all of the configured servers have failed, the rotation tries one
+// learned address, meaning an address that the members have announced. It then
+// starts a new round with the servers. It tries only one learned address per
+// round, because a client behind a proxy may be unable to reach any of them
+// (RS-15).
 type rotation struct {
 	Dialer
 	home    *Home

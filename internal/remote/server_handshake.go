@@ -114,9 +114,9 @@ func awaitFormat(ctx context.Context, m *hosted.Manager) error {
 	if hasFormat() {
 		return nil
 	}
-	// The format is only raised along with a log entry, and an idle ensemble
-	// may not have written any since its last member was upgraded. Submit an
-	// empty request to trigger the change.
+	// An ensemble raises its data format only when it writes a log entry. An
+	// idle ensemble might not have written an entry since its last member was
+	// upgraded, so submit an empty request to make it raise the format.
 	_, err := m.Ensemble.Writes.Request(ctx, "new session", &state.Request{Kind: state.ReqLocal})
 	if err == nil && !hasFormat() {
 		err = zkerr.Reject("new session", "", state.ErrUnimplemented, "upgrade all members to use remote sessions")

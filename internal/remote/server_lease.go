@@ -19,10 +19,11 @@ func (c *server) lease() time.Duration {
 	return time.Until(c.s.Deadline())
 }
 
-// renew answers a client's request for a new lease. If the member's regular
-// heartbeats have left at least half of its own lease for the session, renew
-// replies immediately. Otherwise it first has the leader confirm the session. A
-// client that gets no reply in time moves to another member.
+// renew answers a client's request for a new lease. The member holds its own
+// lease for the session, which its regular heartbeats extend. If at least half
+// of that lease remains, renew replies immediately. Otherwise it first has the
+// leader confirm the session. A client that gets no reply in time moves to
+// another member.
 func (c *server) renew(id uint64) {
 	c.s.Touch()
 	if left := c.lease(); left >= (c.s.Timeout-c.s.Margin)/2 {

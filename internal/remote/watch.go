@@ -62,8 +62,9 @@ func (w *Watch) establish(p *Reply) (early []*Event) {
 // accessChanged is called when the session's identities have changed in a
 // reconnect. It sends EventOverflow to the watches that have the WatchAccess
 // flag, because the session may now be able to read different znodes (WT-54).
-// The member cannot do this itself, because it does not know which of the
-// session's attaches the client last heard about.
+// The member cannot send this event itself, because it does not know which
+// identities the client knew before: the reply to an earlier attach may have
+// been lost.
 func (l *Link) accessChanged(zxid state.Zxid) {
 	var events []*Event
 	l.mu.Lock()
@@ -80,8 +81,9 @@ func (l *Link) accessChanged(zxid state.Zxid) {
 
 // handleEvent delivers an event to its watch. If the reply to the request that
 // sets the watch has not arrived yet, the event is held back until it does.
-// Should that reply be lost, the read is repeated, and an event that was
-// already delivered would then be older than the read's result.
+// This is necessary because the reply can be lost, in which case the request
+// and its read are repeated. An event that had already been delivered would
+// then be older than the result of the repeated read.
 func (l *Link) handleEvent(ev *Event) {
 	l.mu.Lock()
 	l.newestEvent = max(l.newestEvent, ev.Zxid)

@@ -62,10 +62,10 @@ type Backend interface {
 	// ChildSet.
 	Watch(ctx context.Context, at Target, kind watch.Kind, r *watch.Receiver) (state.Zxid, error)
 
-	// WatchCreated watches one particular incarnation of a znode, namely the
-	// one whose creation has the token t, and sends its changes to r. It fails
-	// with ErrNoNode if that incarnation no longer exists. ctx bounds only this
-	// call, not the lifetime of the watch.
+	// WatchCreated watches the znode that was created by the write with the
+	// token t, and sends that znode's changes to r. It fails with ErrNoNode if
+	// that znode has been deleted, even if its path was created again. ctx
+	// bounds only this call, not the lifetime of the watch.
 	WatchCreated(ctx context.Context, at Target, t state.Token, r *watch.Receiver) error
 
 	// Unwatch removes the watches of r and ends r. WatchEnded reports whether r
@@ -74,12 +74,10 @@ type Backend interface {
 	WatchEnded(r *watch.Receiver) (ended, lost bool)
 
 	// Changes reads the next page of the change feed for the subtree at the
-	// given target. If q.Wait is set, it blocks until one of these happens:
-	//
-	//   - There is a change in the subtree.
-	//   - The page's Stale flag differs from q.Stale.
-	//   - A few seconds have passed, and the cursor has advanced without any
-	//     change in the subtree.
+	// given target. If q.Wait is set, it blocks until there is a change in the
+	// subtree, or until the page's Stale flag differs from q.Stale. It also
+	// stops waiting after a few seconds if the cursor has advanced without any
+	// change in the subtree.
 	Changes(ctx context.Context, at Target, q feed.Query) (feed.Page, error)
 
 	// AwaitTurn implements zk.Session.AwaitTurn.
@@ -101,9 +99,9 @@ type Backend interface {
 	// Close ends the session and its Lease.
 	Close(ctx context.Context) error
 
-	// The remaining methods return without I/O. Stale reports whether the
-	// member is not known to be up to date. Failure returns the error that made
-	// the backend stop on its own, or nil.
+	// Stale, Now, LastZxid and Failure return without I/O. Stale returns true
+	// unless the session's member is known to be up to date. Failure returns
+	// the error that made the backend stop on its own, or nil.
 	Stale() bool
 	Now() time.Time
 	LastZxid() state.Zxid

@@ -37,11 +37,11 @@ func ParentOf(kind state.OpKind, path string) string {
 
 // Inherit returns the ACL that a new child inherits from its parent's ACL.
 //
-// The result is normally a plain copy. But if the parent's ACL grants
+// The child's ACL is normally a plain copy. But if the parent's ACL grants
 // PermDelete to nobody, the entries that have PermCreate get PermDelete too. An
-// operator who sets such an ACL means to protect the children of that one
-// znode, and a queue further down could never finish a job if it inherited the
-// restriction.
+// operator who withholds PermDelete means to protect only the parent's direct
+// children. If the restriction were inherited, a job queue further down the
+// tree could never delete a finished job.
 func Inherit(parent []state.ACL) []state.ACL {
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }) {
 		return slices.Clone(parent)
@@ -53,11 +53,12 @@ func Inherit(parent []state.ACL) []state.ACL {
 // existing znode, for example a lock and its missing parents. parent is the ACL
 // of the existing znode.
 //
-// Every entry that has PermCreate gets all permissions, which are needed to
-// release the lock and to use the new parents. Those users could have had the
-// same permissions by creating the znodes first. They do not get PermAdmin if
-// the ACL has a digest entry, because PermAdmin would reveal the password hash
-// to them.
+// In the returned ACL, every user who has PermCreate in parent gets all
+// permissions, which are needed to release a new lock and to use the new znodes
+// above it. This is safe because those users could have had the same
+// permissions by creating the znodes first. They do not get PermAdmin if the
+// ACL has a digest entry, because PermAdmin would reveal the password hash to
+// them.
 func Share(parent []state.ACL) []state.ACL {
 	creators := state.PermAll
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Scheme == state.SchemeDigest }) {

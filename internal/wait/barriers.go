@@ -45,8 +45,9 @@ func WithBarriers(ctx context.Context, b *Barriers) context.Context {
 }
 
 // BarrierOpened tells a session's member that a barrier or a latch is opening
-// now. lease is a context of that session. For the session of a client,
-// BarrierOpened does nothing.
+// now. The lease parameter is a context obtained from that session, through
+// which the member is found. If the session belongs to a client rather than a
+// member, BarrierOpened does nothing.
 func BarrierOpened(lease context.Context) {
 	if b, ok := lease.Value(barriersKey{}).(*Barriers); ok {
 		b.opened.Store(new(time.Now()))

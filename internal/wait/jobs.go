@@ -43,10 +43,11 @@ func WithWorkers(ctx context.Context, w *Workers) context.Context {
 	return context.WithValue(ctx, workersKey{}, w)
 }
 
-// AddWorker registers a recipe that runs jobs with its session's member. Until
-// remove is called, the member can call state to find out whether the recipe
-// still needs a quorum. lease is a context of that session. For the session of
-// a client, AddWorker does nothing.
+// AddWorker tells a session's member about a recipe that runs jobs. Until
+// remove is called, the member can call the state function to find out whether
+// the recipe still needs a quorum. The lease parameter is a context obtained
+// from the recipe's session. If the session belongs to a client rather than a
+// member, AddWorker does nothing.
 func AddWorker(lease context.Context, state func() JobState) (remove func()) {
 	w, ok := lease.Value(workersKey{}).(*Workers)
 	if !ok {

@@ -14,8 +14,8 @@ func WithQuorum(ctx context.Context, await func(context.Context) bool) context.C
 
 // QuorumLeft blocks until so many voters have shut down that a session's writes
 // can no longer commit, and then returns true. It returns false if ctx is
-// canceled first. lease is a context of that session, and may already be
-// canceled.
+// canceled first. The lease parameter is a context obtained from that session,
+// and may already be canceled.
 //
 // For the session of a client, QuorumLeft returns false immediately, because
 // voters do not tell clients that they are shutting down.

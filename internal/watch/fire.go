@@ -52,9 +52,10 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	// precedes its parent's EventChildren (WT-10).
 	for _, p := range slices.Backward(paths) {
 		now.Differences(old, p, t.subtree.at[p] != nil, func(c state.Change, silent bool) {
-			// Children were created and deleted again, which no other event
-			// reports. Only subtree watches get this extra event, and not those
-			// of ZooKeeper clients, which do not expect it (WT-6).
+			// If silent is true, children were created and deleted again
+			// between the two states, which only this extra EventChildren
+			// reports. It is sent only to subtree watches. ZooKeeper clients do
+			// not expect the event, so their watches are left out (WT-6).
 			if silent {
 				t.notifyAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
 			} else {
@@ -65,12 +66,14 @@ func (t *Table) FireDifferences(old, now *state.State) {
 }
 
 // AnnounceExpiry gives Go clients early notice that a restore or a recovery has
-// ended their sessions. It sends EventSession to each client's data watch whose
-// session is missing from the new state, now. The watches stay set.
+// ended their sessions. The now parameter is the new state. If a client's
+// session is missing from that state, each of the session's data watches gets
+// EventSession. The watches stay set.
 //
-// It must be called before the other events of the restore or recovery are
-// sent. A client that receives one of those events then already knows the
-// cause, even if it never hears from a member again (RS-17).
+// AnnounceExpiry must be called before the other watch events of a restore or a
+// recovery are sent. A client that receives one of those events then already
+// knows that its session has ended, even if it never hears from a member again
+// (RS-17).
 func (t *Table) AnnounceExpiry(now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -84,13 +87,15 @@ func (t *Table) AnnounceExpiry(now *state.State) {
 }
 
 // EndGrants sends EventDeleted to each receiver that has Grant set and whose
-// znode is missing from the new state, now. It then ends those receivers.
+// znode is missing from the new state (the now parameter). It then ends those
+// receivers.
 //
-// It must be called before the other events of a restore or a recovery are
-// sent, because these delete the znodes of a lock's holder and of its waiters
-// at the same time. A waiter on a client has to learn first that its own znode
-// is gone. If it first saw its predecessor disappear, it would take the lock
-// while the holder's lease may still be running.
+// EndGrants must be called before the other watch events of a restore or a
+// recovery are sent. A restore or a recovery deletes the znodes of a lock's
+// holder and of its waiters at the same time, and a waiter on a client has to
+// learn first that its own znode is gone. If the waiter first saw the znode
+// ahead of it disappear, it would take the lock while the holder's lease may
+// still be running.
 func (t *Table) EndGrants(now *state.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -150,10 +155,10 @@ func (t *Table) droppedAbove(path string) bool {
 	})
 }
 
-// isUnwatched reports whether the change c can match no watch other than a
-// subtree watch on an ancestor. It is an optimization for the deletion of a
-// whole tree, where one lookup answers the question for all znodes in a
-// directory. It does not check any other changes.
+// isUnwatched returns true if the only watches that the change c could match
+// are subtree watches on its ancestors. It is an optimization for the deletion
+// of a whole tree, where one lookup answers the question for all znodes in a
+// directory. For other changes it returns false without looking at the watches.
 func (t *Table) isUnwatched(c *state.Change) bool {
 	d := &t.dirs
 	switch {

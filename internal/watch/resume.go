@@ -24,8 +24,9 @@ func (s *Set) weight() (sum int) {
 }
 
 // next removes the first watch from the set and returns it. ok is false if the
-// set is empty. If the state t shows that the watch has missed a change after
-// the zxid since, missed is the type of the event for that change.
+// set is empty. The since parameter is the last zxid that the client has seen.
+// If the state t shows a later change that should have fired the watch, the
+// missed result is the type of the event for that change.
 func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, missed EventType, ok bool) {
 	take := func(paths *[]string) bool {
 		if ok = len(*paths) > 0; ok {
@@ -61,9 +62,10 @@ func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, mi
 	return path, kind, missed, ok
 }
 
-// Resume sets a ZooKeeper client's watches again after a reconnect. If a
-// one-shot watch has missed a change after the zxid since, it fires immediately
-// instead, with zxid -1 in the event.
+// Resume sets a ZooKeeper client's watches again after a reconnect. The since
+// parameter is the last zxid that the client has seen. If a one-shot watch has
+// missed a later change, the watch fires immediately instead of being set, with
+// zxid -1 in the event.
 //
 // read must call its argument under the state's read lock. Resume works in
 // steps and calls read for each step, so that writes can proceed in between.

@@ -13,9 +13,10 @@
 // [NewContext]). In all other respects the watch is an ordinary one: it merges
 // identical events, can overflow, and ends by closing the Queue.
 //
-// The Cache does not use WatchFunc instead, because WatchFunc never overflows.
-// A large DeleteTree would then call each Cache once for every deleted znode,
-// while holding the state's lock.
+// The Cache uses a Queue rather than a WatchFunc callback, because a callback
+// never overflows, and so gets every event. With a callback, a large DeleteTree
+// would call each Cache once for every deleted znode, while holding the state's
+// lock.
 package watchqueue
 
 import (

@@ -59,8 +59,8 @@ func find(bound netip.Addr, source func(netip.Addr) netip.Addr, interfaces func(
 }
 
 // Source returns the local address that this machine would use to reach the
-// address to, or the zero Addr if there is no route. It finds out by connecting
-// a UDP socket, which sends no packet.
+// given address, or the zero Addr if there is no route. It finds out by
+// connecting a UDP socket, which sends no packet.
 func Source(to netip.Addr) netip.Addr {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
 	if err != nil {

@@ -94,10 +94,9 @@ func (s *Store) Lead(self raft.ServerID, r raftNode) {
 	s.async.self, s.async.raft = self, r
 }
 
-// followerQuorum reports in have whether the voting followers that have stored
-// the log up to index form a quorum without the leader. It reports in others
-// whether the ensemble has any voter besides this member. The caller must hold
-// s.mu.
+// followerQuorum reports whether the voting followers that have stored the log
+// up to index form a quorum without the leader. The second result says whether
+// the ensemble has any voter besides this member. The caller must hold s.mu.
 func (s *Store) followerQuorum(index uint64) (have, others bool) {
 	voters, without := s.async.currentVoters(), 0
 	for _, id := range voters {

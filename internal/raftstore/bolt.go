@@ -117,8 +117,8 @@ func makeBolt(fsys fileSystem, path string, from raft.StableStore) error {
 }
 
 // readBolt checks a votes file and returns its keys and values as an in-memory
-// store. If the file contains a log and each is not nil, readBolt also calls
-// each for every log entry, in order.
+// store. If the file contains a log, readBolt also passes every log entry, in
+// order, to the given callback, unless the callback is nil.
 func readBolt(d folder, name string, each func(*raft.Log) error) (*raft.InmemStore, error) {
 	votes := raft.NewInmemStore()
 	r, size, err := d.open(name)

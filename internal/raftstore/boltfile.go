@@ -13,8 +13,8 @@ import (
 )
 
 // CheckBolt validates the structure of a raft-boltdb file, so that bbolt never
-// opens a damaged one. It reports damage as a *CorruptError. It calls each for
-// every key in the file, in order.
+// opens a damaged one. It reports damage as a *CorruptError. It passes every
+// key in the file and its value, in order, to the given callback.
 //
 // The check is needed because bbolt has checksums only on its two meta pages,
 // and trusts the rest of the file. Damage can make bbolt panic on a goroutine
@@ -239,8 +239,8 @@ func (f *boltFile) bucket(val []byte, name string) error {
 }
 
 // tree checks the subtree whose root is page id, and calls visit for each
-// element of its leaves. Every key in the subtree must be at least from and,
-// unless below is nil, less than below.
+// element of its leaves. Every key in the subtree must lie in the half-open
+// range [from, below). A nil upper bound means that there is no upper limit.
 func (f *boltFile) tree(id uint64, from, below []byte, depth int, visit func(element) error) error {
 	if depth > boltDepth {
 		return corruptFile("page %d is too deep", id)

@@ -79,9 +79,9 @@ func (s *Store) Boot(id string) (Identity, error) {
 	return ident, s.direct("", func() error { return s.stable.Set(keyIdentity, summed) })
 }
 
-// Renew gives the store a new storage ID if its member has restarted while the
-// ensemble was still bootstrapping, so that the store has at most the first log
-// entry. That entry is deleted. In all other cases, Renew returns ident
+// Renew gives the store a new storage ID if its member has restarted before the
+// ensemble finished bootstrapping. Such a store has at most the first log
+// entry, and Renew deletes that entry. In all other cases, Renew returns ident
 // unchanged. Call Renew after [Store.Boot], with Boot's result.
 //
 // During bootstrap, a member makes promises to its peers that it keeps only in

@@ -29,8 +29,9 @@ func (s *Store) KeepLog() (*Files, error) {
 }
 
 // CopySavedSnapshot migrates a member that used to run with [Store.KeepLog],
-// and that now has the snapshot store to. If to is empty, the snapshot that
-// precedes the log is copied into it from the stable store.
+// and that now has a durable snapshot store. If the given snapshot store is
+// empty, CopySavedSnapshot copies the snapshot that precedes the log into it
+// from the stable store.
 func (s *Store) CopySavedSnapshot(to raft.SnapshotStore) error {
 	if has, err := to.List(); err != nil || len(has) > 0 {
 		return err

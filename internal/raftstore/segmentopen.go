@@ -90,7 +90,7 @@ func listSegments(f folder) (numbers []uint64, temporary []string, err error) {
 // the replayed segments proves that the log no longer needs them. Without that
 // proof, load reports a missing segment.
 //
-// The result lacks is the number of a missing segment that may contain entries,
+// The first result is the number of a missing segment that may contain entries,
 // or 0. The caller looks for that segment among the temporary files.
 func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 	if len(numbers) == 0 {

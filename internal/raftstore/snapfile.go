@@ -65,9 +65,9 @@ func appendTail(b []byte, sum uint32, meta []byte) []byte {
 }
 
 // readTail reads and verifies the tail and the metadata of a snapshot file, but
-// not its data. It also returns what the caller needs to verify the data: sum
-// is the expected checksum of the file from its beginning up to the offset
-// covered.
+// not its data. So that the caller can verify the data, readTail also returns
+// the offset (covered) up to which the file is checksummed, and the expected
+// checksum (sum).
 func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, sum uint32, err error) {
 	var tail [tailSize]byte
 	at := size - int64(tailSize)

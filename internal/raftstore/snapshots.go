@@ -30,7 +30,7 @@ type snapshots struct {
 	known   bool       // whether usage.Free is known
 }
 
-// GuardSnapshots wraps the snapshot store under, and returns the wrapper, which
+// GuardSnapshots wraps the given snapshot store and returns the wrapper, which
 // must be passed to the same raft as s. It first checks that the log continues
 // where the newest snapshot ends.
 //

@@ -110,8 +110,9 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	return s.exitOnError(s.set(key, binary.BigEndian.AppendUint64(nil, v), after))
 }
 
-// set writes val under key, with a checksum. If the write succeeds, set calls
-// after with s.mu held, so that after can update the store's fields.
+// set writes val under key, with a checksum. If the write succeeds, set runs
+// the given callback with s.mu held, so that the callback can update the
+// store's fields.
 func (s *Store) set(key, val []byte, after func()) error {
 	key, summed := bytes.Clone(key), checksumValue(key, val)
 	return s.write("storing "+string(key), func() error {

@@ -602,8 +602,8 @@ func (s *Store) DeleteRange(from, to uint64) error {
 
 // delete deletes those entries in the range from..to that are still in the log.
 // It fails if that would leave a hole in the middle of the log. If the range is
-// at the beginning of the log, before is recorded as the entry that now
-// precedes the log. The caller must hold the write lock.
+// at the beginning of the log, delete records its last argument as the position
+// of the entry that now precedes the log. The caller must hold the write lock.
 func (s *Store) delete(from, to uint64, before position) error {
 	first, last := s.bounds()
 	from, to = max(from, first), min(to, last)

@@ -240,9 +240,12 @@ type Run struct {
 	prev, next *Run
 }
 
-// Begin starts a measurement. [Table.Read] reports it under path, which is the
-// full path in the tree, and [Table.ReadInSession] reports it under inSession.
-// kind is the job's kind, or "" if it has none.
+// Begin starts a measurement. [Table.Read] reports it under path, and
+// [Table.ReadInSession] reports it under inSession. kind is the job's kind, or
+// "" if it has none.
+//
+// For a queue or a schedule, path is the full path in the tree. For a lock
+// wait, both arguments are the lock's directory as the session names it.
 func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	run := &Run{table: t, began: time.Now()}
 	t.mu.Lock()
@@ -331,8 +334,8 @@ func (s *series) read(p Place) Reading {
 type Queue struct{ Path, InSession string }
 
 // AddStuck counts one job of q as stuck until the returned function is called.
-// A job is stuck if its handler keeps running although its context has been
-// canceled.
+// Package recipes calls it if a job's handler is still running several seconds
+// after the handler's context is done.
 func (t *Table) AddStuck(q Queue) (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

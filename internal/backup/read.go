@@ -118,9 +118,10 @@ func ReadWithin(r io.Reader, limits Limits) (*Backup, error) {
 		if err != nil {
 			return nil, err
 		}
-		// The snapshot is too large for earlier releases. Drop its records of
-		// the old ensemble's members, which a restore does not need, so that
-		// members of those releases can restore it.
+		// If the snapshot is too large for earlier releases to read, shrink it,
+		// so that members that run those releases can restore it too. A restore
+		// does not need the records of the old ensemble's members, so drop
+		// them.
 		if st.Oversize() {
 			st.ForgetMembers()
 		}

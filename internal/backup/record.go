@@ -62,10 +62,12 @@ const maxGuess = 1_000_000
 //
 //   - The name of a queue's job always counts as sequential. This matters for
 //     backups from earlier releases, in which Creates is stored modulo 2^31.
-//   - If the parent's Creates is known, a number counts only if it is lower,
-//     because the server has not assigned any higher number.
-//   - Otherwise a number counts if it is below maxGuess. The paths with a
-//     higher number are returned in doubtful.
+//   - If the parent's Creates counter is known, the digits count as a sequence
+//     number only if their value is below that counter, because the server has
+//     not assigned any higher number.
+//   - If the counter is unknown, the digits count as a sequence number if their
+//     value is below maxGuess. The paths with a higher number are returned in
+//     doubtful.
 func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	creates := map[string]int64{}
 	for _, r := range list {

@@ -118,9 +118,9 @@ func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid 
 }
 
 // Export writes list to w as an export, which has no header or footer. People
-// compare exports with each other, so Export omits each znode's counter of
-// created children, unless an import could not infer the counter from the
-// children's names (see [NextSequences]).
+// compare exports with each other, so Export normally omits each znode's
+// counter of created children. It includes the counter only if an import could
+// not infer it from the children's names (see [NextSequences]).
 func Export(w io.Writer, list []*Record) error {
 	out := bufio.NewWriter(w)
 	e := newEncoder(out)

@@ -166,9 +166,9 @@ func (r *Reader) Uint64() uint64 {
 // the smallest number of bytes that one element can take, and a value below 1
 // is treated as 1.
 //
-// Count records ErrShort if the remaining input is too short for that many
-// elements. The caller can therefore safely allocate a slice of the returned
-// size, even if the input is corrupt.
+// If the remaining input is too short for the number of elements that was read,
+// Count returns 0 and records ErrShort. The caller can therefore safely
+// allocate a slice of the returned size, even if the input is corrupt.
 func (r *Reader) Count(min int) int {
 	if min < 1 {
 		min = 1

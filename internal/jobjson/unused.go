@@ -19,9 +19,9 @@ const UnusedWarning = "no job or worker is at this path: check that it is spelle
 // suggests that the operator has mistyped the queue's path. It returns false if
 // the znodes cannot be read.
 //
-// Callers should only warn about such a queue, and not fail. A valid queue also
-// has no znodes before its first use, and an operator may want to pause it at
-// that stage.
+// If Unused returns true, the caller should only print a warning, and not fail.
+// A valid queue also has no znodes before its first use, and an operator may
+// want to pause it at that stage.
 func Unused(ctx context.Context, q *recipes.Queue[[]byte]) bool {
 	s, err := q.Session.Session(ctx)
 	if err != nil {

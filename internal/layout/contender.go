@@ -53,8 +53,9 @@ func (k Kind) KazooPrefix(uuid string) string {
 }
 
 // Parse reports in ok whether name is the name of a contender of this kind. If
-// it is, kazoo reports whether the name has kazoo's layout rather than
-// Curator's. Contenders ignore sibling znodes with any other name.
+// it is, the first result is true if the name has the form that the kazoo
+// library uses, and false if it has Curator's form. Contenders ignore sibling
+// znodes whose names have neither form.
 func (k Kind) Parse(name string) (kazoo, ok bool) {
 	if _, ok := zkpath.Sequence(name); !ok {
 		return false, false
@@ -113,9 +114,10 @@ func SortQueue(names []string) {
 // other contender hold the lock. Otherwise, only the first contender holds it.
 // The name callback returns the name of a contender's znode.
 //
-// Holders looks only at names. If one of the counted znodes is not owned by a
-// session, the caller should treat it as waiting: such a znode blocks the lock,
-// although nobody holds it.
+// Holders looks only at names. If a znode that it counts as a holder is not
+// owned by a session, the caller should treat that znode as a waiter instead.
+// Such a znode keeps others from getting the lock, although no session holds
+// the lock through it.
 func Holders[C any](queue []C, name func(C) string) int {
 	readers := 0
 	for readers < len(queue) && Read.Contends(name(queue[readers])) {

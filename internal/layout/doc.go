@@ -5,7 +5,8 @@
 // contenders for a lock ([Kind]). The recipes create znodes with these names,
 // and the state machine, package admin and zkctl interpret them.
 //
-// The state machine chooses a queue's next job by these names. Therefore, the
-// results of [ParseEntry] and the names of a queue's children must not change.
-// If they did, the states of members that run different releases would diverge.
+// The replicated state machine relies on the names of a queue's znodes to
+// choose the queue's next job. Therefore, the results of [ParseEntry] and the
+// names of a queue's children must not change between releases. If they did,
+// the states of members that run different releases would diverge.
 package layout

@@ -41,9 +41,9 @@ func Queued(l *slog.Logger, limit int) *slog.Logger {
 }
 
 // Direct returns a logger that calls l's handler on the caller's goroutine,
-// bypassing the queue if l was returned by [Queued]. It is meant for workers,
-// which may log so many records that in a shared queue they would delay each
-// other and the member.
+// bypassing the queue if l was returned by [Queued]. It is meant for job
+// workers, which can log a great many records. If they shared the member's log
+// queue, they would delay each other and the member.
 //
 // The returned logger blocks whenever the handler blocks, so use it only on
 // goroutines that nothing else waits for.

@@ -23,8 +23,8 @@ import (
 //
 // A follower also appends asynchronously, so that it can apply entries that the
 // others have committed without waiting for its own disk. Its responses to the
-// leader still wait for the disk. docs/internals/ordering.md explains why all
-// this is safe.
+// leader still wait for the disk. docs/internals/ordering.md explains why
+// asynchronous appends are safe.
 
 const (
 	// maxPendingBytes limits the payload of the entries that are queued for the

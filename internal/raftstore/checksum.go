@@ -14,9 +14,9 @@ import (
 // format's version (checksumVersion) and a CRC-32C of everything that raft
 // relies on.
 //
-// Future versions must keep this trailer, and must include their version number
-// in the checksum. This lets a release distinguish data in a newer format from
-// damaged data.
+// Future versions of the format must keep the trailer with the version and the
+// checksum, and must include their version number in the checksum. This lets a
+// release distinguish data in a newer format from damaged data.
 const (
 	checksumVersion = 1
 	trailerSize     = 1 + 4

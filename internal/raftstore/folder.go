@@ -75,10 +75,10 @@ func syncAll[T any](all []T, syncOne func(T) error) (err error) {
 
 // adopt syncs the complete temporary file tmp, and durably renames it to name.
 //
-// A complete temporary file that is found after a crash is adopted and not
-// deleted, because it may be the only copy of its data. The release that wrote
-// it may have renamed it and relied on it without syncing the directory, in
-// which case a crash can undo the rename.
+// A complete temporary file that is found after a crash is given its final name
+// instead of being deleted, because it may be the only copy of its data. The
+// version of zk that wrote the file may have renamed it, and then relied on it
+// without syncing the directory. A crash can undo such a rename.
 func adopt(f folder, tmp, name string) error {
 	if err := syncFile(f, tmp); err != nil {
 		return err
@@ -113,10 +113,10 @@ type directory struct {
 	inService atomic.Bool
 }
 
-// beginService makes the folder's calls wait from now on if the process has run
-// out of file descriptors. Once the member is running, an error would stop it
-// permanently, whereas waiting only stalls it until a descriptor is free.
-// Before beginService, the calls return the error to their caller.
+// beginService changes what the folder's methods do when the process has run
+// out of file descriptors. Before beginService, they return the error.
+// Afterwards, they wait until a descriptor is free, because an error would stop
+// a running member permanently, whereas waiting only stalls it.
 func beginService(f folder) {
 	if d, ok := f.(*directory); ok {
 		d.inService.Store(true)

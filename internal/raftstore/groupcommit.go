@@ -32,9 +32,9 @@ import (
 // entries count as committed.
 
 const (
-	// maxGather limits how long the leader waits for the next entries of the
-	// busy members after their last round has been applied. If twice the
-	// duration of that round is less, the leader waits only that long.
+	// maxGather limits how long the leader waits, after a round has been
+	// applied, for the busy members of that round to send their next entries.
+	// The wait is also limited to twice the time that the round took.
 	maxGather = 2 * time.Millisecond
 
 	// maxHold limits how long after the start of a round the leader holds back
@@ -144,9 +144,9 @@ func (r *Rounds) add(logs []*raft.Log) {
 	r.scheduleLocked()
 }
 
-// applied records that the log has been applied up to index. If that completes
-// the last round, the short wait for the next entries of that round's busy
-// members starts now.
+// applied records that the log has been applied up to index. If the last round
+// has now been applied in full, the leader starts to wait briefly for the busy
+// members of that round to send their next entries.
 func (r *Rounds) applied(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,9 +161,10 @@ func (r *Rounds) applied(index uint64) {
 }
 
 // endAloneLocked is called when another entry arrives, or when the last round
-// has been applied. If that round consisted of a lone write, it tells r.pairing
-// how long the write went without a successor. r.pairing uses this to decide
-// whether the next lone write should wait for a second one.
+// has been applied. If that round consisted of a single write, endAloneLocked
+// tells r.pairing how long no other write followed it. r.pairing uses this to
+// decide whether the next write that arrives alone should wait for a second
+// write to share its round.
 func (r *Rounds) endAloneLocked() {
 	if r.alone {
 		r.alone = false

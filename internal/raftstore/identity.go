@@ -85,8 +85,9 @@ func (s *Store) Boot(id string) (Identity, error) {
 // unchanged. Call Renew after [Store.Boot], with Boot's result.
 //
 // During bootstrap, a member makes promises to its peers that it keeps only in
-// memory. After a restart it has forgotten them, so the peers must not take it
-// for the same member as before.
+// memory. A restart loses those promises, so a restarted member needs a new
+// storage ID, which keeps its peers from taking it for the member that made
+// them.
 func (s *Store) Renew(ident Identity) (Identity, error) {
 	if ident.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
 		return ident, nil

@@ -20,18 +20,19 @@ var keySnapshot = []byte("Snapshot")
 // snapshot store. It returns an in-memory snapshot store, which the caller must
 // pass to [Store.GuardSnapshots].
 //
-// Because the member's own snapshots do not survive a restart, its log is never
-// compacted. The log can only be replaced by a snapshot from the leader, and
-// such a snapshot is saved in the stable store.
+// With KeepLog, the snapshots that the member takes itself do not survive a
+// restart, so its log is never compacted. The log can only be replaced by a
+// snapshot from the leader, and such a snapshot is saved in the stable store.
 func (s *Store) KeepLog() (*Files, error) {
 	s.keepsLog = true
 	return s.savedSnapshot()
 }
 
 // CopySavedSnapshot migrates a member that used to run with [Store.KeepLog],
-// and that now has a durable snapshot store. If the given snapshot store is
-// empty, CopySavedSnapshot copies the snapshot that precedes the log into it
-// from the stable store.
+// and that now has a durable snapshot store. With KeepLog, the snapshot that
+// precedes the log was saved in the stable store. CopySavedSnapshot copies that
+// snapshot to the given snapshot store, provided that the snapshot store is
+// empty.
 func (s *Store) CopySavedSnapshot(to raft.SnapshotStore) error {
 	if has, err := to.List(); err != nil || len(has) > 0 {
 		return err
@@ -76,9 +77,9 @@ func (s *Store) savedSnapshot() (*Files, error) {
 }
 
 // saveReceived makes the in-memory snapshot with the given ID durable by saving
-// it in the stable store. If the log or a newer snapshot already covers
-// everything up to end, the snapshot's last entry, saveReceived only waits
-// until the log is flushed that far.
+// it in the stable store. end is the position of the snapshot's last entry. If
+// the log or a newer snapshot already covers everything up to end, saveReceived
+// saves nothing, and only waits until the log is flushed up to end.
 func (s *Store) saveReceived(id string, end position) error {
 	if s.has(end) || end.index <= s.Covered() {
 		return s.Flushed(end.index)

@@ -26,15 +26,17 @@ type storedRun struct {
 // readStored returns the entry at index from the underlying log, without
 // verifying it. All calls to the log go through the function via.
 //
-// While entries are requested in order, readStored doubles how many it reads
-// ahead, and any other access resets that number to one. Concurrent readers
-// that keep replacing each other's read-ahead therefore waste no more entries
-// than they use.
+// As long as entries are requested in order, each read from the log fetches
+// twice as many entries as the previous one. Any other access resets that
+// number to one. The read-ahead thus grows only as its entries are used, so
+// concurrent readers that keep replacing each other's read-ahead waste no more
+// entries than they use.
 //
-// last and deletes are the store's last index and deletion count, which the
-// caller must have read together. readStored does not read beyond last, because
-// the underlying log may still have entries there whose deletion has already
-// been counted.
+// The arguments last and deletes are the store's last index and the value of
+// s.deletes, which the caller must have read together. readStored does not read
+// beyond that last index, because the store counts a deletion in s.deletes
+// before it removes the entries from the underlying log. Entries beyond the
+// last index may therefore still be there, although they count as deleted.
 func (s *Store) readStored(index, last uint64, deletes int, via func(func() error) error) (*raft.Log, error) {
 	count := uint64(1)
 	if r := s.ahead.Load(); r != nil && r.deletes == deletes && index >= r.first {

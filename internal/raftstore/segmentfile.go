@@ -19,13 +19,19 @@ import (
 //	groups  one per flush, each a head and a body; the first is the opening
 //	rest    zeros, or leftovers from an earlier segment that used this file
 //
-// A head consists of the segment's key, a number, and a CRC-32C of the key, the
-// number and the body. The key is 8 random bytes, and is different for each
-// segment, so leftovers are never valid. In a group's head, the number is the
-// length of the body. In the seal, it is the offset at which the flushed groups
-// end. The opening records the segment's number and length. Once a group has
-// been flushed, an end mark, which is a head with the number 0, is written
-// after it.
+// A head has three fields: the segment's key, a number, and a CRC-32C. The CRC
+// covers the key, the number, and the body that follows the head. The key is 8
+// random bytes, and is different for each segment, so data that an earlier
+// segment has left in the file is never valid.
+//
+// The meaning of the number in a head depends on where the head is. At the
+// start of a group, the number is the length of the group's body. In the seal,
+// at the start of the file, it is the offset at which the flushed groups end. A
+// head with the number 0 is called an end mark, and is written after a group
+// once that group has been flushed.
+//
+// The first group of a segment, called the opening, records the segment's
+// number and length.
 //
 // When the log is opened, a damaged group may be either corruption or a write
 // that a crash interrupted. It is corruption if something proves that the group

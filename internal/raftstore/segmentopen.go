@@ -85,10 +85,10 @@ func listSegments(f folder) (numbers []uint64, temporary []string, err error) {
 // load rebuilds the in-memory index by replaying the segments with the given
 // numbers, which are in ascending order.
 //
-// If the numbers have a gap, load replays only the segments after the last gap.
-// The earlier segments are harmless leftovers of a compaction if a deletion in
-// the replayed segments proves that the log no longer needs them. Without that
-// proof, load reports a missing segment.
+// If the segment numbers have a gap, load replays only the segments after the
+// last gap. The replayed segments may record a deletion that proves that the
+// log no longer needs the earlier segments, which are then harmless leftovers
+// of a compaction. Without that proof, load reports a missing segment.
 //
 // The first result is the number of a missing segment that may contain entries,
 // or 0. The caller looks for that segment among the temporary files.
@@ -117,9 +117,10 @@ func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 		return 0, nil
 	case i > 0:
 		return before, missingSegment(before)
-	// Nothing proves that older segments are obsolete, but earlier releases did
-	// not keep such a proof, so this is not an error. Store.GuardSnapshots
-	// checks later that the log begins early enough.
+	// No recorded deletion proves that the segments before the oldest existing
+	// one are obsolete. This is not an error, because earlier releases did not
+	// keep such a record. Store.GuardSnapshots checks later that the log begins
+	// early enough.
 	default:
 		return before, nil
 	}

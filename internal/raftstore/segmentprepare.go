@@ -90,9 +90,10 @@ func (g *Segments) prepare(room int) func() (blankSegment, error) {
 // bytes long, or cannot be written.
 func (g *Segments) overwrite(spare string, head []byte, size int) bool {
 	r, length, err := g.folder.open(spare)
-	// Sync the directory before changing the file. Otherwise a crash could undo
-	// the rename that made it a spare, and the overwritten file would reappear
-	// as the old segment.
+	// Sync the directory before changing the file. The file is an obsolete
+	// segment that was renamed to become a spare. Without the sync, a crash
+	// could undo that rename, and the overwritten file would reappear under the
+	// old segment's name.
 	if err != nil || r.Close() != nil || length != int64(size) || g.folder.sync() != nil {
 		return false
 	}

@@ -111,11 +111,12 @@ func follows(index, last uint64) bool {
 // replayDeletion removes the entries in the range from..to from the in-memory
 // index. segment is the segment in which the deletion is recorded.
 //
-// It also updates g.needed if the deletion proves that older segments are
-// obsolete, which works even if those segments were not replayed. The log has
-// no holes, so if entries remain after the deleted range, none can remain
-// before it. A range that only reaches to the last entry proves nothing,
-// because it may have truncated just the end of the log.
+// replayDeletion also updates g.needed, the oldest segment that the log still
+// needs, if the deletion proves that older segments are obsolete. The proof
+// holds even if those segments were not replayed. The log has no holes, so if
+// entries remain after the deleted range, none can remain before it. A range
+// that only reaches to the last entry proves nothing, because it may have
+// truncated just the end of the log.
 func (g *Segments) replayDeletion(from, to, segment uint64) {
 	n := uint64(len(g.locations))
 	switch {
@@ -133,9 +134,10 @@ func (g *Segments) replayDeletion(from, to, segment uint64) {
 }
 
 // putSeal writes the seal of the newest segment, which records where the
-// segment's flushed groups end. All groups must already have been flushed.
-// followed is sealFollowed or 0. putSeal does not sync, so the seal reaches the
-// disk with the next flush.
+// segment's flushed groups end. All groups must already have been flushed. The
+// argument is the flag sealFollowed if the log continues in another segment,
+// and otherwise 0. putSeal does not sync, so the seal reaches the disk with the
+// next flush.
 func (g *Segments) putSeal(followed uint32) error {
 	number := uint32(g.end) | followed | g.sealed&sealFollowed
 	if number == g.sealed {
@@ -302,11 +304,11 @@ func (g *Segments) reap() (err error) {
 		g.oldest++
 	}
 	// The oldest obsolete segment may still exist, because Windows does not
-	// remove a file that another program has open. Older releases reject a gap
-	// in the segment numbers, so the obsolete segments after it must keep their
-	// names until it has been removed. To free their space anyway, replace each
-	// of them with a tiny segment that only records the deletion of all earlier
-	// entries.
+	// remove a file that another program has open. Until that segment has been
+	// removed, the later obsolete segments must not be removed either, because
+	// older releases reject a gap in the segment numbers. To free their space
+	// anyway, replace each of the later ones with a tiny segment that only
+	// records the deletion of all earlier entries.
 	deletion := appendDeletion(nil, 0, maxIndex)
 	began := time.Now()
 	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {

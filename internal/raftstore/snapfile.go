@@ -20,10 +20,11 @@ import (
 //	meta    the snapshot's index, term and configuration
 //	tail    length of meta, CRC-32C of meta, CRC-32C of all before, "zksnap" and the format's version
 //
-// The meta part has a checksum of its own, because it is often read without the
-// data. A future version of the format must keep the tail, and must include its
-// version number in the checksum of meta. This lets a release distinguish a
-// snapshot in a newer format from a damaged one.
+// The snapshot's metadata (meta) has a checksum of its own, because it is often
+// read without the data. A future version of the format must keep the tail at
+// the end of the file, and must include its version number in the checksum of
+// meta. This lets a release distinguish a snapshot in a newer format from a
+// damaged one.
 const (
 	tailMagic = "zksnap\x00\x01"
 	tailSize  = 4 + 4 + 4 + len(tailMagic)

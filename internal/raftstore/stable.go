@@ -99,9 +99,10 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 		if v < have {
 			return s.exitOnError(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
-		// Flush the log before storing a new term. In that term this member may
-		// be a follower, and acknowledge entries that it has appended, so they
-		// must be on disk by then.
+		// Flush the log before storing a new term. This member might be a
+		// follower in the new term, and would then acknowledge to the leader
+		// the entries that it has already appended. Those entries must be on
+		// disk before it does so.
 		if err := s.Flushed(wholeLog); err != nil {
 			return s.exitOnError(err)
 		}

@@ -359,10 +359,10 @@ func (s *Store) IsMonotonic() bool { return true }
 // up that entry when the leader resends the entries after a snapshot, and would
 // reject those entries if the lookup failed.
 //
-// A leader never replicates the stand-in, because it must also read the entry
-// before the first one that it sends, and that read fails. This protection does
-// not work for index 1, which has no predecessor, so index 1 never gets a
-// stand-in.
+// A leader never sends a stand-in entry to a follower. To send an entry, raft
+// must also read the preceding entry, and for a stand-in that read fails. The
+// exception would be index 1, which has no preceding entry to read, so GetLog
+// never returns a stand-in for index 1.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	now := s.currentStatus()
 	if index == now.before.index && now.hasStandIn() {
@@ -435,10 +435,10 @@ func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 // references to the entries' data, so the caller must not modify the data
 // afterwards.
 //
-// As a special case, if the first entry is the last entry that the newest
-// snapshot includes, it is not stored. Instead, the existing log is deleted,
-// and begins again right after the snapshot. This gives the member a way to
-// tell raft where its log ends.
+// As a special case, StoreLogs does not store logs[0] if that is the entry at
+// which the newest snapshot ends. Instead, it deletes the existing log, and the
+// new log begins right after the snapshot. By making raft append that entry,
+// the member can tell raft that the log now ends there.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -547,11 +547,12 @@ func (s *Store) Applied(index uint64) {
 // Truncating an entry that has been applied is a fatal error.
 //
 // After installing a snapshot, raft asks to delete the whole log, but
-// DeleteRange keeps the entries that come after the snapshot. If the log
-// contains the snapshot's last entry, this member may already have acknowledged
-// those later entries. If the log has a conflicting entry at the snapshot's
-// last index, that entry is kept too. Raft still remembers its old last index,
-// and must be able to read that log until [Store.StoreLogs] resets it.
+// DeleteRange keeps the entries that come after the snapshot. If the log agrees
+// with the snapshot at the snapshot's last index, they must be kept because
+// this member may already have acknowledged them. If the log has a conflicting
+// entry at that index, DeleteRange keeps the conflicting entry too. This is
+// because raft still remembers the old log's last index, and must be able to
+// read the old log until [Store.StoreLogs] replaces it.
 //
 // If a compaction fails, DeleteRange returns the error instead of ending the
 // goroutine. Raft passes the error to the caller that requested the snapshot,
@@ -650,10 +651,10 @@ func (s *Store) evict(from, to uint64, before position) {
 }
 
 // LastCommand returns the index of the last entry of type raft.LogCommand at or
-// before index, or 0 if the log has no such entry. A caller that waits for
-// commands to be applied has nothing to wait for in that case: commands that
-// are no longer in the log are covered by a snapshot, which the state machine
-// already reflects.
+// before index, or 0 if the log has no such entry. If the result is 0, a caller
+// that waits for commands to be applied has nothing to wait for. Any commands
+// that are no longer in the log are covered by a snapshot, which the state
+// machine already reflects.
 func (s *Store) LastCommand(index uint64) uint64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -63,9 +63,10 @@ type search struct {
 	entries, claims string // the paths of the queue's directories of entries and of claims
 	limit           int64
 
-	// last is the entry at which the previous claim operation stopped
-	// searching. The transaction has already deleted or claimed the entries
-	// that were passed over, so the next claim operation resumes here.
+	// last is the queue entry at which the transaction's previous claim
+	// operation stopped searching for a job. That search skipped only entries
+	// that the transaction has already deleted or claimed, so the next claim
+	// operation can resume at last.
 	last freeEntry
 }
 
@@ -190,11 +191,11 @@ func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp)
 	return 0
 }
 
-// countDelivery counts one delivery of a job. It produces all the effects of
-// creating and then deleting the znode at the path mark, which is a child of
-// the job's entry, but never inserts that znode into the tree. The events for
-// the mark carry the entry's ACL, because the mark's path reveals the job's
-// name.
+// countDelivery counts one delivery of a job. The mark argument is the path of
+// a child of the job's entry. countDelivery produces all the effects of
+// creating and then deleting that child, but never inserts it into the tree.
+// The watch events for the child carry the entry's ACL, because the child's
+// path reveals the job's name.
 func (s *State) countDelivery(mark string) {
 	entry := s.nodes.get(zkpath.Parent(mark))
 	s.update(entry, func() {
@@ -218,8 +219,8 @@ func (s *State) countDelivery(mark string) {
 }
 
 // Claimable returns the number n of jobs in a queue that could be claimed at
-// the given time. It stops counting when n reaches the most argument. If next
-// is not 0, it is the time at which another job becomes due.
+// the given time. The last argument is an upper limit on n, at which counting
+// stops. If next is not 0, it is the time at which another job becomes due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := min(t.roomForClaims(queue), int64(most))
 	if room <= 0 {

@@ -10,9 +10,10 @@ import (
 
 // A ClaimRun operation claims several consecutive jobs of a queue, called a run
 // (DM-138). It must be the last operation of its transaction, and when it meets
-// a job that it cannot claim, it stops instead of failing. The jobs therefore
-// need not be checked against a draft: they are chosen from the tree itself,
-// after the other operations have been applied.
+// a job that it cannot claim, it stops instead of failing. Because an
+// unclaimable job cannot fail the transaction, the jobs need not be checked in
+// advance against the transaction's draft. They are chosen from the tree
+// itself, after the other operations have been applied.
 
 const (
 	// MaxRunJobs is the maximum number of jobs that one ClaimRun operation
@@ -107,10 +108,11 @@ func mayCount(entry *Znode, sess *Session) bool {
 		entry.ACL().Allows(PermCreate, sess.IDs) && entry.ACL().Allows(PermDelete, sess.IDs)
 }
 
-// hadAttempt reports whether the job has already used up an attempt. Half of
-// the entry's Cversion is the number of deliveries, and its Version is the
-// number of deliveries that were refunded, meaning that they did not count as
-// attempts.
+// hadAttempt reports whether the job has already used up an attempt. Each
+// delivery of the job adds 2 to the Cversion of its entry. The entry's Version
+// counts the deliveries that were refunded, meaning that they did not count as
+// attempts. An attempt has been used up if there are more deliveries than
+// refunds.
 func hadAttempt(entry *Znode) bool {
 	st := entry.Stat()
 	return int32(uint32(st.Cversion)/2) > st.Version

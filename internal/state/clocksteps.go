@@ -38,13 +38,14 @@ type ClockSteps struct {
 }
 
 // VoidBetween returns how many milliseconds must not count towards a znode's
-// age because of the clock steps that began in [from, to). This is the sum of
-// their Void parts.
+// age because the log's timestamps jumped forward. The result is the sum of the
+// Void fields of the clock steps that began in [from, to).
 //
-// The most recent clock step on record counts as entirely void, because
-// downtime of the ensemble cannot be told apart from clocks that are ahead. The
-// downtime in older steps does age znodes. Otherwise, a program that only ever
-// runs briefly would never expire a znode.
+// No part of the most recent clock step counts towards a znode's age, because
+// the state cannot tell whether the ensemble was down for that long or the
+// clocks are ahead. In older steps, the part that may have been downtime does
+// count. If it did not, znodes would never expire in a program that only ever
+// runs briefly.
 func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 	for i, step := range slices.Backward(l.list) {
 		if step.From < from {
@@ -81,9 +82,11 @@ func (l *ClockSteps) note(last int64, st Stamp) {
 }
 
 // setAhead records how far the timestamps are ahead of the voters' clocks. If
-// that distance has grown by more than drift, the clocks have been set back.
-// Any recorded clock step may then have been caused by wrong clocks rather than
-// by downtime, so up to ahead milliseconds of each step become void.
+// that distance has grown by more than driftMillis, the clocks have been set
+// back. Any recorded clock step may then have been caused by wrong clocks
+// rather than by downtime. setAhead therefore marks part of each step as void,
+// meaning that it does not count towards a znode's age. That part is at least
+// ahead milliseconds long, or the whole step if the step is shorter.
 func (l *ClockSteps) setAhead(ahead int64) {
 	if ahead-l.Ahead > driftMillis {
 		l.list = slices.Clone(l.list)

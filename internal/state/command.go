@@ -78,8 +78,8 @@ type Stamp struct {
 	//
 	// Ahead is the number of milliseconds by which Now is ahead of the fastest
 	// voter's clock, or 0 if the difference is only drift. ClockStep is the
-	// most recent jump of the timestamps under this leader, which repeats it in
-	// every stamp until the state has recorded it.
+	// most recent jump of the timestamps under this leader. The leader repeats
+	// the jump in every stamp until the state has recorded it.
 	Ahead     int64
 	ClockStep ClockStep
 

@@ -11,11 +11,12 @@ import (
 // are due for deletion without visiting all the others. The index is derived
 // from the tree, and is not part of snapshots.
 //
-// A list sorted by deadline would not work. Jumps of the clocks do not count
-// towards a znode's age, so the time against which a deadline is compared
-// depends on when the znode was last written (DM-82). The index is therefore a
-// treap (a randomized binary search tree) that is sorted by mtime, and in which
-// each subtree records its earliest deadline.
+// Znodes do not always become due in the order of their deadlines, so a list
+// sorted by deadline would not work. A deadline is compared with the current
+// time minus the clock jumps since the znode's mtime, because those jumps must
+// not age the znode (DM-82). The index is therefore sorted by mtime. It is a
+// treap (a randomized binary search tree) in which each subtree records its
+// earliest deadline.
 //
 // The random seed affects only the shape of the treap and never the order in
 // which znodes are visited, so the state stays deterministic.

@@ -13,10 +13,11 @@ import (
 // The records prevent a removed data directory from rejoining, and let a member
 // that returns find the results of its writes.
 //
-// Only the most recent of these records are kept, because pods come and go
-// under ever new names. Dropping a record cannot cause a write to be applied
-// twice, because each batch says for which period of membership it was made
-// (see origin.Joined).
+// Only the records of the members that left most recently are kept, because
+// members that run in pods keep joining and leaving under new names. Dropping a
+// record cannot cause a write to be applied twice: each batch of writes says
+// when its member joined, and a batch from an earlier period of membership is
+// rejected (see origin.Joined).
 
 const (
 	// MaxDeparted is the maximum number of members outside the configuration

@@ -11,9 +11,10 @@ package state
 // created after their parent, and deleted before it. Several changes of a znode
 // are collapsed into one, but no change is lost (WT-34).
 //
-// If children of a znode were created and deleted, but the znode ends up with
-// the same child names as before, no change of a child may reveal that. In this
-// case, emit gets an additional Children change with silent set to true.
+// Children of a znode may have been created and deleted in such a way that the
+// znode has the same child names in both states. Comparing the children might
+// then find no difference, so emit gets an additional Children change with
+// silent set to true.
 func (s *State) Differences(old *State, path string, below bool, emit func(c Change, silent bool)) {
 	(&comparison{below, emit}).znode(path, old.nodes.get(path), s.nodes.get(path))
 }

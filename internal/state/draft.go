@@ -168,9 +168,10 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if o.Mode&Parents == 0 {
 			return step{}, ErrNoNode
 		}
-		// Only the first parent's path needs validating, because the other
-		// ancestors are prefixes of it. The default limits apply here even to a
-		// Wide request, which keeps this loop short.
+		// Validate only the path of the nearest missing parent, because the
+		// paths of the other ancestors are prefixes of it. Use the default
+		// limits on paths even if the request has the Wide bounds, so that this
+		// loop over the ancestors stays short.
 		if out.parents == nil && BadPath(anchor) != "" {
 			return step{}, ErrBadArguments
 		}

@@ -54,9 +54,10 @@ func (t *tree) consumes(o Op) bool {
 }
 
 // isTicket reports whether the znode n at path is exempt from quotas in a
-// consumer's transaction. Exempt are claims and waiters (together called
-// tickets) with at most maxTicketBytes of data, and the two directories that
-// hold them, if those have no data.
+// consumer's transaction. A queue's claim and waiter znodes, together called
+// tickets, are exempt if they have at most maxTicketBytes of data. The two
+// directories that hold the tickets are exempt if they have no data of their
+// own.
 func (t *tree) isTicket(path string, n draftNode) bool {
 	most := int64(0)
 	if n.kind == nodeEphemeral {
@@ -67,8 +68,9 @@ func (t *tree) isTicket(path string, n draftNode) bool {
 }
 
 // charged returns how much the znode at path counts towards a quota in a
-// consumer's transaction. Claims and waiters count as nothing (see isTicket).
-// Since creating them needs no space, deleting them must not free any.
+// consumer's transaction. The result is zero for a queue's claim and waiter
+// znodes (see isTicket). Creating these znodes is not charged to the quota, so
+// deleting them must not be credited to it either.
 func (d *draft) charged(path string) usage {
 	n, ok := d.get(path)
 	if !ok || d.tree.isTicket(path, n) {

@@ -16,9 +16,10 @@ const (
 	// the leader deletes with a ReqSweep. A larger znode gets a ReqReap of its
 	// own.
 	//
-	// The limit exists because the change feed stores the data of deleted
-	// znodes, and drops a request that would take half of the feed's 16 MiB.
-	// With this limit, a sweep takes at most 4 MiB.
+	// The weight is limited because the change feed stores the data of deleted
+	// znodes. The feed holds 16 MiB, and drops the changes of a request that
+	// would take half of that space. With sweptWeight, the znodes that one
+	// ReqSweep deletes take at most 4 MiB.
 	sweptWeight = 16
 )
 
@@ -33,9 +34,9 @@ const (
 	ExpiringClasses // the number of classes
 )
 
-// Sweep selects the expired znodes that a ReqSweep deletes: those of the given
-// class that were last written at the time Since or later, and whose deadline
-// is earlier than Before. Because a sweep does not list paths, deleting znodes
+// Sweep selects the expired znodes that a ReqSweep deletes. A znode is selected
+// if it belongs to Class, its mtime is at least Since, and its deadline is
+// earlier than Before. Because a sweep does not list paths, deleting znodes
 // this way takes far less space in the log than creating them did.
 type Sweep struct {
 	Class         Expiring
@@ -135,9 +136,10 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 // must not age a znode, so the callback gets the znode's mtime, and returns the
 // current time minus the jumps since that mtime.
 //
-// Most znodes are deleted in bulk by ReqSweep requests. A sweep cannot skip a
-// znode, so each znode that is too large for a sweep gets its own ReqReap, and
-// these requests come before all sweeps.
+// Most expired znodes are deleted in bulk by ReqSweep requests, but each znode
+// that is too large for a sweep gets its own ReqReap. A sweep cannot skip a
+// znode, so the ReqReap requests come first, and delete the large znodes before
+// any sweep reaches them.
 func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (list []Request, more bool) {
 	var sweeps []Request
 	room := 0 // how many more znodes the last sweep can delete

@@ -27,8 +27,9 @@ const (
 	formatQuotas = 2
 
 	// FormatSuccessors lets a member with a new data directory replace the
-	// earlier member with the same ID. In addition, an ACL now keeps the
-	// duplicate entries that result from expanding the scheme auth.
+	// earlier member with the same ID. From this format on, an ACL also keeps
+	// any duplicate entries that result when its "auth" entries are replaced by
+	// the session's identities.
 	FormatSuccessors = 3
 
 	// formatClockZxids derives the initial zxid from the current time, so that

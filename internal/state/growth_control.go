@@ -20,9 +20,9 @@ const (
 // existing queue, or the znode that holds the pause or the status of an
 // existing cron job.
 //
-// Such writes count as no growth, because an operator needs them most when the
-// tree is full. They cannot add much, since each queue or cron job has only one
-// znode of each kind.
+// Writes to these control and status znodes are exempt from the size limit,
+// because an operator needs them most when the tree is full. They cannot add
+// much, since each queue or cron job has only one znode of each kind.
 func (s *State) writesControl(o *Op) bool {
 	if o.Kind != Create && o.Kind != Set || o.Mode&Sequential != 0 {
 		return false

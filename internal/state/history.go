@@ -18,10 +18,10 @@ const (
 // history records the ranges of zxids that an ensemble has used, so that a zxid
 // from another ensemble or from lost data can be recognized (D10).
 //
-// Each new leader starts a range at the current time in microseconds. As a
-// result, an ensemble that was rolled back to an older copy of its data does
-// not reuse the zxids of the lost writes. The zero value treats every zxid up
-// to the state's current zxid as used.
+// Each new leader starts a new range, whose first zxid is derived from the
+// current time in microseconds. As a result, an ensemble that was rolled back
+// to an older copy of its data does not reuse the zxids of the lost writes. The
+// zero history treats every zxid up to the state's current zxid as used.
 type history struct {
 	past  []zxidRange // the earlier ranges, in order; never modified in place, because snapshots share it
 	first Zxid        // the start of the current range, which ends at the state's zxid

@@ -88,10 +88,11 @@ func (s *State) leaseOf(id SessionID) (sess *Session, lapsing bool) {
 	return btreeOf(s.lapsing).Get(&Session{ID: id})
 }
 
-// AwaitsRelease reports whether it is worth sending a ReqRelease for a session,
-// because that could spare someone the wait for the lease to run out.
-// attachZxid identifies the owner that would send the request, by the zxid at
-// which it opened or attached the session.
+// AwaitsRelease reports whether it is worth sending a ReqRelease, with which an
+// owner gives up its lease on a session. The request is worth sending if
+// someone might otherwise have to wait for the lease to run out. attachZxid
+// identifies the owner that would send the request, by the zxid at which it
+// opened or attached the session.
 func (s *State) AwaitsRelease(id SessionID, attachZxid Zxid) bool {
 	sess, lapsing := s.leaseOf(id)
 	return sess != nil &&

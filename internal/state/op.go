@@ -229,9 +229,9 @@ func appendOp(b []byte, o *Op) []byte {
 
 // readOp decodes one operation into o, and reports whether it is well-formed.
 //
-// The fields that the state does not retain are converted with toString, which
-// therefore need not copy them. These are the data, and the path of an
-// operation on an existing znode (see namesZnode).
+// readOp uses toString to convert the operation's data to a string, and also
+// its path if the operation acts on an existing znode (see namesZnode). The
+// state does not retain these two strings, so toString need not copy the bytes.
 func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 	*o = (Op{Kind: OpKind(r.Byte())})
 	if o.Kind.namesZnode() {

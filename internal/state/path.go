@@ -26,9 +26,10 @@ func Weight(path string) int { return 1 + len(path)/512 }
 // "" if it is valid.
 func BadPath(path string) string { return Usual.BadPath(path) }
 
-// plausiblePath is a partial validation of a path, which create and delete make
-// before their other checks (DM-6). Validating the path fully at that point
-// would make them report errors in a different order than ZooKeeper.
+// plausiblePath partially validates a path. The create and delete operations
+// call it before their other checks (DM-6). Validating the path fully at that
+// point would make these operations report errors in a different order than
+// ZooKeeper.
 func (b Bounds) plausiblePath(path string) bool {
 	most, _ := b.path()
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= most

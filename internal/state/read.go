@@ -41,8 +41,9 @@ func (t *tree) GetACL(path string, ids []Identity) (list []ACL, st Stat, code Co
 }
 
 // Numbered calls fn for each child of n whose name ends in a sequence number,
-// in the order of those numbers, until fn returns false. It starts with the
-// child that follows after, or with the first child if after is nil.
+// in the order of those numbers, until fn returns false. If the after argument
+// is nil, Numbered starts with the first child. Otherwise it starts with the
+// child that comes next after that znode.
 func (n *Znode) Numbered(after *Znode, fn func(*Znode) bool) {
 	switch {
 	case n.extra().sequence == nil:

@@ -61,15 +61,17 @@ func (s *State) resume(r *Recovery) {
 	for sess, ok := btreeOf(s.sessions).Min(); ok; sess, ok = btreeOf(s.sessions).Min() {
 		s.close(sess)
 	}
-	// Sessions may have been opened in the lost part of the log. Add one
-	// placeholder lease for all of them. It has no owner that could release it,
-	// so new sessions must wait until it has run out.
+	// The lost part of the log may have opened sessions that this state does
+	// not know. Add one placeholder lease that stands for all of their leases.
+	// The placeholder has no owner that could release it early, so no new
+	// session can be opened until it has run out.
 	btreeOf(s.lapsing).ReplaceOrInsert(&Session{ID: s.nextSessionID(), Timeout: r.Lease, AttachZxid: s.Zxid})
 
 	// Clear the addresses of the lost members, so that they are not marked as
-	// removed when they leave the configuration. Otherwise, if both sides of a
-	// partition were recovered, each would have removed the other, and both
-	// would stop when they met again.
+	// removed when they leave the configuration. This matters if a recovery is
+	// run on both sides of a network partition. Each side would otherwise mark
+	// the other's members as removed, and both sides would stop when the
+	// partition healed.
 	for _, id := range r.Lost {
 		if m := s.Member(id); m != nil {
 			m.Addr = ""

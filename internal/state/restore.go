@@ -84,10 +84,10 @@ func (s *State) stage(q *Request, from string) Code {
 // before it completes a restore, or "" if no member is. See Abandoned for the
 // meaning of now.
 //
-// A member announces this wait by uploading an empty part, because every
-// release accepts such a part. The announcement does not change the outcome of
-// any request. Instead, the members consult Draining, and hold back new
-// sessions themselves.
+// To announce that it is waiting for the sessions to end, a member uploads an
+// empty part of the backup. An empty part is used because every release accepts
+// one. The announcement does not change the outcome of any request. Instead,
+// the members consult Draining, and hold back new sessions themselves.
 func (s *State) Draining(now int64) string {
 	if _, abandoned := s.Abandoned(now); abandoned || s.staged == nil {
 		return ""
@@ -105,8 +105,8 @@ func Restores(raw []byte) bool { return kindOf(raw) == ReqRestore }
 // ReqRestore does not have to.
 //
 // Prepare returns an error only if the backup is in a format that this build
-// does not support. That problem cannot be left to the ReqRestore to report,
-// because other members may support the format and get a different result.
+// does not support. The ReqRestore must not be applied in that case: it would
+// fail on this member, but might succeed on members that do support the format.
 func (s *State) Prepare() error {
 	if s.staged == nil {
 		return nil
@@ -188,9 +188,10 @@ func (s *State) ToFormat(format uint64) {
 // adopt replaces the znodes of s with those of the backup b. The ensemble keeps
 // its members, its ID and its record of applied batches.
 //
-// All sessions end. The current sessions end because what they know applies to
-// the old tree. The sessions in the backup ended long ago, so they are deleted
-// along with their ephemerals.
+// A restore ends all sessions. The ensemble's current sessions end because what
+// their clients have read describes the tree that is being replaced. The
+// sessions in the backup ended long ago, so they are deleted along with their
+// ephemerals.
 func (s *State) adopt(b *State) {
 	old := *s
 	zxid := max(s.Zxid, b.Zxid) + restoreSkip

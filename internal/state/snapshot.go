@@ -36,10 +36,10 @@ const (
 	blockTarget   = 64 << 10
 
 	// oldMaxBlock is the size of the largest block that releases before format
-	// 6 can read. It is not a limit for this release, which accepts any size
-	// that fits into the length field. Even those releases can write larger
-	// blocks, because a block never ends in the middle of a record or of the
-	// list of members.
+	// 6 can read. The current release accepts any size that fits into the
+	// length field. The old releases can themselves write a block that is
+	// larger than oldMaxBlock, because a block never ends in the middle of a
+	// record or of the list of members.
 	oldMaxBlock = 16 << 20
 
 	// Chunk is how many znodes are read, or how many requests are applied,
@@ -524,9 +524,9 @@ func readSnapshot(r io.Reader, run Runner, fits func(Cost) error) (*State, error
 // is too large for releases before format 6 to read.
 func (s *State) Oversize() bool { return s.oversize }
 
-// LongPath returns one of the paths that exceeded the default limits when the
-// state was read from a snapshot or from records, or "" if no path did.
-// Releases before FormatLarge reject a snapshot with such a path.
+// LongPath returns a path that exceeds the default limits on paths, if one was
+// found while the state was read from a snapshot or from records. Otherwise it
+// returns "". Releases before FormatLarge reject a snapshot with such a path.
 func (s *State) LongPath() string { return s.longPath }
 
 // ReadBackup is like ReadSnapshot, but also fails if any data follows the

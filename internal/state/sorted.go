@@ -17,11 +17,12 @@ const (
 // method signatures. It is only used through a pointer, which [btreeOf]
 // converts back to the real b-tree.
 //
-// The stand-in reduces compile time. The compiler compiles the methods of a
-// generic type again in every package that can reach the type. If the fields
-// had the real b-tree types, every package that mentions a Member would compile
-// 350 b-tree functions. An interface would also hide the types, but it would
-// make znodes larger and make every callback escape to the heap.
+// Hiding the b-tree types behind the type sorted reduces compile time. The
+// compiler compiles the methods of a generic type again in every package that
+// can reach the type. If the fields had the real b-tree types, every package
+// that mentions a Member would compile 350 b-tree functions. An interface would
+// also hide the types, but it would make znodes larger and make every callback
+// escape to the heap.
 type sorted[T any] struct{ _ [0]T }
 
 // freeList is an opaque stand-in for btree.FreeListG, a pool of unused b-tree

@@ -392,8 +392,8 @@ func IdentityBytes(ids []Identity) (size int) {
 
 // Joined returns the identities in have, followed by those in more that are not
 // already present. It modifies neither slice. Joined stops adding identities
-// once their number exceeds the limit, so the caller must check the result with
-// Fit.
+// once there are more than b allows. The result can thus be over the limit and
+// incomplete, so the caller must check it with Fit.
 func (b Bounds) Joined(have, more []Identity) []Identity {
 	most, _ := b.Identities()
 	have = slices.Clip(have)
@@ -417,9 +417,10 @@ const LocalID SessionID = 2 << 56
 // is derived from the state. Such IDs are unique and increasing, and have the
 // same layout as ZooKeeper's (SS-1).
 //
-// If the request upgrades a local session, the session keeps its ID and its
-// AttachZxid of 0, so that the requests that its member has already sent remain
-// valid (SS-23, SS-24).
+// A ReqOpen can also upgrade a local session, which only one member knows, to a
+// replicated session. The session then keeps its ID and its AttachZxid of 0, so
+// that the requests that the member has already sent for it remain valid
+// (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !q.Bounds.Fit(q.IDs) {
 		return ErrTooLarge, 0

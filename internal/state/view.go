@@ -66,9 +66,10 @@ type versions struct {
 	limit     int64                  // the limit on the field bytes
 }
 
-// OpenView returns a view of the tree as it is now. Unless pinned is true, the
-// view expires if the contents that are saved for open views exceed
-// ViewBytesMax and it is the oldest such view.
+// OpenView returns a view of the tree as it is now. The tree saves the old
+// contents of znodes for its open views. If those contents exceed ViewBytesMax,
+// the oldest unpinned view expires. A view that is opened with pinned set to
+// true never expires.
 func (t *tree) OpenView(zxid Zxid, now int64, pinned bool) *View {
 	v := &View{Zxid: zxid, now: now, pinned: pinned}
 	t.openView(v)
@@ -203,9 +204,9 @@ func (t *tree) closeView(v *View, n int) (more bool) {
 // call Close again.
 func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 
-// drop releases the last of the saved contents that are assigned to v. If the
-// next older open view needs that content too, drop reassigns the content to
-// that view instead of freeing it.
+// drop removes the last element of v.kept, which is a znode's old content that
+// was saved for the view v. If the next older open view needs that content too,
+// drop reassigns the content to the older view instead of freeing it.
 func (vs *versions) drop(v *View) {
 	k := v.kept[len(v.kept)-1]
 	v.kept[len(v.kept)-1] = kept{}

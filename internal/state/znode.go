@@ -44,9 +44,9 @@ type Content struct {
 	Null         bool
 }
 
-// extras holds the fields that most znodes do not need. Znodes whose only such
-// field is the ACL do not allocate their own extras, but share the one in
-// AccessList.alone.
+// extras holds the fields that most znodes do not need. A znode that needs none
+// of these fields except the ACL does not allocate its own extras. It uses the
+// shared extras in the alone field of its AccessList.
 type extras struct {
 	acl      *AccessList         // nil means the open ACL
 	children *sorted[*Znode]     // sorted by name; nil if there are no children

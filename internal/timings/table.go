@@ -201,9 +201,9 @@ func (t *Table) kindOf(s *series, kind string) *kindSeries {
 	if k := s.byKind[kind]; k != nil {
 		return k
 	}
-	// Label values must be valid UTF-8. Sanitize the kind before using it as a
-	// key, because two different kinds may yield the same label, and Prometheus
-	// rejects two series with the same labels.
+	// Label values must be valid UTF-8. Sanitize the job kind before using it
+	// as a map key, so that two kinds that yield the same label also share one
+	// series. Prometheus rejects two series with the same labels.
 	kind = strings.ToValidUTF8(kind, "\uFFFD")
 	switch {
 	case kind == "" || kind == other || s.byKind[kind] != nil:
@@ -245,7 +245,8 @@ type Run struct {
 // "" if it has none.
 //
 // For a queue or a schedule, path is the full path in the tree. For a lock
-// wait, both arguments are the lock's directory as the session names it.
+// wait, both path and inSession are the lock's directory, in the form in which
+// the program passed it to the session.
 func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	run := &Run{table: t, began: time.Now()}
 	t.mu.Lock()

@@ -78,8 +78,9 @@ func Sequence(path string) (seq int64, ok bool) {
 	}
 	// The name ends in more than ten digits. Either the sequence number has
 	// outgrown ten digits, or the prefix before the number ends in a digit. A
-	// number with more than ten digits never starts with a zero, so if the
-	// digits do, only the last ten are the sequence number.
+	// sequence number with more than ten digits never starts with a zero. If
+	// the first digit is a zero, it must therefore belong to the prefix, and
+	// only the last ten digits are the sequence number.
 	digits := path[i:]
 	if digits[0] == '0' {
 		digits = digits[len(digits)-10:]

@@ -28,10 +28,10 @@ var parentACL = new([]state.ACL)
 // be deleted.
 //
 // Each write that creates znodes first reads the ACLs of their parents, which
-// costs one linearizable read. If the session is not allowed to see a parent's
-// ACL in full, the member that serves the session fills in the ACL. A member
-// that runs an earlier release of zk cannot fill it in, and the write then
-// fails with [ErrNoAuth].
+// costs one linearizable read. The session may lack the permission to read a
+// parent's whole ACL. In that case, the member that serves the session copies
+// the ACL on the session's behalf. If that member runs an earlier release of zk
+// that cannot do so, the write fails with [ErrNoAuth].
 func (s *Session) WithParentACL() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, guard: s.guard, acl: parentACL}
 }

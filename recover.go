@@ -29,10 +29,11 @@ import (
 // Recovered describes the data that [Recover] found in a surviving member's
 // directory or in a backup.
 //
-// If several members have survived, recover from the one with the highest Term,
-// and break a tie by the highest Index. If the survivors include more than half
-// of the voters, that member has every acknowledged write. With fewer
-// survivors, it is still the member that lacks the fewest writes.
+// If several members have survived, recover from the member with the newest
+// log. That is the one with the highest Term or, among equal Terms, the highest
+// Index. If more than half of the voters have survived, this member has every
+// acknowledged write. Otherwise some writes may be lost, but choosing this
+// member loses the fewest.
 type Recovered struct {
 	Member      string // the ID of the member that owns the directory; "" for a backup
 	Term, Index uint64 // identify the last entry of that member's log; 0 for a backup
@@ -54,11 +55,13 @@ type Recovered struct {
 // Pass the Config with which you will open the new member. Recover uses only
 // these fields:
 //
-//   - Dir must be a new directory, or one that does not contain a member yet.
-//   - ID defaults to the ID of the surviving member.
+//   - Dir is where Recover writes the new member. It must be a new directory,
+//     or one that does not contain a member yet.
+//   - ID is the new member's ID. It defaults to the ID of the surviving member.
 //   - Logger and Now have their usual meanings.
-//   - Storage may contain nothing but an empty snapshot store, because Recover
-//     writes the new member's log, term and vote to Dir.
+//   - Storage.Log and Storage.Stable must be nil, because Recover writes the
+//     new member's log, term and vote to Dir. Storage.Snapshots may be set, but
+//     that store must be empty.
 //
 // # Bringing back the other members
 //
@@ -72,16 +75,19 @@ type Recovered struct {
 //
 // # Sessions and locks
 //
-// Sessions and ephemeral znodes are not recovered. A lock holder may still be
-// running and relying on its lease from the old ensemble, so Recover waits for
-// the longest timeout among the sessions that it finds. It ignores the sessions
-// of the surviving member's own process, which has stopped.
+// Sessions and ephemeral znodes are not recovered. However, a lock holder may
+// still be running, and relying on its lease from the old ensemble. To let such
+// leases run out, Recover sleeps for the longest timeout of any session in the
+// old data. It ignores the sessions of the surviving member's own process,
+// because that process has stopped.
 //
-// As after [Member.Restore], new fencing tokens are higher than all earlier
-// ones, but only if the current time in microseconds is greater than the
-// highest zxid ever used. If the clocks were ever ahead, that may not be the
-// case, and tokens that were issued by lost writes can be issued again. See "If
-// the zxid is ahead of the clock" in the [Recovery] guide.
+// Fencing tokens that are issued after the recovery are normally higher than
+// all earlier tokens, as they are after [Member.Restore]. This guarantee
+// depends on the clock: the current time in microseconds must be greater than
+// the highest zxid ever used. If the members' clocks were ever ahead, the
+// highest zxid may be the greater of the two. The new ensemble can then repeat
+// tokens that were issued by writes that are now lost. See "If the zxid is
+// ahead of the clock" in the [Recovery] guide.
 //
 // # Errors
 //
@@ -91,9 +97,11 @@ type Recovered struct {
 //   - [ErrNoNode] if the "from" path is neither a member's directory nor a
 //     file.
 //   - [ErrNodeExists] if Dir already contains a member.
-//   - [ErrLocked] if the "from" path is in use.
+//   - [ErrLocked] if the "from" path is in use, for example by a running
+//     member.
 //   - [ErrBadArguments] if the old member kept its data in a custom Storage, or
-//     if cfg.Storage would make the new member do so.
+//     if cfg.Storage sets Log or Stable, or has a snapshot store that is not
+//     empty.
 //
 // [Recovery]: https://github.com/zk/zk/blob/main/docs/recovery.md#if-the-zxid-is-ahead-of-the-clock
 func Recover(ctx context.Context, from string, cfg Config) (Recovered, error) {

@@ -18,11 +18,12 @@ type QuorumOptions struct {
 	// and are not merely partitioned. Lost may be empty in a dry run.
 	Lost []string
 
-	// MaxTimeout is the longest timeout that any session of the ensemble may
-	// have had. After the recovery, new sessions wait this long for the old
-	// leases to end. Zero means the largest Config.MaxTimeout among the
-	// surviving members. A lower value shortens the wait, but if it is too low,
-	// a lock may get a second holder.
+	// MaxTimeout is how long new sessions wait after the recovery, so that the
+	// leases of the old sessions can run out. It must cover the longest timeout
+	// that any session may have had before the recovery. Zero means the largest
+	// Config.MaxTimeout among the surviving members. You can set a lower value
+	// to shorten the wait. If the value is too low, however, a lock may be
+	// granted while its old holder still relies on it.
 	MaxTimeout time.Duration
 
 	// DryRun makes RecoverQuorum report what it would do, without changing
@@ -40,15 +41,18 @@ type RecoveredQuorum struct {
 
 	// The recovery keeps every write up to Zxid. Later writes may be lost, even
 	// if they were acknowledged. A dry run may report an earlier Zxid than the
-	// actual recovery does. Time is the timestamp of the last log entry on the
-	// member that Source names.
+	// actual recovery does.
+	//
+	// Time is the timestamp of the last entry in the log from which the
+	// survivors continue, which is the log of the member Source.
 	Zxid Zxid
 	Time time.Time
 
-	// Wait is how long new sessions must wait before they can open. The delay
-	// allows any leases to end that only the lost members knew about.
-	// Regardless of Wait, new sessions also wait for the lease of every session
-	// that the survivors know about.
+	// Wait is how long new sessions must wait before they can open. The lost
+	// members may have granted leases that the survivors never heard of, and
+	// this delay lets those leases run out. New sessions also wait for all
+	// leases that the survivors do know about, even if that takes longer than
+	// Wait.
 	Wait time.Duration
 }
 
@@ -66,68 +70,83 @@ const maxLeaseWait = 24 * time.Hour
 // Make sure that those members have stopped, and then call it again with their
 // IDs in Lost.
 //
-// RecoverQuorum returns once the survivors have a leader, and gives up if the
-// election takes 30 s. It waits longer for slow disks, and up to
-// [Config.DiskTimeout] for a disk that hangs.
+// RecoverQuorum returns once the survivors have elected a leader. It allows
+// 30 s for the election, plus extra time if the survivors' disks are slow, and
+// then gives up. If a survivor's disk hangs, the call can also wait up to
+// [Config.DiskTimeout] for that disk.
 //
 // # After a recovery
 //
-// All survivors continue from the newest log among them. The recovered ensemble
-// has [Config.Voters] voters or, if that is not set, as many voters as before,
-// provided that there are enough survivors.
+// All survivors continue from the newest log among them. [Config.Voters] sets
+// how many of the survivors become voters. If it is not set, the number of
+// voters is the same as before the recovery. In either case, the ensemble has
+// fewer voters if there are not enough survivors.
 //
-// Writes that only the lost members had are lost. Clients and cursors that have
-// seen such a write get [ErrOtherHistory]. New fencing tokens are higher than
-// all earlier ones, provided that the clocks are correct.
+// A write that reached none of the survivors is lost. A client whose session
+// has seen a lost write gets [ErrOtherHistory], and so does a feed that resumes
+// from a cursor that includes a lost write. Fencing tokens that are issued
+// after the recovery are higher than all earlier tokens, provided that the
+// clocks are correct.
 //
-// Every session ends with [ErrSessionExpired], and new sessions cannot open
-// until the old leases have ended (see [RecoveredQuorum.Wait]). A change of
-// leader restarts that wait. RecoverQuorum itself returns without waiting for
-// the old leases.
+// A recovery ends every session with [ErrSessionExpired]. New sessions cannot
+// open until the leases of the old sessions have run out (see
+// [RecoveredQuorum.Wait]). If the leader changes during this wait, the wait
+// starts over. RecoverQuorum itself returns without waiting for the leases.
 //
 // # If lost members return
 //
 // A lost member that returns with its data stops with [ErrWiped]. It can join
 // again with an empty directory.
 //
-// A majority of the old voters might in fact still be running, for example
-// behind a partition. That old group then grants the same locks as the
-// recovered ensemble, until it makes contact with a member of the recovered
-// ensemble. From then on, even after a restart, the old group is not ready,
-// grants no locks, and fails writes with [ErrClusterMismatch].
+// Suppose that a majority of the old voters was not lost after all, but is
+// still running, for example behind a partition. Those voters and the recovered
+// ensemble can then grant the same lock to different holders. This lasts until
+// the old voters make contact with a member of the recovered ensemble. From
+// then on, the old voters report that they are not ready, grant no locks, and
+// fail writes with [ErrClusterMismatch]. Restarting them does not change that.
 //
-// To undo a mistaken recovery, stop the recovered members and move their
-// directories away. Then call RecoverQuorum on one of the old members that the
-// recovery left out. The call works even if those old members have a leader.
+// If you recovered the quorum by mistake, you can go back to the members that
+// you listed as lost. First stop the members of the recovered ensemble, and
+// move their directories away. Then call RecoverQuorum on one of the members
+// that you had listed as lost. In this situation, the call works even if those
+// members have a leader.
 //
-// If the quorum was recovered on both sides of a partition, one side is chosen
-// at random to give way, about 15 s after the partition ends. From then on,
-// that side is not ready, grants no locks, and fails writes with
-// ErrClusterMismatch.
+// Suppose that RecoverQuorum was called on both sides of a network partition,
+// so that each side has its own quorum. About 15 s after the partition ends,
+// one side is chosen at random to stop serving. From then on, the members on
+// that side report that they are not ready, grant no locks, and fail writes
+// with ErrClusterMismatch.
 //
 // # Errors
 //
 // These errors mean that nothing has changed:
 //
 //   - [ErrHasQuorum] if a survivor knows a leader, or enough voters respond to
-//     form a quorum. Survivors take up to 3 s to give up on a lost leader.
+//     form a quorum. After the leader is lost, the survivors can take up to 3 s
+//     to notice.
 //   - [ErrBadArguments] if Lost does not list exactly the members that do not
 //     respond, or if MaxTimeout is set and is not between a millisecond and a
 //     day.
 //   - [ErrReconfigInProgress] if another recovery is in progress.
-//   - [ErrNotMember] if this instance has no data.
-//   - [ErrUnimplemented] unless all members had been upgraded to a release that
-//     has RecoverQuorum.
+//   - [ErrNotMember] if the member on which you called RecoverQuorum does not
+//     have the ensemble's data.
+//   - [ErrUnimplemented] if the quorum was lost before all members had been
+//     upgraded to a release that has RecoverQuorum, or if a survivor runs an
+//     earlier release.
 //
-// After [ErrNoQuorumForConfig] or [ErrUnavailable], call RecoverQuorum again,
-// because the survivors may already have stopped following the old voters. For
-// 10 s, the survivors might reject the second attempt. A recovery that no
-// survivor has seen succeed will not complete by itself later.
+// If RecoverQuorum fails with [ErrNoQuorumForConfig] or [ErrUnavailable], the
+// recovery may be half done: the survivors may already have stopped following
+// the old voters. Call RecoverQuorum again to finish it. The survivors might
+// reject the new attempt for 10 s. Do not wait for the failed attempt to
+// complete by itself. It can do so only if a survivor has already seen it
+// succeed.
 //
-// Survivors that took part in a failed recovery neither follow an old voter nor
-// elect a leader. If the lost members return after such a failure, they carry
-// on as the old ensemble. Wait until the returned members have a leader, and
-// then restart the survivors of the failed recovery with empty directories.
+// Suppose that RecoverQuorum fails partway, and the lost members then return.
+// The returned members carry on as the old ensemble. The survivors that took
+// part in the failed recovery are stuck, because they neither follow an old
+// voter nor elect a leader. To bring those survivors back, wait until the
+// returned members have a leader, and then restart the survivors with empty
+// directories.
 func (m *Member) RecoverQuorum(ctx context.Context, opts QuorumOptions) (RecoveredQuorum, error) {
 	const op = "recover quorum"
 	var problem string

@@ -39,9 +39,12 @@ import (
 //
 // Each session of a Remote is connected to one member, and automatically
 // reconnects to another member when necessary. A write takes effect exactly
-// once, even across a reconnect. If the session is cut off, its lease runs out
-// before the ensemble can expire it, so the holder of a lock learns that it has
-// lost the lock before anyone else can acquire it.
+// once, even across a reconnect.
+//
+// A session holds a lease, which its heartbeats renew. If the session is cut
+// off from the ensemble, the lease runs out first, and only later can the
+// ensemble expire the session. The holder of a lock therefore learns that it
+// has lost the lock before anyone else can acquire the lock.
 //
 // While a large value is being transferred, the session's heartbeats take
 // priority over the value, which keeps the session alive. With the default
@@ -50,13 +53,15 @@ import (
 //
 // # Differences from a member's session
 //
-//   - Each read is a round trip, and blocks while there is no connection.
-//   - A reconnect ends open Views with an error that matches both
-//     [ErrViewExpired] and [ErrUnavailable]. Recipes handle this by reading
-//     again.
+//   - Each read on a Remote is a round trip to a member, and blocks while there
+//     is no connection.
+//   - When a session reconnects, each open [View] ends with an error that
+//     matches both [ErrViewExpired] and [ErrUnavailable]. Recipes handle this
+//     error by reading again.
 //   - A watch that may have missed a change during a reconnect receives an
 //     [EventOverflow].
-//   - A feed reports [Update.Stale] while the session has no lease.
+//   - A feed of changes reports [Update.Stale] from when the session's lease
+//     runs out until the lease is renewed.
 //   - [Session.Member] returns nil, and the methods of [Session.Listener] fail
 //     with [ErrUnimplemented].
 //
@@ -66,18 +71,25 @@ import (
 // of its addresses leads to a different ensemble, the Remote logs this and
 // skips the address.
 //
-// A Remote switches to a different ensemble in only two cases. In the first,
-// all of its addresses lead to other ensembles. In the second, most of its
-// addresses have led to the same other ensemble for a minute, and the rest do
-// not respond. An address is not counted for this decision while the lookup
-// that produced it is failing. When the Remote switches, its sessions end, and
-// new sessions open in the new ensemble.
+// A Remote switches to a different ensemble in only two cases:
 //
-// A session also ends if its ensemble has been rolled back to an older copy of
-// the data, which lacks changes that the session has seen. After such a
-// rollback, or after the Remote has switched to a different ensemble, calls on
-// the session fail with an error that matches both [ErrSessionExpired] and
-// [ErrOtherHistory].
+//   - All of the Remote's addresses lead to other ensembles.
+//   - Most of its addresses have led to the same other ensemble for a minute,
+//     and the rest do not respond.
+//
+// When the Remote switches, its sessions end, and new sessions open in the new
+// ensemble.
+//
+// If looking up the members' addresses fails, the Remote keeps dialing the
+// addresses that it found earlier. Those addresses may be out of date, so they
+// do not count towards a switch to another ensemble while the lookup is
+// failing.
+//
+// Suppose that the ensemble is rolled back to an older copy of its data. If a
+// session has seen changes that the older copy lacks, the session ends. Calls
+// on it then fail with an error that matches both [ErrSessionExpired] and
+// [ErrOtherHistory]. Calls fail in the same way if the session ended because
+// the Remote switched to a different ensemble.
 type Remote struct {
 	_       noCopy
 	cfg     RemoteConfig
@@ -110,10 +122,11 @@ type RemoteConfig struct {
 	// Dial opens a connection to the member at addr. On the member's side, the
 	// other end of the connection must be passed to Member.ServeSession.
 	//
-	// If Dial returns an error that wraps a Code, the client takes it to mean
-	// that the member has rejected the connection, and logs it. If the session
-	// is still being opened, opening it fails with that error, unless the Code
-	// is ErrThrottled.
+	// To report that the member has rejected the connection, Dial can return an
+	// error that wraps a Code, such as ErrAuthFailed. The client logs such an
+	// error. If the client was dialing in order to open a new session, opening
+	// the session fails with that error. The exception is ErrThrottled, after
+	// which the client tries again.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// GetAuth optionally supplies digest credentials that can change over time.
@@ -121,9 +134,10 @@ type RemoteConfig struct {
 	// below. Each session calls GetAuth before each call to Dial, so GetAuth
 	// must be safe for concurrent use. It must return when ctx is canceled.
 	//
-	// If GetAuth fails, a session that is already open uses the credentials
-	// from its last successful call to GetAuth. For a session that is still
-	// being opened, the error is treated like an error from Dial.
+	// If GetAuth fails while an open session is reconnecting, the session uses
+	// the credentials from its last successful call to GetAuth. If GetAuth
+	// fails while a new session is being opened, the client handles the error
+	// as if Dial had returned it (see Dial).
 	GetAuth func(ctx context.Context) ([]Auth, error)
 
 	// Session configures the shared session, which Remote.Session returns.
@@ -265,8 +279,8 @@ func (r *Remote) dialer() remote.Dialer {
 //
 //   - [ErrUnavailable] if ctx is canceled before the session is open. The error
 //     also matches [ErrThrottled] if the member had too many connections.
-//   - [ErrUnimplemented] until all members run a release that supports Go
-//     clients.
+//   - [ErrUnimplemented] until all members have been upgraded to a release of
+//     zk that can serve a Remote.
 //   - [ErrAuthFailed], [ErrBadArguments], [ErrTooLarge] or [ErrClosed].
 func (r *Remote) NewSession(ctx context.Context, cfg SessionConfig) (*Session, error) {
 	if ctx == nil {

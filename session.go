@@ -89,9 +89,10 @@ type SessionConfig struct {
 	// that are set through Session.Listener, and an EventSession as the last
 	// event.
 	//
-	// Events is called in order, and before any read can show the change. It
-	// runs while the lock on the member's tree is held, so it must not block or
-	// call back into zk.
+	// The member calls Events once for each event, in order, and before any
+	// read can show the change that caused the event. During the call, the
+	// member holds the mutex that protects its tree, so Events must not block
+	// or call back into zk.
 	Events func(Event)
 
 	// MaxEphemerals limits how many ephemeral znodes the session may own. Zero
@@ -99,9 +100,10 @@ type SessionConfig struct {
 	MaxEphemerals int
 
 	// MaxWatches limits how many watches the session may have. Zero means
-	// 1,000,000. For this limit, every 512 bytes of a watch's path count as an
-	// additional watch, and a persistent watch of the kind WatchNode counts
-	// double.
+	// 1,000,000. Some watches count more than once towards this limit. A watch
+	// with a long path counts as one additional watch for every 512 bytes of
+	// the path. A persistent watch of the kind WatchNode counts double, because
+	// it covers both the znode's data and its children.
 	MaxWatches int
 }
 
@@ -149,9 +151,10 @@ type SessionInfo struct {
 	Killed     bool
 }
 
-// SessionSource provides the session that a recipe or other code should use. A
-// *Member or *Remote returns its shared session, and opens a new one after that
-// session has expired. A *Session returns itself until it ends.
+// SessionSource provides the session that a recipe or other code should use.
+// *Member and *Remote implement it by returning their shared session, and they
+// open a new shared session after the old one has expired. *Session implements
+// it by returning itself, or an error once the session has ended.
 type SessionSource interface {
 	Session(ctx context.Context) (*Session, error)
 }
@@ -179,9 +182,11 @@ var (
 //
 // # Sessions on members and on clients
 //
-// On a member, a session is cheap and needs no goroutine. It ends with the
-// member's process, unless a protocol server moves it to another member in time
-// (see [Member.Attach]).
+// A session that is opened on a member is cheap, and needs no goroutine. It
+// normally ends when the member's process exits. The exception is a session
+// that a protocol server, such as package wire, holds for a network client: the
+// server can move that session to another member before it times out (see
+// [Member.Attach]).
 //
 // On a [Remote], each session has its own connection and goroutines, and each
 // read is a round trip. For such a session, "the session's member" means the
@@ -231,9 +236,9 @@ func (s *Session) ClusterID() string {
 // Logger returns the logger of the session's member or client (see
 // [Config.Logger]). It is never nil. Recipes write their log messages to it.
 //
-// Records that are written to this logger share a queue with the member's own
-// records, and reach the slog handler one at a time. Use a different logger for
-// your own code if that code logs heavily.
+// The logger that Session.Logger returns puts its records in the same queue as
+// the member's own records, and the queue passes them to the slog handler one
+// at a time. If your own code logs heavily, give that code a different logger.
 func (s *Session) Logger() *slog.Logger { return s.lease.Log }
 
 // Timeout returns the session's effective timeout, which may differ from the
@@ -250,10 +255,10 @@ func (s *Session) State() State { return State(s.lease.State()) }
 // and does not block. To limit the staleness of an individual read, use
 // [Fresh].
 //
-// Stale returns false only if the session is active and its member is known to
-// have been up to date within the last three [Config.Heartbeat] intervals. A
-// Remote learns whether its member is up to date each time that it renews its
-// lease.
+// Stale returns true if the session is not active. It also returns true if the
+// session's member has not been confirmed to be up to date within the last
+// three [Config.Heartbeat] intervals. A Remote learns whether its member is up
+// to date each time that it renews the session's lease.
 func (s *Session) Stale() bool { return s.State() != StateActive || s.lease.Backend.Stale() }
 
 // States returns an iterator that yields the session's current state, and then
@@ -298,14 +303,15 @@ func (s *Session) Context() context.Context { return s.lease.Context() }
 // is identified by its path and by t, the zxid that created it (its
 // Stat.Czxid).
 //
-// The returned context is canceled when ctx is done, when the session's lease
-// runs out, or as soon as the session learns that the znode has been deleted.
-// In the last case, its cause is [ErrNoNode]. Call cancel to release its
+// The context that ContextWhile returns is canceled when ctx is done, or when
+// the session's lease runs out. It is also canceled as soon as the session
+// learns that the znode has been deleted, and context.Cause then returns
+// [ErrNoNode]. Call the returned cancel function to release the context's
 // resources. ContextWhile starts no goroutine.
 //
-// ContextWhile fails with ErrNoNode if path does not currently hold the znode
-// that was created at t, and with [ErrNoAuth] if the session may not read the
-// znode.
+// ContextWhile fails with ErrNoNode if there is no znode at path, or if the
+// znode there is a different one, whose Stat.Czxid is not the token t. It fails
+// with [ErrNoAuth] if the session may not read the znode.
 func (s *Session) ContextWhile(
 	ctx context.Context, path string, t Token,
 ) (held context.Context, cancel context.CancelFunc, err error) {
@@ -374,21 +380,24 @@ func (s *Session) Done() <-chan struct{} { return s.lease.Done() }
 
 // Err returns nil as long as the session may still be alive. After the session
 // has ended, it returns [ErrSessionExpired], [ErrSessionMoved] or [ErrClosed].
-// The errors that the session's other methods return have more detail: on a
-// Remote, they may also match [ErrOtherHistory].
+//
+// To learn more about why a session ended, examine the error from one of its
+// other methods. On a Remote, for example, that error also matches
+// [ErrOtherHistory] if the ensemble was rolled back or replaced.
 func (s *Session) Err() error { return s.lease.Err() }
 
 // Now returns the session's estimate of the ensemble's time, which is the time
-// that the members agree on. The estimate is the time that was last heard from
-// the leader, plus the time that has since passed on the local monotonic clock,
-// so it keeps advancing during an outage. A Remote starts from the time in the
-// last reply from its member.
+// that the members agree on. A member takes the last timestamp that it received
+// from the leader, and adds the time that has since passed on the local
+// monotonic clock. The estimate therefore keeps advancing during an outage. A
+// Remote does the same with the timestamp in the last reply from its member.
 //
 // The time that Now returns never goes backwards on one member, or within one
-// session of a Remote. It can get ahead of the leader's timestamps after a
-// period without a leader, or if the leader makes its timestamps advance more
-// slowly than real time. In that case Now keeps returning the same time until
-// the leader's timestamps have caught up.
+// session of a Remote. Instead, if the estimate gets ahead of the leader's
+// timestamps, Now keeps returning the same time until those timestamps have
+// caught up. This can happen after a period without a leader. It can also
+// happen while the leader slows its timestamps down because they are ahead of
+// the voters' clocks.
 func (s *Session) Now() time.Time { return s.lease.Backend.Now() }
 
 // LastZxid returns the zxid of the last request that the session's member has
@@ -423,11 +432,11 @@ func (s *Session) local(path string) string { return state.TrimPrefix(s.prefix, 
 // watches are closed before Close returns. It is safe to call Close more than
 // once.
 //
-// Close blocks for at most the session's timeout, after which the ensemble ends
-// the session by itself. If Close returns an error, the session and its
-// ephemeral znodes may remain until that timeout. This happens if no leader
-// could be reached, if the member has stopped, or if the session was detached
-// with [Listener.Detach].
+// Close blocks for at most the session's timeout. It returns an error if no
+// leader could be reached, if the member has stopped, or if the session was
+// detached with [Listener.Detach]. After an error, the session and its
+// ephemeral znodes may remain until the session times out, at which point the
+// ensemble ends the session by itself.
 func (s *Session) Close() error {
 	if s.guard != nil {
 		return nil
@@ -478,10 +487,11 @@ func (m *Member) Ephemerals(ctx context.Context, id SessionID) (paths []string, 
 // process that owns it. It fails with [ErrUnknownSession] if there is no such
 // session.
 //
-// The session does not end immediately. The leader stops acknowledging its
-// heartbeats, so the session is first suspended, and expires a full timeout
-// after its last acknowledged heartbeat. If the session holds a lock, the
-// holder therefore notices the loss before another session gets the lock.
+// A killed session does not end immediately. The leader stops acknowledging the
+// session's heartbeats, so its lease runs out and it is suspended. The session
+// then expires a full timeout after its last acknowledged heartbeat. Because
+// the suspension comes first, a lock holder that uses the session notices the
+// loss before another session gets the lock.
 func (m *Member) KillSession(ctx context.Context, id SessionID) error {
 	const op = "kill session"
 	return m.adminCall(ctx, op, "", func() error {

@@ -17,9 +17,10 @@ import (
 // Ready blocks until this member is ready for use: it knows a leader, and has
 // applied every write that was committed when Ready was called.
 //
-// On a member that is joining the ensemble, Ready also waits until the leader
-// has decided whether to give the member a vote. During a rolling replacement,
-// you can therefore shut down the next member once Ready has returned.
+// If the member is joining the ensemble, Ready also waits until the leader has
+// decided whether to give the member a vote. This matters when you replace the
+// members one at a time: once Ready has returned on a new member, you can shut
+// down the next old member.
 //
 // Ready returns an error if ctx is done or the member has stopped. The error
 // says which of the two ended the wait.
@@ -49,8 +50,9 @@ type Health struct {
 	// nil if this member can serve them.
 	Ready error
 
-	// Warning holds the details of Member.Warnings, one per line, or is nil if
-	// there are none. A warning is no reason to restart the process or to route
+	// Warning describes the problems that Member.Warnings reports. Its text has
+	// the Detail of one warning on each line, and it is nil if there are no
+	// warnings. A warning is no reason to restart the process or to route
 	// requests away from it.
 	Warning error
 }
@@ -60,9 +62,10 @@ const healthTime = time.Second
 
 // Health returns the member's liveness and readiness.
 //
-// Health sends no message as long as the member is known to be up to date.
-// Otherwise it asks the leader, and waits for at most a second. A liveness
-// probe cannot afford that wait, and should call [Member.Live] instead.
+// Health usually answers from local state. If the member has not recently
+// confirmed that it is up to date, however, Health asks the leader, and waits
+// at most a second for the answer. A liveness probe cannot afford that wait,
+// and should call [Member.Live] instead.
 //
 // # Liveness
 //
@@ -76,21 +79,23 @@ const healthTime = time.Second
 //
 // A member is ready if all of the following hold:
 //
-//   - It knows a leader.
-//   - It was known to be up to date within the last three [Config.Heartbeat]
-//     intervals (see [Fresh]), and is keeping up with the writes.
+//   - The member knows a leader.
+//   - It has confirmed within the last three [Config.Heartbeat] intervals that
+//     it is up to date (see [Fresh]), and it is keeping up with the writes.
 //   - It is not shutting down.
-//   - It is not a joining member that is still waiting to be given its vote.
+//   - If it is joining the ensemble, it is no longer waiting to be given its
+//     vote.
 //   - Its disk is not stalled (see [Config.DiskTimeout]). A stalled disk is
 //     reported as [ErrStalled].
-//   - It has not found another, larger ensemble. A member that has found one
-//     reports [ErrClusterMismatch]. Until the larger ensemble is gone, that
-//     member gives no session a lease, and therefore grants no locks.
+//   - It has not discovered a separate ensemble that is larger than its own. A
+//     member that has discovered one reports [ErrClusterMismatch], and grants
+//     neither session leases nor locks until the larger ensemble is gone.
 //
-// While the instances are short of CPU time, a member still counts as ready if
-// its data is up to 40 s older than readiness normally allows. This keeps a
-// load balancer from dropping all instances during a load peak. The allowance
-// does not apply to reads with [Fresh].
+// To be ready, a member normally must have been up to date within the last
+// three heartbeat intervals. While the instances are short of CPU time, this
+// period is extended by up to 40 s, so that a load balancer does not drop all
+// instances during a load peak. The extension applies only to readiness, and
+// not to reads with [Fresh].
 func (m *Member) Health(ctx context.Context) (h Health) {
 	if ctx == nil {
 		return Health{Ready: badContext("health")}
@@ -118,14 +123,14 @@ func (m *Member) Live() error {
 // Joined is a health check for platforms that replace an unhealthy instance
 // instead of restarting it. It never blocks.
 //
-// Joined returns [ErrUnavailable] until the member has its ensemble's data,
-// either because it has caught up once or because it started with that data on
-// disk. From then on, Joined returns nil for as long as the member is live (see
-// [Member.Live]).
+// Joined returns [ErrUnavailable] until the member has a copy of the ensemble's
+// data. A new member has that copy once it has first caught up with the
+// ensemble. A member that restarts with its data on disk has it from the start.
+// From then on, Joined returns nil for as long as [Member.Live] does.
 //
-// Unlike a readiness check, Joined keeps returning nil after the ensemble has
-// lost its quorum. The instance might then hold the last copy of the data, so
-// the hosting platform must not replace it.
+// Unlike a readiness check, Joined keeps returning nil if the ensemble loses
+// its quorum. This keeps the hosting platform from replacing the instance at a
+// time when the instance might hold the last copy of the data.
 func (m *Member) Joined() error {
 	if err := m.Live(); err != nil || m.restarted || m.ensemble.Reads.Current() {
 		return err
@@ -177,18 +182,19 @@ type SlowMember struct {
 // far as this member knows of them. A disk is slow if a write takes 100 ms or
 // more. A link is slow in any of these cases:
 //
-//   - A round trip takes 200 ms or more.
-//   - A leader has found that the link is cut, although other members can reach
-//     both of its ends.
+//   - A round trip between the two members takes 200 ms or more.
+//   - A leader has found that the two members cannot reach each other, although
+//     other members can reach both of them.
 //   - A member is catching up over the link at less than 1 MiB per second.
 //
 // SlowMembers does not list members that are simply down, for which see
 // [Member.Members], or members that are short of CPU time, for which see
 // [Member.Warnings].
 //
-// SlowMembers does not block, because it returns earlier measurements. The
-// leader measures every 2 s, and passes up to 16 findings on to the other
-// members, starting with the findings about voters.
+// SlowMembers does not block, because it returns the results of earlier
+// measurements. The leader measures the disks and links every 2 s, and tells
+// the other members which ones are slow. It reports at most 16 slow disks and
+// links to them, and puts those of voters first.
 func (m *Member) SlowMembers() (list []SlowMember) {
 	for _, s := range m.ensemble.SlowMembers() {
 		list = append(list, SlowMember(s))
@@ -218,10 +224,10 @@ type StateDigest struct {
 // zxids, so you can compare the histories of two members entry by entry to
 // check that their states agree.
 //
-// The member records one digest for every 128 requests. A log entry can hold
-// several requests, so the digest is taken at the end of the entry that
-// completes the 128. It keeps up to 1,024 digests, in memory only, so the
-// history begins when the member starts.
+// The member records a digest after every 128 requests. If the 128th request is
+// in the middle of a log entry that holds several requests, the member takes
+// the digest at the end of that entry. The member keeps up to 1,024 digests.
+// They are kept only in memory, so the history begins when the member starts.
 func (m *Member) Digests() (list []StateDigest) {
 	for _, c := range m.replica.Checkpoints() {
 		list = append(list, StateDigest{c.Zxid, c.Sum})
@@ -321,11 +327,14 @@ type Stats struct {
 	DiskFreeBytes  int64 // free space on this member's volume; -1 if unknown
 	NoSpaceWrites  int64 // writes that this member rejected with ErrNoSpace
 
-	// SpaceWarning explains why writes that grow the tree are being rejected,
-	// or soon will be, and names the member and the limit concerned. It is
-	// empty while there is enough space. It is set if the tree has reached 80%
-	// of its size limit, if a voter's disk is nearly full, or if
-	// Config.MaxDataBytes allows the tree to outgrow this member's memory.
+	// SpaceWarning is empty while there is enough space. Otherwise it explains
+	// why writes that grow the tree are being rejected, or soon will be, and
+	// names the member and the limit concerned. It is set in these cases:
+	//
+	//   - The tree has reached 80% of its size limit.
+	//   - A voter's disk is nearly full.
+	//   - Config.MaxDataBytes is so high that the tree could outgrow this
+	//     member's memory.
 	SpaceWarning string
 
 	ExpiryLag      time.Duration // as the leader, how long expired znodes have had a deletion backlog
@@ -403,8 +412,11 @@ func (m *Member) WriteTimes() Summary[time.Duration] {
 
 // Summary summarizes the measurements of one quantity, such as a latency or a
 // size. The quantiles are estimates, and may be up to 25% too low. If there are
-// no measurements, all fields are 0. If Sum would overflow, Sum, Count and the
-// quantiles are all reset.
+// no measurements, all fields are 0.
+//
+// In a long-running process, the total of the measurements can become too large
+// for the Sum field. Sum, Count and the quantiles then start over, as after a
+// counter reset in Prometheus.
 type Summary[T ~int64] struct {
 	Count               int64
 	Sum, Min, Max       T

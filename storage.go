@@ -26,15 +26,19 @@ import (
 // checksum to every entry, vote and value. The stores must be used by only one
 // member at a time. Close them after you have closed the member.
 //
-// For each field of Storage that is nil, the store defaults to files in Dir, or
-// to memory if there is no Dir. Without a Dir, the member can restart from its
-// Storage only if both Log and Stable are set, and it never compacts Log unless
-// Snapshots is set. Open therefore logs a warning if there is no Dir and only
-// some fields are set.
+// You can leave any field of Storage nil. The member then keeps that part of
+// its state in files in Config.Dir, or in memory if there is no Dir.
 //
-// A member that has a Dir must keep the stores with which it first started. If
-// you later set or clear a field, or if Log has lost its entries, Open fails
-// with [ErrBadArguments] and a message that explains how to move the data.
+// A member without a Dir should set all three fields, and Open logs a warning
+// if it sets only some. Such a member needs both Log and Stable in order to
+// restart from its Storage. It also needs Snapshots in order to compact its
+// log.
+//
+// A member that has a Dir must keep using the stores with which it first
+// started. If you later set a field of Storage that was nil, or clear one that
+// was set, Open fails with [ErrBadArguments]. Open fails in the same way if the
+// Log store has lost its entries. The error's message explains how to move the
+// data.
 //
 // The first error from a store stops the member. The member also stops if a
 // call to Log, to Stable or to a snapshot's sink takes longer than
@@ -42,38 +46,44 @@ import (
 //
 // [The manual]: https://github.com/zk/zk/blob/main/docs/plugging.md
 type Storage struct {
-	// Log stores the entries of the Raft log. It may retain an entry's byte
-	// slices without copying them, and must not modify them. It must preserve
-	// the fields Index, Term, Type, Data and Extensions. The member checks this
-	// on the first entries that it writes. GetLog is called concurrently with
-	// writes.
+	// Log stores the entries of the Raft log. The store may retain an entry's
+	// byte slices without copying them, and must not modify them. It must allow
+	// GetLog to be called concurrently with writes.
+	//
+	// The store must preserve each entry's Index, Term, Type, Data and
+	// Extensions. The member verifies that these fields are preserved for the
+	// first entries that it writes.
 	Log raft.LogStore
 
-	// Stable stores the Raft term, the vote and the member's identity. It forms
-	// a pair with Log, and neither store is usable without the other. For a
-	// missing key, Stable must return an empty value, or an error whose text is
-	// "not found".
+	// Stable stores the Raft term, the vote and the member's identity. The data
+	// in Stable and the data in Log belong together, and neither is usable
+	// without the other. When it is asked for a missing key, Stable must return
+	// an empty value, or an error whose text is "not found".
 	//
 	// If neither Dir nor Snapshots is set, one of the values in Stable may be a
 	// whole snapshot that a leader has sent.
 	Stable raft.StableStore
 
-	// Snapshots stores snapshots of the whole state, and must retain at least
-	// the two newest. A snapshot is complete once its sink has been closed, and
-	// List must return the newest snapshot first. The member makes at most one
-	// call to either Close or Cancel on each sink.
+	// Snapshots stores snapshots of the whole state. The store must retain at
+	// least the two newest snapshots, and its List method must return the
+	// newest first.
+	//
+	// The member writes each snapshot to a raft.SnapshotSink that the store
+	// creates. The snapshot is complete once the member has closed that sink.
+	// The member calls either Close or Cancel on a sink, never both, and at
+	// most once.
 	//
 	// The store may also have these optional methods:
 	//
-	//   - Room(bytes int64) error is called before each snapshot, to ask
-	//     whether there is room for a snapshot of about that size. An error
-	//     postpones the snapshot.
-	//   - Free() (bytes int64, known bool) reports free space. The member
-	//     assumes that the log and the snapshots share one volume with that
-	//     much space, and keeps the volume from filling up (see
-	//     Config.MaxDataBytes).
-	//   - Prune() error must remove all snapshots but the newest. The member
-	//     calls it when space is short, but only if the store has Free too.
+	//   - Room(bytes int64) error: the member calls Room before each snapshot,
+	//     to ask whether a snapshot of about that size fits. If Room returns an
+	//     error, the member postpones the snapshot.
+	//   - Free() (bytes int64, known bool): Free reports the store's free
+	//     space. The member assumes that the log and the snapshots share this
+	//     space, and keeps it from running out (see Config.MaxDataBytes).
+	//   - Prune() error: Prune must remove all snapshots but the newest. The
+	//     member calls Prune when space is short, but only if the store also
+	//     has a Free method.
 	Snapshots raft.SnapshotStore
 }
 

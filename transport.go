@@ -54,10 +54,11 @@ type sharingSecret interface {
 //   - One connection does not hold up the others.
 //   - Read, Write and Close can be called concurrently.
 //
-// A Transport's connections may ignore deadlines, and may return nil addresses.
-// Closing a connection may be slow, or may leave a Read or Write blocked. Each
-// such blocked call occupies a goroutine until it returns, even after the
-// member has stopped.
+// A Transport's connections do not have to support deadlines, and their
+// LocalAddr and RemoteAddr methods may return nil. Their Close method is
+// allowed to be slow, and does not have to interrupt a pending Read or Write.
+// However, each call that stays blocked occupies a goroutine until the call
+// returns, even after the member has stopped.
 type Transport interface {
 	// Dial opens a connection to the member at addr. It may be called from
 	// several goroutines at once, and must return early when ctx is done. Once

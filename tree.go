@@ -56,12 +56,12 @@ func publicZnode(prefix string, n *session.Node) Znode {
 // a zxid, even if the request fails. Zxids never repeat and never decrease, not
 // even when a backup is restored.
 //
-// Each time that a new leader takes over, the counter jumps to the current time
-// in microseconds. This prevents an ensemble that was reset to an older copy of
-// its data from reusing the zxids of the writes that it lost. The protection
-// does not work while the counter is ahead of the clock, for example after a
-// wrong clock has been corrected. See [the manual] for the steps to take in
-// that case.
+// Whenever a new leader takes over, the zxid counter jumps ahead to the current
+// time in microseconds. As a result, an ensemble that was reset to an older
+// copy of its data does not reuse the zxids of the writes that it lost. This
+// protection fails if the counter is already ahead of the clock, for example
+// after a clock that was ahead has been corrected. See [the manual] for the
+// steps to take in that case.
 //
 // Its method is:
 //
@@ -112,7 +112,8 @@ func ValidPath(path string) error {
 }
 
 // Sequence returns the sequence number at the end of a sequential znode's name.
-// The result ok is false if the name does not end in at least ten digits.
+// The boolean result reports whether the name has a sequence number, which
+// means that it ends in at least ten digits.
 func Sequence(path string) (seq int64, ok bool) { return zkpath.Sequence(path) }
 
 // Create creates a znode and returns it. With the [Sequential] mode, the
@@ -181,9 +182,10 @@ const (
 	// session's member, which always reflects the session's own writes and the
 	// watch events that the session has received.
 	//
-	// A ReadYourWrites read works without a quorum, provided that the member
-	// has caught up with the ensemble at least once since it restarted. On a
-	// Remote, the read waits until there is a connection.
+	// A ReadYourWrites read works even while the ensemble has no quorum.
+	// However, a member that has restarted must first catch up with the
+	// ensemble once before it serves such reads. On a Remote, the read waits
+	// until the session is connected to a member.
 	ReadYourWrites ReadOption = iota
 	// Local is the same as ReadYourWrites.
 	//
@@ -199,10 +201,11 @@ const (
 // reflects every write that was acknowledged more than d before the read began,
 // or else it fails with [ErrStale].
 //
-// A member confirms with a quorum that it is up to date once every
-// [Config.Heartbeat]. If the last confirmation is older than d, a Fresh read
-// requests a new confirmation, and waits for it for at most Raft's election
-// timeout ([Config.Election]).
+// Once every [Config.Heartbeat], each member asks a quorum to confirm that the
+// member is up to date. A read with Fresh(d) relies on the last confirmation if
+// that is no older than d. Otherwise the read requests a new confirmation and
+// waits for it. The wait is limited to Raft's election timeout
+// ([Config.Election]).
 //
 // On a Remote, the read also fails if no member answers within d, or within a
 // sixth of the session's timeout if that is longer.
@@ -322,8 +325,8 @@ func (s *Session) children(
 }
 
 // ChildrenSeq returns an iterator over the names of a znode's children, sorted
-// in byte order. It yields only the names that sort later than the string in
-// the "after" argument. Pass "" to get all names.
+// in byte order. To get all names, pass "" as the "after" argument. To resume a
+// listing, pass a name, and the iterator yields only the names that sort later.
 //
 // The names are read one page at a time, so children that are created or
 // deleted during the iteration may or may not appear. A child that exists
@@ -371,9 +374,10 @@ func (s *Session) Sequential(ctx context.Context, path string, opt ...ReadOption
 	return s.SequentialAfter(ctx, path, "", opt...)
 }
 
-// SequentialAfter is like [Session.Sequential], but resumes after a given
-// child, whose name is the last argument. The given child does not have to
-// exist any more. If the name is "", the iteration starts with the first child.
+// SequentialAfter is like [Session.Sequential], but resumes an earlier
+// iteration. Pass the name of a child as the "after" argument, and the
+// iteration starts with the child that follows it. The named child does not
+// have to exist any more. Pass "" to start with the first child.
 func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt ...ReadOption) iter.Seq2[Znode, error] {
 	return func(yield func(Znode, error) bool) {
 		at, after, opt := s.target("children", path), after, opt
@@ -401,16 +405,18 @@ func (s *Session) SequentialAfter(ctx context.Context, path, after string, opt .
 	}
 }
 
-// Preceding finds the predecessor of a sequential znode, as a lock's waiter
-// does to find the znode that it should watch. It searches the siblings of path
-// backwards from path, in the order of their sequence numbers, and returns the
-// first sibling whose name the function match accepts. The boolean result is
-// false if there is no such sibling.
+// Preceding finds the predecessor of the sequential znode at path. For example,
+// a lock's waiter uses it to find the znode that it should watch. Preceding
+// goes through the siblings that have lower sequence numbers, nearest first,
+// and calls match with each sibling's name. It returns the first sibling for
+// which match returns true. The boolean result is false if there is no such
+// sibling.
 //
-// On a member, the match function runs while the lock on the tree is held, so
-// it must do nothing but examine the sibling's name. If the function accepts
-// the nearest sibling, Preceding takes O(log n) time, or one round trip on a
-// Remote.
+// On a member, Preceding calls the match function while it holds the mutex that
+// protects the member's tree. The function must therefore do nothing but
+// examine the name that it is given. If the function returns true for the
+// nearest sibling, Preceding takes O(log n) time on a member, and one round
+// trip on a Remote.
 //
 // If the session may not read the sibling, only the Path of the result is set,
 // which reveals no more than Children does.

@@ -58,8 +58,9 @@ func OpCheck(path string, version int32) Op {
 }
 
 // OpCheckCreated returns an operation that fails the transaction with
-// [ErrGuard] unless the znode exists and was created at the zxid t. Unlike a
-// version check, it detects that the znode has been deleted and created again.
+// [ErrGuard] unless the znode exists and its creation zxid ([Stat.Czxid])
+// equals the argument t. Unlike a version check, this check also fails if the
+// znode has been deleted and created again.
 func OpCheckCreated(path string, t Token) Op {
 	return Op{&state.Op{Kind: state.CheckCreated, Path: path, Token: t}}
 }
@@ -106,18 +107,22 @@ func OpSetACL(path string, acl []ACL, version int32) Op {
 // value that you pass as next. It is meant for tools that copy a tree, so that
 // the copy does not reuse sequence numbers.
 //
-// The operation never lowers the sequence counter, and fires no watch. The
-// znode's Cversion rises by two for each sequence number that is skipped. The
-// value of next must be between 0 and 10^15. Until all members are upgraded,
-// the upper limit is 10^10.
+// OpAdvanceSequence never lowers the sequence counter, and triggers no watch.
+// For each sequence number that it skips, the znode's [Stat.Cversion] rises by
+// two.
+//
+// The argument next must be between 0 and 10^15. While some members still run
+// an older release that lacks this range, the upper limit is 10^10.
 //
 // The session needs [PermCreate] on the znode. The operation can fail with:
 //
-//   - [ErrNoNode] or [ErrNoChildrenForEphemerals].
-//   - [ErrBadArguments], which includes any path at or below /zookeeper.
-//   - [ErrUnimplemented] until all members run a release that supports the
-//     operation. A client that is connected to an older member gets
-//     [ErrMarshalling].
+//   - [ErrNoNode] if the znode does not exist, or [ErrNoChildrenForEphemerals]
+//     if it is ephemeral.
+//   - [ErrBadArguments] if an argument is invalid, for example if path is at or
+//     below /zookeeper.
+//   - [ErrUnimplemented] if some member runs a release that does not support
+//     OpAdvanceSequence. A client that is connected to such a member gets
+//     [ErrMarshalling] instead.
 func OpAdvanceSequence(path string, next int64) Op {
 	return Op{&state.Op{Kind: state.Advance, Path: path, N: next}}
 }
@@ -128,17 +133,18 @@ func OpAdvanceSequence(path string, next int64) Op {
 // that time. The duration must be between one millisecond and 34 years, and an
 // [Ephemeral] or [Container] znode cannot have a TTL.
 //
-// If all voters are down for a while, the deletion of a TTL znode may be
-// delayed by the length of that outage. If the voters crashed rather than shut
-// down, there is normally a further delay of up to a minute. The znode is
-// deleted early only if the voters' clocks were set forward during the outage.
-// A backup preserves the age that the znode had at the time of the last write
-// in the backup.
+// An outage of all voters may delay the deletion of a TTL znode by the length
+// of that outage. If the voters crashed rather than shut down, there is
+// normally a further delay of up to a minute. An outage causes an early
+// deletion only if the voters' clocks were set forward while they were down.
 //
-// WithTTL is only for create operations. It makes an OpCheckChildren,
-// OpAdvanceSequence or OpClaimRun fail with ErrBadArguments, and has no effect
-// on the remaining kinds of operation. In particular, an OpSet can neither add
-// a TTL to a znode nor change the length of its TTL.
+// A backup records how much of each znode's TTL had elapsed at the time of the
+// last write in the backup. After a restore, the TTL continues from that point.
+//
+// Call WithTTL only on a create operation. If you call it on an
+// OpCheckChildren, OpAdvanceSequence or OpClaimRun, that operation fails with
+// ErrBadArguments. All other operations ignore the TTL, so you cannot use an
+// OpSet to add a TTL to a znode or to change the length of its TTL.
 func (o Op) WithTTL(d time.Duration) Op {
 	step := *o.step()
 	switch step.Kind {
@@ -252,9 +258,9 @@ func (s *Session) Do(ctx context.Context, op Op) (Result, error) {
 // that identifies the operation. Use errors.AsType to get it.
 //
 // A transaction may be empty, and can have at most [Config.MaxTxnOps]
-// operations. Together, its operations can create at most 20,000 missing
-// parents. A parent with a long path counts more than once towards this limit:
-// every 512 bytes of its path count as an additional parent.
+// operations. It can also create at most 20,000 missing parents in total,
+// through operations that use the [Parents] mode. For this limit, each parent
+// counts as one, plus one for every full 512 bytes of its path.
 func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 	return s.transact(ctx, "txn", ops...)
 }
@@ -263,20 +269,22 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // stops waiting for it. It is for callers that must clean up if the transaction
 // is applied after all, for example by deleting a znode that it created.
 //
-// If ctx is done while the outcome is unknown, TxnLate returns an error for
-// which [MaybeApplied] is true, as Txn does, and the transaction continues in
-// the background. When the transaction finishes, the session calls the late
-// callback once, on a separate goroutine, with the values that Txn would have
-// returned. In all other cases, the callback is not called.
+// Suppose that ctx is done before the session knows whether the transaction was
+// applied. TxnLate then returns an error for which [MaybeApplied] is true, as
+// Txn does, and the transaction continues in the background. When it finishes,
+// the session calls the function that you passed as late, with the values that
+// Txn would have returned. It makes this call once, on a separate goroutine.
+// This is the only situation in which that function is called.
 //
-// On a Remote, a broken connection can lose the reason why a transaction was
-// rejected. The late callback then gets [ErrUnavailable], and MaybeApplied is
-// false for that error.
+// If the connection of a [Remote] breaks, the Remote may learn that the
+// transaction was rejected, but not why. The callback then gets
+// [ErrUnavailable]. MaybeApplied is false for this error, because the
+// transaction was not applied.
 //
-// The late callback must not close the member, because [Member.Close] waits for
-// the callback to return, up to the time limit of Close. Once the member is
-// stopping, any writes that the callback makes fail with [ErrClosed].
-// [Remote.Close] does not wait for the callback.
+// Do not close the member from inside TxnLate's callback. [Member.Close] waits
+// up to 5 s for the callback to return, so the two would wait for each other.
+// [Remote.Close] does not wait for the callback. If the callback writes while
+// the member is stopping, the write fails with [ErrClosed].
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {
@@ -392,24 +400,25 @@ func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool
 // the write's results, and do not count towards the index of a [TxnError] or
 // towards [Config.MaxTxnOps].
 //
-// If a check fails, the write fails with [ErrRolledBack] instead of the check's
-// own error, so that a retry loop does not mistake the failure for a version
-// conflict.
+// If one of the checks passed to Guarded fails, the write fails with
+// [ErrRolledBack]. The check's own error is not returned, because a retry loop
+// could mistake that error for a version conflict.
 //
-// The lost callback lets the caller supply an error that explains why the
-// checks fail. The write's error then wraps that error. The callback may be
-// nil, and must not block. It is called at two points:
+// The first argument of Guarded, named lost, is a callback with which you can
+// explain why the checks fail. If it returns an error, the write's error wraps
+// that error. The callback may be nil, and must not block. It is called at two
+// points:
 //
-//   - The callback is called before each write, with refused set to false,
-//     because the caller might know earlier than the ensemble that the checks
-//     will fail. The write is sent only if the callback returns nil.
-//   - The callback is called after the checks have failed, with refused set to
-//     true.
+//   - Before each write is sent, the session calls lost(false). If you already
+//     know that the checks will fail, return an error, and the write is not
+//     sent.
+//   - After the ensemble has rejected a write because a check failed, the
+//     session calls lost(true).
 //
-// The result is another handle to the same session as s, with the same ID and
-// path prefix. Its Close method does nothing, because the session belongs to
-// the caller of Guarded. Its [Session.DeleteTree] method can delete at most
-// Config.MaxTxnOps znodes.
+// Guarded does not open a new session. It returns another handle to the session
+// s, with the same ID and path prefix. Calling Close on this handle does
+// nothing, so close the session through s. On this handle, [Session.DeleteTree]
+// can delete at most Config.MaxTxnOps znodes.
 func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 	if lost == nil {
 		lost = func(bool) error { return nil }
@@ -440,8 +449,9 @@ func (s *Session) Guarded(lost func(refused bool) error, steps ...Op) *Session {
 }
 
 // Unguarded returns a handle to the same session as s, with the same ID and
-// path prefix, but without the checks that [Session.Guarded] added. Use it to
-// release a resource after the checks have stopped holding.
+// path prefix, but without the checks that [Session.Guarded] added. Once those
+// checks fail, every write through s fails too, so use Unguarded for cleanup
+// writes such as releasing a resource.
 func (s *Session) Unguarded() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, acl: s.acl}
 }

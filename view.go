@@ -17,10 +17,10 @@ import (
 // that calls of Get may run concurrently with each other.
 //
 // Opening a View takes constant time and does not block other readers or
-// writers. While it is open, the member keeps the old content of every znode
-// that changes. All Views on a member can keep 256 MiB of old content in total.
-// Beyond that limit the oldest View expires, and its methods fail with
-// [ErrViewExpired].
+// writers. If a znode changes while a View is open, the member keeps the
+// znode's previous content in memory for that View. This memory is limited to
+// 256 MiB for all Views on the member together. If the limit is exceeded, the
+// oldest View expires, and its methods fail with [ErrViewExpired].
 //
 // On a Remote, the snapshot stays on the member, so reading from it takes round
 // trips. Such a View also expires if its connection is lost, and its methods

@@ -55,9 +55,10 @@ type Event struct {
 	Type EventType
 	Path string
 
-	// Zxid is the zxid of the transaction that made the change or, if the
-	// member caught up from a snapshot, the zxid of that snapshot. It is -1 in
-	// the events that Listener.SetWatches reports.
+	// Zxid identifies the transaction that made the change. If the member
+	// learned of the change by catching up from a snapshot, Zxid is the zxid of
+	// that snapshot. Zxid is -1 if [Listener.SetWatches] reports a change that
+	// a client missed while it was disconnected.
 	Zxid Zxid
 
 	State State // the session's final state; only for EventSession
@@ -119,8 +120,8 @@ const (
 //
 // With this flag, a watch additionally gets:
 //
-//   - An [EventACL] when reads of the watched path start or stop failing with
-//     [ErrNoAuth].
+//   - An [EventACL] when the session loses or regains permission to read the
+//     watched path. Without that permission, reads fail with [ErrNoAuth].
 //   - For a subtree watch, an EventACL when a new ACL makes a znode below the
 //     watched path readable.
 //   - An [EventOverflow] when the session's identities change, for example when
@@ -154,8 +155,9 @@ func (s *Session) oneShot() (*watch.Receiver, <-chan Event) {
 //
 //   - If the session ends first, the event is an [EventSession].
 //   - If ctx is done first, the channel is closed without an event.
-//   - If an ACL keeps the session from seeing the event, a member closes the
-//     channel without an event, whereas a Remote delivers an [EventOverflow].
+//   - If the znode changes but its ACL does not let the session read it, the
+//     change is not reported. On a [Member], the channel is closed without an
+//     event. On a [Remote], it delivers an [EventOverflow].
 //   - On a Remote, the event may also be an EventOverflow after a reconnect.
 func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan Event, error) {
 	r, events := s.oneShot()
@@ -171,10 +173,11 @@ func (s *Session) GetW(ctx context.Context, path string) ([]byte, Stat, <-chan E
 // is created, changed or deleted. In other respects the watch behaves like that
 // of [Session.GetW].
 //
-// On a Remote, the event may be an [EventOverflow] if the znode could have been
-// created and deleted again while the client was disconnected. A member that
-// catches up from a snapshot sends no event for a znode that was created and
-// deleted again while the member was behind.
+// The watch can miss a znode that exists only briefly. Suppose that the znode
+// is created and deleted again while a [Remote] is disconnected. If the Remote
+// cannot rule that out when it reconnects, the watch may deliver an
+// [EventOverflow]. If the same happens while a member is so far behind that it
+// catches up from a snapshot, the watch delivers no event.
 func (s *Session) ExistsW(ctx context.Context, path string) (Stat, bool, <-chan Event, error) {
 	r, events := s.oneShot()
 	st, ok, err := s.exists(ctx, path, nil, r)
@@ -220,11 +223,11 @@ type Watch struct {
 // that it missed.
 //
 // A member that has fallen far behind catches up from a snapshot, and then
-// reports only the differences between its old tree and the new one. A znode
-// that was created and deleted again in the meantime causes neither an event
-// nor an EventOverflow. A watch on that znode's parent does get an
-// [EventChildren], provided that the parent existed throughout. If you must
-// know about every gap in the changes, use a [Feed].
+// reports only the differences between its old tree and the new one. Suppose
+// that a znode was created and deleted again while the member was behind. A
+// watch on that znode then gets nothing, not even an EventOverflow. A watch on
+// its parent gets an [EventChildren], provided that the parent existed the
+// whole time. If you must know whenever changes were missed, use a [Feed].
 func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watch, error) {
 	var events eventChan
 	var sink watch.Channel
@@ -246,10 +249,10 @@ func (s *Session) Watch(ctx context.Context, path string, kind WatchKind) (*Watc
 // a Remote, fn can still get an [EventOverflow] if events were missed because
 // the connection was lost or slow.
 //
-// The function fn is called in the order of the events, and before any read can
-// show the change. On a member it runs while the lock on the tree is held, and
-// on a Remote it runs on the connection's goroutine. It therefore must not
-// block or call back into zk.
+// WatchFunc passes the events to fn in order. Each call is made before any read
+// can return the changed state. The function fn must not block or call into zk,
+// because it runs while the member's tree is locked or, on a Remote, on the
+// connection's goroutine.
 //
 // Calls to fn stop soon after ctx is done, or after an [EventSession].
 func (s *Session) WatchFunc(ctx context.Context, path string, kind WatchKind, fn func(Event)) error {
@@ -278,8 +281,8 @@ func (s *Session) watch(
 }
 
 // Events returns the channel on which the watch delivers its events, in zxid
-// order. An event is omitted if the previous event has the same type and path
-// and has not been received from the channel yet.
+// order. Consecutive events with the same type and path may be merged: while
+// the first is still waiting in the channel, the repeats are dropped.
 //
 // The channel is closed when the watch ends. If the session has ended, an
 // [EventSession] is delivered first. If the caller ended the watch, through its
@@ -360,9 +363,9 @@ func (w *Watch) awaitEvent(skip EventType) bool {
 // When ctx is done or the session ends, the iterator yields the corresponding
 // error and stops.
 //
-// If a change to the ACL makes the znode unreadable during the iteration, the
-// iterator yields [ErrNoAuth] but does not stop. It yields the znode again once
-// the session may read it.
+// If the znode's ACL changes so that the session may no longer read it,
+// WatchValue yields [ErrNoAuth], and the loop continues. Once the session may
+// read the znode again, WatchValue yields its current state.
 func (s *Session) WatchValue(ctx context.Context, path string) iter.Seq2[Znode, error] {
 	return subscribe(ctx, s, path, EventChildren, func(ctx context.Context) (Znode, revision, error) {
 		data, st, err := s.GetString(ctx, path)

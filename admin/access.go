@@ -111,14 +111,14 @@ func isLocal(r *http.Request) bool {
 	return err == nil && addr.Unmap().IsLoopback()
 }
 
-// Password returns a function for [Handler.Auth] that accepts requests with the
-// given name and password in HTTP basic authentication, and treats them as
-// coming from c. If c.Name is empty, it defaults to name. Serve the handler
-// over TLS when you use Password.
+// Password returns a function for [Handler.Auth] that checks HTTP basic
+// authentication. The function accepts a request that has the given name and
+// password, and returns c as the request's [Caller]. If c.Name is empty, it
+// defaults to name. Serve the handler over TLS when you use Password.
 //
-// You can pass the contents of a file as the password: callers may omit a
-// leading byte order mark and trailing newlines. If password is empty, every
-// request is rejected.
+// You can pass the unmodified contents of a file as the password. If they start
+// with a byte order mark or end in newlines, HTTP clients may send the password
+// without those characters. If password is empty, every request is rejected.
 func Password(name, password string, c Caller) func(*http.Request) (Caller, error) {
 	if c.Name == "" {
 		c.Name = name

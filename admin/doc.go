@@ -33,14 +33,15 @@
 // An error response has the content type application/problem+json, and its
 // field "code" identifies the error. These codes need explanation:
 //
-//   - InTheWay: a persistent znode blocks a lock. The field "detail" names the
-//     znode, which you can delete.
-//   - OtherHistory: the request's Zk-Min-Zxid header refers to a write that was
-//     lost, or that was made in another ensemble.
-//   - Claimed: the job is running, so it cannot be deleted.
-//   - Mismatch: a queue's znodes do not fit the request. For example, you tried
-//     to redrive a job (move it back from a dead-letter queue), but its source
-//     queue is not recorded.
+//   - InTheWay: a lock cannot be acquired, because a persistent znode blocks
+//     it. The response's field "detail" names that znode, which you can delete.
+//   - OtherHistory: the request's Zk-Min-Zxid header asks the member to wait
+//     for a write that this ensemble does not have. The write was lost, or was
+//     made in another ensemble.
+//   - Claimed: you tried to delete a job that is running.
+//   - Mismatch: the request cannot be carried out with what is stored in the
+//     queue. For example, you tried to redrive a job (move it back from a
+//     dead-letter queue), but the queue that it came from is not recorded.
 //
 // A request is rejected with status 400, before anything is changed, in any of
 // these cases:
@@ -68,18 +69,22 @@
 // restored. These rules apply:
 //
 //   - Both headers accept a list of ETags, or *.
-//   - A weak ETag is treated as a strong one, because compressing proxies mark
-//     ETags as weak.
-//   - For a write, an ETag still matches after the znode has gained children.
+//   - A weak ETag (one with the prefix W/) is treated as a strong one, because
+//     proxies that compress a response mark its ETag as weak.
+//   - A conditional write does not fail just because children have been added
+//     to the znode since you got the ETag.
 //   - A PUT with ?create normally updates or creates the znode. With "If-Match:
 //     *" it only updates, and with "If-None-Match: *" it only creates.
 //   - "If-Match: ETAG" on a resource that has no ETag fails with status 412.
 //
-// Instead of an ETag, If-Match also accepts values from the znode's Stat, in
-// the forms VERSION, VERSION-CZXID and *-CZXID, with the czxid in hexadecimal.
-// Prefer the ETag, because versions can repeat after a restore. The form
-// VERSION works without permission to read the znode. A recursive delete
-// accepts only * and *-CZXID.
+// Instead of an ETag, If-Match also accepts the version and the creation zxid
+// (czxid) from the znode's Stat. Write VERSION to match the version, *-CZXID to
+// match the czxid, or VERSION-CZXID to match both. CZXID is in hexadecimal.
+//
+// Prefer an ETag to a version in If-Match, because a znode's versions can
+// repeat after a backup is restored. A plain VERSION, however, works even
+// without permission to read the znode. For a recursive delete, If-Match must
+// be * or *-CZXID.
 //
 // To retry a write safely, send the same Idempotency-Key header with each try.
 // The member remembers the key for 10 minutes, or until it stops, and replays
@@ -87,35 +92,38 @@
 // the routes that emulate ZooKeeper's REST gateway, and by the routes that
 // require [Operate].
 //
-// If a request with an Idempotency-Key has created or renewed a lock or a
-// session, each retry with the same key renews that lock or session again. The
-// retry fails with status 410 if the lock or session has been lost.
+// Suppose that a request with an Idempotency-Key has created or renewed a lock
+// or a session. If you retry it with the same key, the member does not just
+// replay the response: it also renews the lock or session. If the lock or
+// session has been lost in the meantime, the retry fails with status 410.
 //
 // # Timeouts
 //
 // A write or a linearizable read fails with status 504 after 10 s without a
-// leader. However, if a write has an Idempotency-Key and a leader was known
-// when it began, it waits up to a minute to learn its outcome.
+// leader. A write with an Idempotency-Key waits longer, up to a minute, to
+// learn whether it was applied. This longer wait applies only if the member
+// knew a leader when the write began.
 //
-// A request to acquire a lock returns at most about 2 s after the time in its
-// wait parameter has passed. It fails with status 409 if someone else still
-// holds the lock, and with 503 or 504 if there is no leader.
+// A request to acquire a lock waits for the time given in its "wait" parameter,
+// and can take about 2 s longer at most. If someone else still holds the lock
+// at the end of that time, the request fails with status 409. If there is no
+// leader, it fails with 503 or 504.
 //
 // When the HTTP server shuts down, waiting requests fail with status 503 and
 // the code ShuttingDown.
 //
 // # Queues and schedules
 //
-//   - A limit that producers have set with recipes.Queue.MaxItems does not
-//     apply to jobs that are enqueued through the API, because that limit is
-//     not stored in the tree.
-//   - A redrive, run-now or purge request runs for at most the time in its wait
-//     parameter, which defaults to a minute. If it fails, the error says how
-//     many jobs it had already changed.
+//   - Jobs that are enqueued through the API are not subject to
+//     recipes.Queue.MaxItems. That limit is a setting of each Go producer, and
+//     is not stored in the tree.
+//   - A request to the redrive, run-now or purge route runs for at most the
+//     time in its "wait" parameter, which defaults to a minute. If the request
+//     fails, the error says how many jobs it had already changed.
 //   - Looking up or canceling a job needs a quorum.
-//   - Limiting or pausing a queue normally returns status 204. If there is no
-//     job or worker at the path, the status is 200 and the body has a warning,
-//     because the path might be misspelled.
+//   - A request that limits or pauses a queue normally returns status 204. If
+//     the queue's path has neither jobs nor workers, it might be misspelled, so
+//     the response has status 200 and a warning in its body.
 //   - A request about a schedule that no instance has ever run fails with
 //     status 404.
 package admin

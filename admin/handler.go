@@ -25,15 +25,16 @@ import (
 // them afterwards. A Handler does not need to be closed. Its event streams and
 // waiting requests end when [http.Server.Shutdown] is called.
 //
-// Under an [http.ServeMux], the handler works out its prefix from the pattern
-// with which it was registered. Wrap it in [http.StripPrefix] if you use
-// gorilla/mux or a nested chi router, or if the prefix begins like one of the
-// handler's own routes, such as /ui/zk/. The console's links keep working
-// behind a proxy that rewrites the path.
+// The handler needs to know the URL prefix under which it is mounted. With an
+// [http.ServeMux], it takes the prefix from the registered pattern. With
+// gorilla/mux or a nested chi router, wrap the handler in [http.StripPrefix].
+// Do the same if your prefix starts with the name of one of the handler's own
+// routes. For example, /ui/zk/ starts with the route ui. The console's links
+// keep working behind a proxy that rewrites the path.
 //
-// The Auth function may be called more than once for a request, but only at the
-// start of the request. An event stream therefore stays open even if Auth would
-// now reject its caller.
+// The handler calls Auth only at the start of a request, although it may call
+// it more than once then. If you revoke a caller's access, an event stream that
+// the caller has already opened therefore stays open.
 type Handler struct {
 	// Member is the member that the handler serves. If it is nil, the handler
 	// responds that the member has not started.
@@ -48,14 +49,16 @@ type Handler struct {
 	// If Auth is nil, Local(Read) is used, which is not safe behind a proxy on
 	// the same machine. See [Local], [Password] and [Any].
 	//
-	// Auth may read a query parameter of its own, such as a token. To find out
-	// whether an unknown parameter is meant for Auth, the handler calls Auth
-	// again without that parameter. If Auth then returns a different result,
-	// the handler accepts the parameter instead of rejecting it as unknown.
+	// Auth may take a credential, such as a token, from a query parameter that
+	// the API does not define. Before the handler rejects a parameter as
+	// unknown, it calls Auth again with that parameter removed. If the two
+	// calls return different results, the handler concludes that Auth uses the
+	// parameter, and accepts it.
 	Auth func(*http.Request) (Caller, error)
 
-	// ZooKeeper is optional. Set it to a *wire.Server of the same member to
-	// serve the commands of ZooKeeper's AdminServer below commands/, and to add
+	// ZooKeeper is an optional field for ZooKeeper's monitoring interfaces. If
+	// you set it to a *wire.Server of the same member, the handler serves the
+	// commands of ZooKeeper's AdminServer below commands/. It also adds
 	// ZooKeeper's metrics to those of zk. The wire.Server does not have to be
 	// listening on a port.
 	ZooKeeper ZooKeeper

@@ -22,12 +22,12 @@ import (
 // address.
 //
 // The function should return quickly, because ctx is canceled after 1 to 5
-// seconds, or later on a busy host. It is called:
+// seconds, or later on a busy host. It is called in these situations:
 //
-//   - repeatedly, until the member belongs to an ensemble, and later whenever
-//     the member knows no leader
-//   - every 10 seconds on the leader
-//   - on any member, when a new instance contacts that member
+//   - A member calls it repeatedly until the member belongs to an ensemble, and
+//     again whenever it knows no leader.
+//   - The leader calls it every 10 seconds.
+//   - Any member calls it when a new instance contacts that member.
 type Func func(ctx context.Context) ([]string, error)
 
 // Gathering lets a Func be used as zk.Config.Discover. It is called by package
@@ -44,10 +44,10 @@ func (f Func) Gathering() (ensemble.Gathering, error) {
 // addresses are needed. A name has one of two forms:
 //
 //   - A host and a port, such as "app:7000", stands for that port at every
-//     address that the host has in DNS. The IPv4 addresses are used, unless
-//     there are none or this machine has no route to them, in which case the
-//     IPv6 addresses are used. The host can also be a single machine's name, or
-//     an IP address.
+//     address that the host has in DNS. Names normally uses only the IPv4
+//     addresses. It uses the IPv6 addresses instead if the host has no IPv4
+//     address, or if this machine has no route to those addresses. The host can
+//     also be a single machine's name, or an IP address.
 //   - A name that begins with an underscore, such as "_zk._tcp.app", stands for
 //     the hosts and ports in its SRV records.
 //

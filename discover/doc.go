@@ -15,23 +15,26 @@
 // balancer. It must also include instances that are not ready yet, because the
 // instances need each other to become ready.
 //
-// The result may be out of date for a while, listing an instance that has
-// stopped or lacking a new one. Eventually, though, every running instance must
-// either be discovered by the others, or itself discover an instance that the
-// others discover. Groups of instances that cannot discover each other
-// bootstrap separate ensembles.
+// The addresses that discovery returns may be out of date for a while: they may
+// include an instance that has stopped, or lack a new one. Eventually, though,
+// each running instance needs a way to reach the rest. Either the other
+// instances must discover it, or it must discover an instance that they
+// discover too. If two groups of instances cannot discover each other, each
+// group bootstraps its own ensemble.
 //
 // # Seeds
 //
 // Prefer a name that resolves to all instances. Alternatively, you can list
 // only a few instances, called seeds, through which the others find the
 // ensemble. Seeds need persistent disks. If all seeds restart with empty
-// directories, they may bootstrap a second ensemble, and both ensembles then
-// grant the same locks for minutes.
+// directories, they may bootstrap a second ensemble while the first is still
+// running. For minutes, each ensemble can then grant the same lock to a
+// different holder.
 //
-// If the instances do not all discover the same list, a new instance might wait
-// to join until the seed that it contacts has been running for a minute. The
-// delay exists because an address from a lookup might be stale, and lead to a
-// different installation of the service. The delay does not apply to IP
-// addresses that you write directly into Names.
+// Joining can be delayed if the instances do not all discover the same
+// addresses. A new instance might then wait until the instance that it has
+// contacted has been running for a minute. This is a precaution, because a
+// looked-up address might be stale and lead to a different installation of the
+// service. There is no such delay for IP addresses that you write directly into
+// [Names].
 package discover

@@ -24,9 +24,10 @@ type Carrier struct {
 	State  string `json:"tracestate,omitempty"`
 }
 
-// Enqueue calls put inside a producer span named "send QUEUE", and returns the
-// error from put. The put function should enqueue the job, and store the
-// Carrier that it receives in a field of that job.
+// Enqueue traces the enqueuing of a job. It starts a producer span named
+// "send QUEUE", calls the function put inside that span, and returns that
+// function's error. Your function should store the [Carrier] that it receives
+// in a field of the job, and then enqueue the job.
 func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrier) error) error {
 	return inSpan(ctx, "send "+queue, func(ctx context.Context) error {
 		fields := propagation.MapCarrier{}
@@ -35,10 +36,11 @@ func Enqueue(ctx context.Context, queue string, put func(context.Context, Carrie
 	}, trace.WithSpanKind(trace.SpanKindProducer), messaging(queue, "send"))
 }
 
-// Process calls do inside a consumer span named "process QUEUE", and returns
-// the error from do. Pass the job's Carrier as c. The new span is a child of
-// the span that enqueued the job, and also has a link to that span. If c is
-// empty or invalid, the new span starts a new trace.
+// Process traces the processing of a job. It starts a consumer span named
+// "process QUEUE", calls the function that you pass as the last argument inside
+// that span, and returns that function's error. Pass the job's [Carrier] as c.
+// The new span is a child of the span that enqueued the job, and also has a
+// link to that span. If c is empty or invalid, the new span starts a new trace.
 func Process(ctx context.Context, queue string, c Carrier, do func(context.Context) error) error {
 	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{}) // drop the worker's span, which may last for days
 	fields := propagation.MapCarrier{"traceparent": c.Parent, "tracestate": c.State}
@@ -61,15 +63,16 @@ func Cron[Tick any](path string, job func(context.Context, Tick) error) func(con
 	}
 }
 
-// Acquire traces the wait for a lock. It calls acquire inside a span named
-// "acquire", and returns the results of acquire. The span ends when acquire
-// returns, so it does not cover the time for which the lock is held:
+// Acquire traces the wait for a lock. It starts a span named "acquire", calls
+// the function that you pass inside that span, and returns that function's
+// results. The span ends when the function returns, so it does not cover the
+// time for which the lock is held:
 //
 //	held, err := zkotel.Acquire(ctx, lock.Path, lock.Acquire)
 //
-// The path is recorded in the attribute zk.path. It is not part of the span's
-// name, because programs often have a lock for each user or file, which would
-// lead to too many different names.
+// The lock's path is recorded in the span attribute zk.path. The path is not
+// part of the span's name, because programs often have a lock for each user or
+// file, which would lead to too many different span names.
 func Acquire[Held any](ctx context.Context, path string, acquire func(context.Context) (Held, error)) (Held, error) {
 	var held Held
 	err := inSpan(ctx, "acquire", func(ctx context.Context) (err error) {

@@ -16,10 +16,10 @@
 //
 // With -bench Idle, which needs Linux, the command prints the resources that
 // zk, raft on its own and NATS use while they have no work. The flag -idle sets
-// how long the benchmark measures, and -pause sets how long it waits before
-// measuring, both after the systems have started and after it has made its
-// writes. TMPDIR must be on a disk, because Linux does not count writes to a
-// tmpfs.
+// how long this usage is measured. The flag -pause sets the length of two
+// pauses: one after the systems have started, and one between a later burst of
+// writes and the measurement of zk's memory. TMPDIR must be on a disk, because
+// Linux does not count writes to a tmpfs.
 //
 // The package is a separate module, because nothing else needs NATS or River.
 package jobs

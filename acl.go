@@ -102,10 +102,11 @@ func createsWithoutACL(step *state.Op) bool {
 // Unless the session has [PermAdmin] on the znode, the password hashes of
 // digest identities are hidden.
 //
-// For a session that authenticated with a certificate, [CreatorACL] can store
-// several ACL entries that differ only in how they spell the certificate's
-// subject. GetACL returns just one of those entries: the entry with the
-// spelling that package crypto/x509/pkix prints.
+// The subject of a TLS certificate can be written as a string in several ways.
+// If a session that authenticated with a certificate uses [CreatorACL], the
+// znode's ACL can therefore hold several entries for the same subject. GetACL
+// returns only one of those entries, in which the subject is formatted as by
+// package crypto/x509/pkix.
 func (s *Session) GetACL(ctx context.Context, path string, opt ...ReadOption) ([]ACL, Stat, error) {
 	at := s.target("get acl", path)
 	if err := s.beginRead(ctx, &at, opt); err != nil {

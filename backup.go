@@ -108,18 +108,21 @@ func streamError(ctx context.Context, op string, err error) error {
 // receive the differences between the old tree and the new one as events. The
 // sessions and ephemeral znodes in the backup are not restored.
 //
-// Zxids issued after the restore, and therefore fencing tokens, are higher than
-// any that this ensemble or the backup's ensemble has issued, provided that the
-// clocks are correct.
+// Fencing tokens keep increasing across a restore. Every zxid issued afterwards
+// is higher than any zxid that this ensemble or the backup's ensemble has
+// issued. Because zxids are derived from the time, this guarantee requires the
+// members' clocks to be correct.
 //
-// A restore never gives a lock a second holder, because new sessions cannot
-// open until the leases of the old sessions have ended. Members and their
-// connected Remotes confirm immediately that their leases have ended. If a
-// session's owner is partitioned, or is a ZooKeeper or HTTP client, the wait
-// can last up to that session's timeout. The call to Restore also waits for the
-// old leases to end. If ctx is done during that wait, Restore returns nil,
-// because the backup is already restored and the ensemble finishes the wait by
-// itself.
+// A restore never gives a lock a second holder. The owner of an old session may
+// rely on its locks until the session's lease ends, so no new session can open
+// until all the old leases have ended. This wait is usually short, because
+// members and their connected Remotes confirm immediately that their leases
+// have ended. However, it can last up to a session's timeout if that session's
+// owner is cut off by a partition, or is a ZooKeeper or HTTP client.
+//
+// Restore itself also waits for the leases of the old sessions to end. If ctx
+// is done during that wait, Restore returns nil, because the backup is already
+// restored. The ensemble then finishes the wait by itself.
 //
 // # Errors
 //
@@ -142,11 +145,12 @@ func streamError(ctx context.Context, op string, err error) error {
 //     first.
 //   - [ErrThrottled] if another restore is in progress.
 //
-// If [MaybeApplied] reports true for the error, the restore may still take
-// effect. Otherwise a failed restore changes nothing, with one exception. Until
-// all members are upgraded, Restore begins by killing all sessions, as
-// [Member.KillSession] does, and waiting for them to expire. If Restore fails
-// after that step, the sessions stay killed, and the error says so.
+// If Restore returns an error for which [MaybeApplied] reports true, the
+// restore may still take effect. After any other error, nothing has changed,
+// except in an ensemble whose members are not all upgraded yet. In such an
+// ensemble, Restore first kills all sessions, as [Member.KillSession] does, and
+// waits for them to expire. If Restore fails after that step, the sessions stay
+// killed, and the error says so.
 func (m *Member) Restore(ctx context.Context, r io.Reader) (err error) {
 	return m.adminCall(ctx, "restore", unless(r != nil, "nil reader"), func() error {
 		parts, err := m.readBackup(ctx, r, m.ensemble.Space.BackupGate(ctx))

@@ -18,19 +18,21 @@ import (
 // In both cases the operation creates an ephemeral znode that contains data,
 // along with any missing parents. [Result.Path] tells the two cases apart:
 //
-//   - dir/taken/NAME means that the caller has claimed the job
-//     dir/entries/NAME. The claim raises the job's Cversion by two.
-//   - dir/waiting/w-SEQ means that the caller is a waiter. Call
-//     [Session.AwaitTurn] with this path. Then delete the waiter's znode and
-//     claim again, both in one transaction.
+//   - If the path is dir/taken/NAME, the caller has claimed the job
+//     dir/entries/NAME. The claim raises the Cversion in the job's Stat by two.
+//   - If the path is dir/waiting/w-SEQ, no job was free, and the caller is now
+//     a waiter. Pass the path to [Session.AwaitTurn]. When that call returns,
+//     send one transaction that deletes the znode at this path and runs OpClaim
+//     again.
 //
 // The operation considers only jobs that were free before its transaction
 // began.
 //
-// The session needs [PermRead] on dir/entries, [PermCreate] and [PermDelete] on
-// the job, and PermCreate on the parent of the ephemeral znode. The operation
-// can fail with the same errors as a create, and fails with [ErrUnimplemented]
-// until all members run a release that supports claims.
+// To use OpClaim, the session needs [PermRead] on dir/entries, and [PermCreate]
+// and [PermDelete] on the job. It also needs PermCreate on dir/taken or
+// dir/waiting, whichever is the parent of the new ephemeral znode. The
+// operation can fail with the same errors as a create. It fails with
+// [ErrUnimplemented] until all members run a release that supports claims.
 func OpClaim(dir string, data []byte) Op {
 	return Op{&state.Op{Kind: state.Claim, Path: dir, Data: string(data), Null: data == nil}}
 }
@@ -41,30 +43,32 @@ func OpClaim(dir string, data []byte) Op {
 // operation must be the last one in its transaction, and it sees the effects of
 // the earlier ones.
 //
-// The run may be empty. It never skips a free job, and it stops at the first of
-// these limits:
+// The operation claims free jobs in order, without skipping any, and may claim
+// none at all. It stops at the first of these limits:
 //
-//   - The run has maxJobs jobs, or the jobs' names add up to 64 KiB. maxJobs
-//     must be between 1 and 1000.
-//   - The next job would bring the total size of the jobs' data above maxBytes.
-//     This limit does not apply to the first job.
-//   - The next job has already used up an attempt. That is the case if
-//     Cversion/2 > Version in the job's Stat.
+//   - The operation has claimed maxJobs jobs. maxJobs must be between 1 and
+//     1000.
+//   - The names of the claimed jobs add up to 64 KiB.
+//   - Claiming the next job would bring the total size of the claimed jobs'
+//     data above maxBytes. The first job is exempt from this limit.
+//   - The next job has already used up one of its attempts in an earlier run.
+//     The job's Stat shows this as Cversion/2 > Version.
 //   - The session owns three quarters of the ephemeral znodes that its
 //     MaxEphemerals setting allows.
 //   - The queue has reached its limit on claimed jobs.
 //   - The next job has children, or OpClaim would fail on it.
 //
-// [Result.Path] lists the claimed jobs in order: it consists of dir/taken and
-// one more path segment for each job's name, as in dir/taken/NAME1/NAME2. The
-// only field that is set in [Result.Stat] is Czxid, which is the zxid that
-// created the claims. The Cversion of each claimed job rises by two, and that
-// change fires no watch.
+// OpClaimRun reports the claimed jobs in [Result.Path], by appending their
+// names in order to dir/taken. For example, dir/taken/A/B means that the jobs A
+// and B were claimed. In [Result.Stat], only Czxid is set, to the zxid of the
+// transaction that made the claims. Claiming a job raises its Cversion by two,
+// and that change fires no watch.
 //
-// The session needs [PermRead] on dir/entries. The operation fails with
-// [ErrBadArguments] if an argument is invalid or data is longer than 512 bytes,
-// and with [ErrUnimplemented] until all members run a release that supports it.
-// A client that is connected to an older member gets [ErrMarshalling].
+// To use OpClaimRun, the session needs [PermRead] on dir/entries. The operation
+// fails with [ErrBadArguments] if an argument is invalid, or if the data
+// argument is longer than 512 bytes. It fails with [ErrUnimplemented] until all
+// members run a release that supports OpClaimRun. A client whose own member
+// runs an older release gets [ErrMarshalling].
 func OpClaimRun(dir string, data []byte, maxJobs, maxBytes int) Op {
 	run := OpClaim(dir, data)
 	run.of.Kind, run.of.N = state.ClaimRun, int64(maxBytes)
@@ -79,16 +83,17 @@ func OpClaimRun(dir string, data []byte, maxJobs, maxBytes int) Op {
 // no job was free. AwaitTurn also returns nil if that znode is deleted during
 // the wait. It writes nothing.
 //
-// If a queue has n free jobs, its first n waiters get a turn, which means that
-// their calls to AwaitTurn return. If a session does not delete its waiter's
-// znode within 100 ms of getting a turn, that waiter is passed over, and the
-// next waiter gets a turn too. A turn does not reserve a job, so the next claim
-// may make the caller a waiter again.
+// When a queue has n free jobs, AwaitTurn returns for the first n waiters,
+// which is called getting a turn. Each of those waiters then has 100 ms to
+// delete its znode. If it does not, it is passed over, and the next waiter gets
+// a turn too. A turn does not reserve a job, so the caller's next OpClaim may
+// find no free job and make the caller a waiter again.
 //
 // Besides the usual read errors, AwaitTurn can return:
 //
-//   - [ErrNoNode] if the waiter does not exist.
-//   - [ErrBadArguments] if the znode is not a waiter of this session.
+//   - [ErrNoNode] if there is no znode at the path waiter.
+//   - [ErrBadArguments] if the znode at that path is not a waiter that belongs
+//     to this session.
 //   - [ErrUnimplemented] until all members run a release that supports claims.
 func (s *Session) AwaitTurn(ctx context.Context, waiter string) error {
 	at := s.target("await turn", waiter)

@@ -65,13 +65,15 @@ type Config struct {
 	// is empty, the member generates an ID on its first start and stores it in
 	// Dir.
 	//
-	// With Peers, you must set ID on every member, because the list identifies
-	// members by ID. With Join or Discover, a generated ID is enough, unless
-	// you use your own TLS certificates and they name the members.
+	// With Peers, you must set ID on every member, because each entry of Peers
+	// identifies a member by its ID. With Join or Discover, you can leave ID
+	// empty and let the member generate one. The exception is if you use your
+	// own TLS certificates and they contain the members' IDs.
 	//
-	// To grow a single-member ensemble whose member has a generated ID, restart
-	// that member with the fields ID and Peers set. The member replaces its
-	// generated ID with the first ID that it is given this way.
+	// Suppose that a member has run alone with a generated ID, and you now want
+	// to add more members. Restart it with the fields ID and Peers set, and it
+	// replaces the generated ID with the one that you chose. The ID can be
+	// replaced in this way only once.
 	ID string
 
 	// Dir is the directory in which the member stores its state. If Dir is
@@ -85,10 +87,11 @@ type Config struct {
 	// Kubernetes emptyDir or on the disk of a spot instance, for example. It
 	// requires Voters or Discover.
 	//
-	// With EphemeralDir, the member hands over its vote during Shutdown, as a
-	// member without a Dir does, so that the quorum does not depend on a disk
-	// that may never return. The member stays listed as an observer for an
-	// hour, in case its process is merely being restarted.
+	// With EphemeralDir, Shutdown passes this member's Raft vote to another
+	// member, so that the quorum does not depend on a disk that may never
+	// return. A member without a Dir does the same. In case its process is only
+	// being restarted, the stopped member stays in the ensemble for an hour as
+	// an observer, which is a member without a vote.
 	EphemeralDir bool
 
 	// Addr is the address on which this member listens for the other members,
@@ -102,9 +105,10 @@ type Config struct {
 
 	// Secret is a shared secret that keeps other processes out of the ensemble.
 	// Members that have the same Secret authenticate each other without
-	// certificates, and encrypt their traffic with TLS 1.3, either on Addr or
-	// inside the connections of Transport. Without a Secret, any process that
-	// can reach Addr can join the ensemble and read everything.
+	// certificates, and encrypt their traffic with TLS 1.3. If you also set
+	// Transport, TLS runs on top of that Transport's connections. Without a
+	// Secret, any process that can reach Addr can join the ensemble and read
+	// everything.
 	//
 	// The usual value is a transport.Secret, such as
 	// transport.Secret(os.Getenv("ZK_SECRET")). Generate the secret with "zkctl
@@ -115,9 +119,10 @@ type Config struct {
 	// may be assigned an address that an instance of another ensemble used
 	// before.
 	//
-	// If you do not want a separate port for zk, set Secret to an httpport.Port
-	// or a zkgrpc.Port instead. The members then communicate through your HTTP
-	// or gRPC server at Addr.
+	// The members can share the port of your HTTP or gRPC server, so that zk
+	// needs no port of its own. To do that, assign an httpport.Port or a
+	// zkgrpc.Port to the Secret field, in place of a transport.Secret. The
+	// members then communicate through your server at Addr.
 	Secret Secret
 
 	// Transport carries the connections between members. If it is nil, the
@@ -136,13 +141,13 @@ type Config struct {
 	//
 	// An incomplete address is filled in:
 	//
-	//   - If the port is missing, the member uses the port of the listen
-	//     address.
-	//   - If the host is missing, or stands for all interfaces as 0.0.0.0 does,
-	//     the member uses the machine's IPv4 address, or its IPv6 address if it
-	//     has no IPv4 address.
-	//   - An address in another form, such as a URL or a path, is used
-	//     unchanged.
+	//   - If Advertise has no port, the member advertises the port on which it
+	//     listens.
+	//   - If Advertise has no host, or a wildcard host such as 0.0.0.0, the
+	//     member advertises the machine's IPv4 address. On a machine without an
+	//     IPv4 address, it advertises the IPv6 address.
+	//   - If Advertise has another form, such as a URL or a path, the member
+	//     advertises it unchanged.
 	//
 	// With Discover, an instance neither bootstraps nor joins an ensemble while
 	// the other instances cannot reach it at the advertised address. It reports
@@ -150,10 +155,11 @@ type Config struct {
 	Advertise string
 
 	// Peers lists the initial members of a new ensemble, including this member.
-	// Give all of them the same list. They bootstrap the ensemble as soon as
-	// all voters on the list have responded, or after a majority of the voters
-	// has waited 10 s for the rest. From then on, the list only helps the
-	// members to find each other, unless FollowPeers is set.
+	// Give all of them the same list. They bootstrap (form) the ensemble as
+	// soon as all voters on the list have responded. If only a majority of the
+	// voters responds, those voters wait 10 s for the rest, and then bootstrap
+	// without them. Once the ensemble exists, the list only helps the members
+	// to find each other, unless FollowPeers is set.
 	//
 	// If some of the listed members already belong to an ensemble, a new member
 	// joins that ensemble instead of bootstrapping. The existing members add it
@@ -161,23 +167,28 @@ type Config struct {
 	// member waits until you add it with Member.AddMember.
 	//
 	// To grow an ensemble from one member to three, give all three the same
-	// Peers, and start the existing member no later than 10 s after the new
-	// ones. Otherwise the two new members bootstrap an ensemble without the
-	// existing data, and the existing member then refuses to start alongside
-	// them. The 10 s limit no longer applies once the new members have made
-	// contact with the existing member. With Discover there is no such limit.
+	// Peers. Start the existing member first, or at most 10 s after the two new
+	// members. If the new members cannot reach it within those 10 s, they
+	// bootstrap an ensemble that lacks the existing data, and the existing
+	// member then refuses to start alongside them. Once they have made contact
+	// with the existing member, this time limit no longer applies. If you use
+	// Discover instead of Peers, there is no such limit.
 	Peers []Peer
 
 	// FollowPeers lets you change the membership by editing Peers and
 	// restarting the members one at a time, as you would with ZooKeeper. Set it
 	// on all members. It requires Peers, and cannot be combined with Voters.
 	//
-	// A new Peers list takes effect once every running member on that list has
-	// been started with it. Those members must also include a majority of the
-	// new list's voters, and a majority of the current voters. The leader then
-	// promotes and demotes members to match the list. To drop half of the
-	// voters or more, first mark those voters as observers in Peers. Make that
-	// change on every member, including the members to be dropped.
+	// After you edit Peers, the leader promotes and demotes members to match
+	// the new list. It does so once all of these conditions hold:
+	//
+	//   - Every running member on the new list has been started with that list.
+	//   - Those members include a majority of the new list's voters.
+	//   - Those members also include a majority of the current voters.
+	//
+	// Removing half of the voters or more from Peers takes two steps. First,
+	// mark those voters as observers in Peers, and make that change on every
+	// member, including the members to be removed. Then take them off the list.
 	//
 	// A member that you take off the Peers list becomes an observer for as long
 	// as it keeps running, and is removed from the ensemble 10 s after it
@@ -213,9 +224,10 @@ type Config struct {
 	//   - An observer that has been unreachable for an hour is removed from the
 	//     ensemble. It rejoins if it returns.
 	//
-	// Setting the Voters field also lets all instances share the same Peers
-	// list, so that their Configs differ only in ID. An instance that is not on
-	// the list joins the ensemble through the listed members.
+	// If you use Peers together with Voters, all instances can have the same
+	// Peers list, even instances that are not on it. Their Configs then differ
+	// only in ID. An instance that is not on the list joins the ensemble
+	// through the listed members.
 	Voters int
 
 	// Zone names this instance's failure domain, such as its availability zone,
@@ -233,9 +245,10 @@ type Config struct {
 	// ensemble once their number has reached Voters, and every discovered
 	// address has responded. All other instances then join that ensemble.
 	//
-	// If Discover returns only a few of the instances, those instances need a
-	// Dir on persistent storage. Otherwise they could bootstrap a second
-	// ensemble after they all restart with empty directories.
+	// Suppose that Discover returns the addresses of only a few instances,
+	// rather than of all. Give those few instances a Dir on persistent storage.
+	// Otherwise, if they all restart with empty directories, they could
+	// bootstrap a second ensemble beside the existing one.
 	Discover Discovery
 
 	// Standalone runs this member as a single-member ensemble that opens no
@@ -245,10 +258,13 @@ type Config struct {
 	// independently.
 	//
 	// A standalone member ignores Addr, Secret, Advertise, Peers, Join,
-	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir. If both
-	// Transport and Secret are set, the member rejects every incoming
-	// connection of the Transport. The member still stores its state in Dir,
-	// but Open fails if that directory belongs to a larger ensemble.
+	// Discover, FollowPeers, Voters, NonVoter and EphemeralDir. It still stores
+	// its state in Dir, but Open fails if that directory belongs to an ensemble
+	// of several members.
+	//
+	// Because a standalone member ignores Secret, it cannot use the Secret to
+	// authenticate connections that arrive through a Transport. If you have set
+	// both fields, the member therefore rejects all those connections.
 	Standalone bool
 
 	// NonVoter makes a joining member a permanent observer. An observer has all
@@ -265,15 +281,16 @@ type Config struct {
 	MinTimeout time.Duration // the shortest timeout that a session can have; default 1 s
 	MaxTimeout time.Duration // the longest timeout that a session can have; default 2 min
 
-	// LeaseMargin is a safety margin that makes a session stop relying on its
-	// locks before the ensemble can give them to someone else. A session that
-	// cannot reach the leader considers its lease over, and becomes suspended,
-	// before the earliest moment at which the ensemble could expire it.
-	// LeaseMargin is the time between those two moments.
+	// LeaseMargin makes a session stop relying on its locks before the ensemble
+	// can give them to someone else. Suppose that a session cannot reach the
+	// leader. After the session's timeout, the ensemble may expire it and
+	// release its locks. The session becomes suspended LeaseMargin before the
+	// earliest moment at which that could happen.
 	//
-	// LeaseMargin must exceed the amount by which the clocks of two members can
-	// drift apart during one session timeout. The default is a tenth of the
-	// session's timeout, but at least 100 ms and at most half of the timeout.
+	// LeaseMargin must be larger than the drift that can build up between two
+	// members' clocks during one session timeout. By default, the margin is a
+	// tenth of the session's timeout. This default is raised to 100 ms if it is
+	// shorter, but it never exceeds half of the timeout.
 	LeaseMargin time.Duration
 
 	Heartbeat time.Duration // Raft's heartbeat timeout; default 1 s, minimum 500 ms
@@ -283,11 +300,14 @@ type Config struct {
 	// member stops itself. The default is 2 min, and the minimum is 1 s. A disk
 	// error, as opposed to a hang, stops the member immediately.
 	//
-	// Once a disk operation has hung for 5 s, the member is considered stalled
-	// until a later write takes less than 5 s. A stalled member reports that it
-	// is not ready, and acts as the leader only if no other voter can. While
-	// the member is 5 s behind the other members, it also does not renew its
-	// sessions.
+	// A shorter hang also has effects. Once a disk operation has hung for 5 s,
+	// the member counts as stalled, and it remains stalled until a later write
+	// finishes in less than 5 s. A stalled member reports that it is not ready,
+	// and acts as the leader only if no other voter can.
+	//
+	// A slow disk can also make the member fall behind in applying committed
+	// writes. The member does not renew a session while it is behind by 5 s, or
+	// by half of the session's timeout if that is shorter.
 	DiskTimeout time.Duration
 
 	// MaxValueSize is the maximum size of a znode's data, in bytes. The default
@@ -316,8 +336,9 @@ type Config struct {
 	WatchBuffer int
 
 	// MaxEphemerals is the maximum number of ephemeral znodes that a session
-	// may own, unless its SessionConfig sets another limit. It also applies to
-	// the shared session, which recipes use. The default is 10,000.
+	// may own, unless its SessionConfig sets another limit. MaxEphemerals also
+	// applies to the shared session, which Member.Session returns and which
+	// recipes use. The default is 10,000.
 	MaxEphemerals int
 
 	// SnapshotBytes is how many bytes of Raft log the member writes between two
@@ -326,16 +347,17 @@ type Config struct {
 	// shrunk to half its size, provided that the decrease is at least 16 MiB.
 	//
 	// After a snapshot, the member keeps the newest log entries, so that
-	// members that restart or lag slightly can catch up from the log. It keeps
-	// entries worth a quarter of the snapshot's size, and at least 128 entries.
-	// The leader keeps more while a member is catching up. When disk space is
-	// short, the member takes snapshots sooner and keeps fewer entries.
+	// members that restart or lag slightly can catch up from the log. The kept
+	// entries add up to a quarter of the snapshot's size in bytes, but the
+	// member keeps at least 128 entries. The leader keeps more entries while
+	// another member is catching up. When disk space is short, the member takes
+	// snapshots sooner and keeps fewer entries.
 	//
-	// On a member that has neither Dir nor Storage, a snapshot shares memory
-	// with the tree and costs little. SnapshotBytes is then the amount of
-	// memory that the log uses between snapshots, and defaults to 4 MiB. A
-	// leader that keeps its log in memory also retains extra log entries while
-	// another member is behind.
+	// A member that has neither Dir nor Storage keeps its log and snapshots in
+	// memory. Its snapshots are cheap, because they share memory with the tree.
+	// For such a member, SnapshotBytes is the amount of memory that the log
+	// uses between snapshots, and defaults to 4 MiB. If that member is the
+	// leader, it retains extra log entries while another member is behind.
 	SnapshotBytes int64
 
 	// MaxDataBytes limits the size of the tree. The size is the total of all
@@ -350,19 +372,19 @@ type Config struct {
 	// snapshots and part of the log. For example, a 1 GiB volume allows a tree
 	// of about 400 MiB.
 	//
-	// If MaxDataBytes is 0, which is the default, the member derives a limit
-	// from its memory. That limit does not allow for your program's own heap,
-	// so set MaxDataBytes if that heap is large. The limit is derived as
-	// follows:
+	// If MaxDataBytes is 0, which is the default, the member computes a limit
+	// on the tree's size from the available memory. The computation ignores the
+	// memory that the rest of your program uses, so set MaxDataBytes yourself
+	// if your program has a large heap. There are two cases:
 	//
-	//   - The member takes the memory limit of its cgroup, or else GOMEMLIMIT,
-	//     and subtracts 100 MiB. The tree may use half of the rest, or a third
-	//     if the member has neither Dir nor Storage. However little memory
-	//     there is, the tree may use at least 32 MiB.
-	//   - If there is no cgroup limit and no GOMEMLIMIT, a member on Linux
-	//     takes the machine's memory plus swap, and subtracts 70 MiB. The tree
-	//     may use half of the rest, even without a Dir, and more than half if
-	//     GOGC is below 100.
+	//   - If the process has a memory limit, the tree may grow to
+	//     (limit - 100 MiB) / 2. The limit is that of the cgroup, or GOMEMLIMIT
+	//     if the cgroup has none. A member that has neither Dir nor Storage
+	//     divides by 3 instead of 2. The tree is always allowed at least
+	//     32 MiB.
+	//   - If the process has neither of those limits and runs on Linux, the
+	//     tree may grow to (machine memory + swap - 70 MiB) / 2, with or
+	//     without a Dir. It may grow larger if GOGC is below 100.
 	MaxDataBytes int64
 
 	// FeedBytes is the size of the in-memory buffer in which the member keeps
@@ -381,18 +403,20 @@ type Config struct {
 	// is kept for 5 min. The interval does not affect when TTL znodes are
 	// deleted.
 	//
-	// A change of leader does not postpone the deletion of empty containers,
-	// because a new leader starts counting its first ReapInterval from the time
-	// at which the oldest empty container was created or last set.
+	// A change of leader does not postpone the deletion of empty containers. A
+	// new leader does not count its first ReapInterval from its election.
+	// Instead, it counts from the time at which the oldest empty container was
+	// created, or at which that container's data was last set.
 	ReapInterval time.Duration
 
 	// EnforceQuota makes writes fail if they would exceed a hard quota. The
 	// setting of the current leader applies to the whole ensemble.
 	//
-	// Consumers can still drain a job queue that has reached its quota, once
-	// all members have been upgraded to a release that supports this. The
-	// znodes with which consumers claim jobs count towards the quota's usage,
-	// so the usage may exceed the limit.
+	// Consumers can still drain a job queue that has reached its quota. To
+	// claim a job, a consumer creates a znode, which the quota does not block.
+	// That znode still counts towards the quota's usage, so the usage may
+	// exceed the limit. This exemption applies once all members have been
+	// upgraded to a release that has it.
 	EnforceQuota bool
 
 	// RefuseTTL disables znodes with a time to live (TTL): creating one fails
@@ -423,9 +447,10 @@ type Config struct {
 	// super user and Open logs a warning.
 	SuperDigest string
 
-	// DisableCommitNotice is for tests. It turns off the extra message with
-	// which the leader tells followers about a commit, so that they learn of
-	// the commit only through Raft's own messages, up to 80 ms later.
+	// DisableCommitNotice is for tests. Normally, the leader sends followers an
+	// extra message to tell them about a commit. DisableCommitNotice turns that
+	// message off. Followers then learn of a commit only through Raft's own
+	// messages, up to 80 ms later.
 	DisableCommitNotice bool
 
 	// Storage lets you supply your own storage in place of the files under Dir.
@@ -440,9 +465,10 @@ type Config struct {
 	// Now returns this member's wall-clock time. The default is time.Now. The
 	// timestamps of znodes follow the median of the voters' clocks.
 	//
-	// If the wall clock advances further than the monotonic clock, the member
-	// suspects that its machine was paused. It then asks the leader whether its
-	// sessions are still alive.
+	// The member also uses Now to detect that its machine was paused, since
+	// Go's monotonic clock can stand still during a pause. If Now has advanced
+	// further than the monotonic clock, the member asks the leader whether the
+	// member's sessions are still alive.
 	Now func() time.Time
 
 	// Logger receives the member's log. If it is nil, warnings and errors go to
@@ -455,15 +481,17 @@ type Config struct {
 	// Audit receives the audit log. If it is nil, there is no audit log. Writes
 	// wait for its handler, so the handler should be fast.
 	//
-	// The member writes an audit record for each change that a caller requests
-	// from it, even if the change is rejected, and also for calls to Backup and
+	// The member writes an audit record for each change that it is asked to
+	// make, even if the change is rejected. It also records calls to Backup and
 	// Compact. A record says who requested what, on which path, and with what
-	// outcome. Its "caller" attribute holds the user that package admin has
-	// authenticated, or the name from SessionConfig.Caller or WithCaller.
+	// outcome. The record's "caller" attribute names the requester: either the
+	// user that package admin has authenticated, or the name that was set with
+	// SessionConfig.Caller or WithCaller.
 	//
-	// Audit records contain neither znode data nor passwords. They do contain
-	// digest identities with their hashes, as ACLs do, because the user name of
-	// a digest identity proves nothing by itself.
+	// Audit records contain neither znode data nor passwords. However, a digest
+	// identity (a login with a user name and password) is recorded with its
+	// password hash, just as in an ACL. The user name alone would not identify
+	// anyone, because anyone can use that name with a different password.
 	//
 	// Set Audit on all members. When an ephemeral znode is deleted because its
 	// session has ended, only one of the members records the deletion.

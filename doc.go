@@ -83,10 +83,12 @@
 //
 // Session.Watch does not send one event for every change. It skips an event if
 // the previous event has the same type and path and is still unread. If it has
-// to drop any other event, it sends an [EventOverflow], with one exception.
-// When a member falls behind and catches up from a snapshot, its watches report
-// nothing for a znode that was both created and deleted while the member was
-// behind.
+// to drop any other event, it sends an [EventOverflow] to tell you so.
+//
+// In one case, a watch misses changes without an EventOverflow. Suppose that a
+// member falls behind and catches up from a snapshot. If a znode was both
+// created and deleted while the member was behind, the member's watches report
+// nothing for that znode.
 //
 // # Know that a session is alive
 //
@@ -123,29 +125,30 @@
 // Every read can return the following errors, which the documentation calls
 // "the usual read errors":
 //
-//   - [ErrBadArguments] if the context is nil or the path is invalid.
+//   - [ErrBadArguments] if the read's context is nil or its path is invalid.
 //   - [ErrUnavailable] if the context is done, in which case the error also
-//     wraps the context's error. A member that has restarted and has no quorum
-//     returns ErrUnavailable too.
+//     wraps the context's error. A read also fails with ErrUnavailable on a
+//     member that has restarted and has no quorum.
 //   - [ErrSessionExpired], [ErrSessionMoved] or [ErrClosed] if the session has
 //     ended.
-//   - [ErrNoAuth] if an ACL forbids the call.
+//   - [ErrNoAuth] if an ACL forbids the read.
 //
 // # Write errors
 //
 // Every write can return the read errors above, and also the following. The
 // documentation calls the two lists together "the usual write errors".
 //
-//   - [ErrTooLarge] if a value, an ACL or the transaction exceeds its limit.
+//   - [ErrTooLarge] if a value, an ACL or the whole transaction exceeds its
+//     size limit.
 //   - [ErrThrottled] if too many writes are waiting, or the session has reached
 //     one of its limits.
-//   - [ErrQuotaExceeded] or [ErrNoSpace] if a quota is used up, or the tree or
-//     a disk is full.
-//   - [ErrRolledBack] if the session came from [Session.Guarded] and one of its
-//     checks has failed.
+//   - [ErrQuotaExceeded] if a quota is used up.
+//   - [ErrNoSpace] if the tree or a disk is full.
+//   - [ErrRolledBack] if the session came from [Session.Guarded], and one of
+//     the checks that guard its writes has failed.
 //   - [ErrNotReadOnly] if the session is read-only.
-//   - [ErrClusterMismatch] if the ensemble was recovered without this member
-//     (see [Member.RecoverQuorum]).
+//   - [ErrClusterMismatch] if [Member.RecoverQuorum] has rebuilt the ensemble
+//     without this member.
 //
 // # Operate an ensemble
 //

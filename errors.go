@@ -123,10 +123,11 @@ const (
 	// leader has not acknowledged a heartbeat in time. The session may still
 	// recover.
 	ErrSuspended Code = -1001
-	// ErrClusterMismatch means that a peer belongs to another ensemble, or that
-	// this ensemble has discovered a second, larger ensemble (see
-	// Member.Health). Writes also fail with it on a member that was left out
-	// when Member.RecoverQuorum rebuilt the quorum.
+	// ErrClusterMismatch means that members of two different ensembles have
+	// met. Either a peer belongs to another ensemble, or this ensemble has
+	// discovered a second, larger one (see Member.Health). In addition, if
+	// Member.RecoverQuorum has rebuilt the ensemble without a member, writes on
+	// that member fail with this code.
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, ACL or transaction exceeds its limit.
 	ErrTooLarge Code = -1003
@@ -141,13 +142,17 @@ const (
 	// was in it.
 	ErrNotMember Code = -1006
 	// ErrWiped means that this member cannot take part in the ensemble with its
-	// current ID and data directory. Either another member is running with the
-	// same ID, or the directory is an older copy, was replaced, or was left out
-	// by Member.RecoverQuorum. The error message says what to do.
+	// current ID and data directory. The error message says what to do. The
+	// cause is one of these:
+	//
+	//   - Another member is running with the same ID.
+	//   - The directory has been replaced, or is an older copy.
+	//   - Member.RecoverQuorum has rebuilt the ensemble without this member.
 	ErrWiped Code = -1007
-	// ErrViewExpired means that a View can no longer be read. Either it was
-	// open for so long that the member has discarded the old data that it
-	// needs, or a client has lost its connection.
+	// ErrViewExpired means that a View can no longer be read. This happens if
+	// the View has been open for so long that the member has discarded the
+	// View's version of the tree. It also happens if the View belongs to a
+	// client that has lost its connection.
 	ErrViewExpired Code = -1008
 	// ErrStalled means that a system call on the member's storage is hanging.
 	ErrStalled Code = -1009
@@ -162,18 +167,20 @@ const (
 	ErrStream Code = -1012
 	// ErrNoSpace means that a write was rejected because the tree is at its
 	// size limit (see Config.MaxDataBytes), or because a voter's disk is nearly
-	// full. The write has changed nothing. If the error comes from a
-	// wire.Client, it also matches ErrQuotaExceeded, and CodeOf returns
-	// ErrQuotaExceeded.
+	// full. The write has changed nothing.
+	//
+	// When a wire.Client returns this error, errors.Is matches it with both
+	// ErrNoSpace and ErrQuotaExceeded, and CodeOf returns ErrQuotaExceeded.
 	ErrNoSpace Code = -1013
 	// ErrCompacted means that a Feed cannot continue from its cursor, because
 	// the member no longer has all the changes since that cursor. Open a new
 	// feed with FeedOptions.Snapshot set.
 	ErrCompacted Code = -1014
 	// ErrOtherHistory means that a zxid or a session does not belong to this
-	// ensemble's history. It comes either from another ensemble, or from writes
-	// that this ensemble lost when it was reset to an older copy of its data or
-	// recovered its quorum. Discard the data that you have read so far.
+	// ensemble's history. It may come from another ensemble. It may also come
+	// from writes that this ensemble has lost, either because the ensemble was
+	// reset to an older copy of its data, or in a recovery of its quorum.
+	// Discard any data that your program has read from the tree so far.
 	//
 	// For a session, the error also matches ErrSessionExpired, and for a feed
 	// it also matches ErrCompacted. CodeOf returns those codes rather than
@@ -184,8 +191,9 @@ const (
 	ErrHasQuorum Code = -1016
 	// ErrLimitReached means that the session has reached its limit on watches,
 	// feeds or ephemeral znodes. The error message names the limit. Retrying
-	// does not help until the session has fewer of them. The error also matches
-	// ErrThrottled, and CodeOf returns ErrThrottled.
+	// does not help until the session is below that limit again. For such an
+	// error, errors.Is also reports a match with ErrThrottled, and CodeOf
+	// returns ErrThrottled rather than ErrLimitReached.
 	ErrLimitReached Code = -1017
 )
 

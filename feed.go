@@ -22,9 +22,11 @@ type FeedOptions struct {
 	// the feed starts now.
 	After Zxid
 
-	// Snapshot makes the feed deliver the whole subtree as one Update whenever
-	// it has no position to continue from. That happens at the start if After
-	// is 0, and whenever the feed would otherwise fail with ErrCompacted.
+	// Snapshot makes the feed deliver the current contents of the whole
+	// subtree, as one Update, in two situations. The first is when the feed
+	// starts, if After is 0. The second is whenever the member no longer has
+	// the changes that the feed needs next. Without Snapshot, the feed would
+	// then fail with ErrCompacted.
 	Snapshot bool
 
 	// Children makes the feed report an EventChildren for the parent after each
@@ -36,9 +38,10 @@ type FeedOptions struct {
 	// signal that it has caught up with the member that serves it. The first
 	// such Update arrives after the initial backlog.
 	//
-	// While only other parts of the tree are being written, more empty Updates
-	// arrive every few seconds. They advance the feed's cursor, so that it does
-	// not become too old to resume from while the feed's subtree is idle.
+	// Suppose that the feed's subtree is idle while other parts of the tree are
+	// being written. With Progress, the feed then delivers an empty Update
+	// every few seconds. Each of these Updates has a newer Zxid, so that the
+	// consumer's cursor does not become too old to resume from.
 	Progress bool
 }
 
@@ -62,10 +65,11 @@ type Update struct {
 	Snapshot bool
 
 	// Stale reports that the ensemble may have newer changes than the feed has
-	// delivered, because the member is not known to have been up to date within
-	// the last three Config.Heartbeat intervals. The member confirms that it is
-	// up to date in the same way as for a Fresh read. A Remote that hears
-	// nothing from its member reports Stale when the session's lease runs out.
+	// delivered. The member that serves the feed confirms that it is up to date
+	// in the same way as for a Fresh read. Stale is true if the member has no
+	// such confirmation from the last three Config.Heartbeat intervals. On a
+	// Remote that hears nothing from its member, Stale becomes true when the
+	// session's lease runs out.
 	//
 	// A stale feed keeps running. Whenever the value of Stale changes, the feed
 	// delivers an Update, even if there are no changes to report.
@@ -89,9 +93,10 @@ type Change struct {
 // from its copy, because the znode was deleted or the session may no longer
 // read it.
 //
-// While the session may not read a znode, the feed reports no changes to that
-// znode, not even its deletion. Reports resume with an [EventACL] that makes
-// the znode readable again.
+// While a znode's ACL does not let the session read it, the feed reports no
+// changes to that znode, not even its deletion. If a later change of the ACL
+// makes the znode readable again, the feed delivers an [EventACL], and reports
+// the znode's changes from then on.
 func (c Change) Gone() bool {
 	return c.Type == EventDeleted || c.Type == EventACL && c.Stat == Stat{}
 }
@@ -126,13 +131,14 @@ type Feed struct {
 //
 // Feed can fail with:
 //
-//   - [ErrCompacted] if the cursor is too old. The error also matches
-//     [ErrOtherHistory] if the cursor comes from another ensemble, or from
-//     writes that this ensemble has lost.
+//   - [ErrCompacted] if the cursor in [FeedOptions.After] is too old. The error
+//     also matches [ErrOtherHistory] if the cursor comes from another ensemble,
+//     or from writes that this ensemble has lost.
 //   - [ErrBadArguments] if path is at or below /zookeeper.
-//   - [ErrNoAuth] if the feed needs a snapshot and the session may not read
-//     path.
-//   - [ErrUnimplemented] if the member keeps no changes for feeds.
+//   - [ErrNoAuth] if the feed has to deliver a snapshot of the subtree, and the
+//     session may not read path.
+//   - [ErrUnimplemented] if the member keeps no changes for feeds (see
+//     [Config.FeedBytes]).
 //   - [ErrLimitReached] if a client's session already has 1,024 feeds.
 func (s *Session) Feed(ctx context.Context, path string, opt FeedOptions) (*Feed, error) {
 	r := &feedReader{s: s, at: s.target("feed", path), opt: opt, cursor: opt.After}

@@ -4,10 +4,13 @@ package zk
 
 import "time"
 
-// Histogram counts measurements in buckets whose bounds are powers of two.
-// Subtracting an earlier Histogram from a later one gives the distribution for
-// the period between them, which is not possible with the quantiles of a
-// [Summary]. If Sum would overflow, both Sum and Counts are reset.
+// Histogram counts measurements in buckets whose bounds are powers of two. To
+// get the distribution for a period, subtract the Histogram taken at its start
+// from the one taken at its end. The quantiles of a [Summary] cannot be
+// subtracted in this way.
+//
+// If the total of the measurements would overflow the Sum field, both Sum and
+// Counts are reset.
 type Histogram[T ~int64] struct {
 	// Counts[i] is the number of measurements that are at least 1<<i and less
 	// than 1<<(i+1). Counts[0] also includes measurements of 0.
@@ -15,9 +18,9 @@ type Histogram[T ~int64] struct {
 	Sum    T
 }
 
-// Histogram returns a histogram of the measurements added so far. A measurement
-// that is added concurrently may be reflected in one field of the result but
-// not yet in the other.
+// Histogram returns a histogram of the measurements added so far. If another
+// goroutine is adding a measurement during the call, the result may include
+// that measurement in only one of Counts and Sum.
 func (r *Recorder[T]) Histogram() Histogram[T] { return Histogram[T](r.r.Histogram()) }
 
 // WriteHistogram returns the write latencies of [Member.WriteTimes] as a

@@ -68,10 +68,10 @@ type LoggedRequest struct {
 	What        string // "txn", "open session", "leadership begins" and so on
 	Ops         []Op   // the operations of a transaction
 
-	// Zxid, Code and Paths describe the request's outcome, which Inspect
-	// computes by replaying the log. They are zero if the state before the
-	// request is unknown, because the snapshot that preceded this part of the
-	// log no longer exists.
+	// Zxid, Code and Paths describe the request's outcome. Inspect computes the
+	// outcome by loading the preceding snapshot and replaying the log from
+	// there. If that snapshot no longer exists, the outcome is unknown, and all
+	// three fields are zero.
 	Zxid  Zxid
 	Code  Code
 	Paths []string // the path of each operation, including the suffix of a sequential znode
@@ -80,11 +80,11 @@ type LoggedRequest struct {
 // Inspect reads and checks all the data stored at path, and returns a summary
 // of it. The path can name:
 //
-//   - a member's directory
-//   - a member's log, or one segment of the log
-//   - a snapshot
-//   - a backup from [Member.Backup] or zkctl, which may also be read from a
-//     pipe
+//   - A member's data directory ([Config.Dir]).
+//   - A member's Raft log, or one segment file of that log.
+//   - A snapshot file.
+//   - A backup that [Member.Backup] or zkctl has written. Inspect can also read
+//     a backup from a pipe.
 //
 // If you pass a callback as the last argument, Inspect calls it for every
 // request in the log, in order, and stops if the callback returns an error.
@@ -97,10 +97,11 @@ type LoggedRequest struct {
 // contains whatever could be read. Inspect can return:
 //
 //   - [ErrNoNode] if there is nothing to inspect at path.
-//   - [ErrDataInconsistency] if the data is damaged.
-//   - [ErrUnimplemented] if a newer release wrote the data.
+//   - [ErrDataInconsistency] if the inspected data is damaged.
+//   - [ErrUnimplemented] if a newer release of zk wrote the data.
 //   - [ErrBadArguments] if path is a pipe that does not contain a backup.
-//   - [ErrUnavailable], which wraps the context's error, if ctx is done.
+//   - [ErrUnavailable] if ctx is done. The error then wraps the context's
+//     error.
 func Inspect(ctx context.Context, path string, each func(LoggedRequest) error) (in Inspection, err error) {
 	if ctx == nil {
 		return in, badContext("inspect")

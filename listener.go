@@ -81,9 +81,9 @@ func (l *Listener) Touch() {
 }
 
 // Renew is like [Listener.Touch], but blocks until the leader has extended the
-// session. After Renew succeeds, no leader expires the session until its
-// timeout has passed, counted from the call. Use Renew before you tell a client
-// how long its session will last.
+// session. If Renew succeeds, no leader will expire the session for one full
+// session timeout, measured from the moment at which Renew was called. Use
+// Renew before you tell a client how long its session will last.
 //
 // Renew costs one round of messages through the leader, but writes no log
 // entry. A local session (see [Member.LocalSession]) does not need the leader
@@ -109,9 +109,10 @@ func (l *Listener) Detach() {
 	}
 }
 
-// Ended returns the zxid of the request with which [Session.Close] ended the
-// session. It returns 0 if there was no such request, for example because the
-// session is local.
+// Ended returns the zxid at which the session was closed. [Session.Close]
+// normally ends a session by sending a request to the ensemble, and the result
+// is the zxid of that request. Ended returns 0 if there was no such request,
+// for example because the session is local (see [Member.LocalSession]).
 func (l *Listener) Ended() Zxid {
 	if l.h == nil {
 		return 0
@@ -124,13 +125,14 @@ func (l *Listener) Ended() Zxid {
 // then own ephemeral znodes, and be attached on other members. If the session
 // is not local, Upgrade does nothing.
 //
-// Upgrade does not wait for the ensemble's answer, but its request is ordered
-// before all requests that are made after it returns. If the ensemble rejects
-// the request, the session ends.
+// Upgrade sends a request to the ensemble, and returns without waiting for the
+// answer. Any request that you make after Upgrade has returned is ordered after
+// the upgrade. If the ensemble rejects the upgrade, the session ends.
 //
-// Upgrade can fail with [ErrThrottled], with [ErrUnavailable] in situations
-// where NewSession would block, or with the error of a session that has ended.
-// If it returns an error, the session stays local.
+// Upgrade can fail with [ErrThrottled], or with the session's error if the
+// session has ended. It fails with [ErrUnavailable] in the situations in which
+// [Member.NewSession] would block, for example just after a backup has been
+// restored. If Upgrade returns an error, the session stays local.
 func (l *Listener) Upgrade(ctx context.Context) error {
 	if err := l.checkHosted("upgrade"); err != nil {
 		return err
@@ -141,9 +143,10 @@ func (l *Listener) Upgrade(ctx context.Context) error {
 // AddAuth adds identities to the session, which apply to all of its later
 // requests.
 //
-// AddAuth does not verify the identities. A protocol server must therefore pass
-// on only digest credentials from a client. For all other schemes, the server
-// has to establish the client's identity itself.
+// AddAuth trusts the identities that it is given, and does not verify them. The
+// only credentials that a protocol server may forward unchecked from a client
+// are those of the digest scheme (a user name and password). For every other
+// scheme, the server must establish the client's identity itself.
 func (l *Listener) AddAuth(ctx context.Context, auth ...Auth) error {
 	if err := l.checkHosted("auth"); err != nil {
 		return err
@@ -195,9 +198,9 @@ type pendingCall struct {
 // enough buffer space, because the notification is dropped if the channel is
 // full.
 //
-// Once Listener.Go has returned, the caller may reuse the bytes from which it
-// built the operations. The slice ops itself is kept in the Call, and must not
-// be modified until the Call is complete.
+// Once Listener.Go has returned, the caller may reuse the byte slices that it
+// passed to functions such as OpCreate. However, the Call keeps a reference to
+// the slice ops, so do not modify ops until the Call is complete.
 //
 // If a transaction is rejected immediately, for example with [ErrThrottled]
 // because a queue is full, its Call is already complete when Go returns. It
@@ -207,14 +210,16 @@ type pendingCall struct {
 //
 // # Compatibility with ZooKeeper
 //
-// Listener.Go does not validate paths itself, but leaves that to the replicated
-// state. A request that the replicated state rejects uses up a zxid, and fails
-// with the code that ZooKeeper's order of checks would produce.
+// Listener.Go does not validate paths before it submits a transaction. They are
+// validated later, when the members apply the transaction to the tree. A
+// transaction that is rejected at that stage still uses up a zxid. The checks
+// run in the same order as in ZooKeeper, so the error code is the one that
+// ZooKeeper would return.
 //
-// If a client asks to create a znode with a flag that the protocol server does
-// not know, the server can pass the request on by setting an undefined bit in
-// the operation's CreateMode. Such an operation fails with [ErrBadArguments]
-// before anything else is checked.
+// Suppose that a client asks to create a znode with a flag that the protocol
+// server does not know. To have the request rejected, the server can submit it
+// with a CreateMode that has a bit set which zk does not define. Such an
+// operation fails with [ErrBadArguments] before anything else is checked.
 //
 // As in ZooKeeper, a transaction is limited only by its size, so
 // [Config.MaxTxnOps] does not apply. [Config.ZooKeeperLimits] allows longer
@@ -407,11 +412,15 @@ type ReadResult struct {
 	Stat  Stat
 	Code  Code // 0, ErrNoNode or ErrNoAuth
 
-	// Uncounted is the number of child creations that Stat.Cversion no longer
-	// reflects, because that 32-bit counter has overflowed. It is a multiple of
-	// 2^31, and is set in the answer to a request for data. A tool that copies
-	// the znode needs Uncounted in order to continue the sequence numbers. With
-	// a ZooKeeper server it is always 0.
+	// Uncounted makes up for overflows of Stat.Cversion, which is a 32-bit
+	// counter. It is the number of child creations that Cversion has lost by
+	// overflowing, and is always a multiple of 2^31. A tool that copies the
+	// znode needs this number, so that sequential children of the copy continue
+	// the original's numbering.
+	//
+	// Uncounted is set when the ReadRequest asks for a znode's data rather than
+	// its children. It is always 0 if the answer comes from an Apache ZooKeeper
+	// server.
 	Uncounted int64
 }
 
@@ -467,9 +476,9 @@ var watchKinds = map[WatchType][]watch.Kind{
 // AddWatch sets a persistent watch on path. If recursive is true, the watch
 // covers the whole subtree.
 //
-// The path need not exist and, as in ZooKeeper, need not even be valid. A watch
-// on an invalid path never fires, but counts towards the session's limit on
-// watches.
+// AddWatch accepts a path that does not exist. Like ZooKeeper, it even accepts
+// an invalid path. A watch on an invalid path never fires, but counts towards
+// the session's limit on watches.
 func (l *Listener) AddWatch(path string, recursive bool) error {
 	if err := l.checkEvents("add watch"); err != nil {
 		return err
@@ -525,10 +534,11 @@ type WatchSet struct {
 // is the last zxid that the client has seen. The session needs no permissions
 // on the watched znodes.
 //
-// If a one-shot watch has missed a change that is newer than the client's last
-// zxid, the event is reported immediately, with the zxid -1, and that watch is
-// not set again. If the client's zxid does not belong to this ensemble's
-// history (see [ErrOtherHistory]), every znode counts as changed.
+// A one-shot watch may have missed a change while its client was disconnected.
+// If the change is newer than the argument since, SetWatches immediately
+// reports the event, with the zxid -1, and does not set that watch again. If
+// the argument since is not a zxid from this ensemble's history (see
+// [ErrOtherHistory]), SetWatches treats every znode as changed.
 //
 // If the watches would exceed the session's limit, SetWatches fails with
 // [ErrThrottled], and neither reports events nor sets watches.
@@ -544,9 +554,10 @@ func (l *Listener) SetWatches(since Zxid, set WatchSet) error {
 // asks the leader and catches up. Call CheckZxid before you serve a client that
 // comes from another member, or before you attach that client's session.
 //
-// CheckZxid fails with [ErrOtherHistory] if the ensemble has not used the zxid
-// z, and with [ErrUnavailable] if ctx is done before the member can find out
-// whether z was used. It can also fail with [ErrClosed].
+// CheckZxid fails with [ErrOtherHistory] if z is not a zxid from this
+// ensemble's history, for example because it comes from another ensemble. It
+// fails with [ErrUnavailable] if ctx is done before the member can find that
+// out. It can also fail with [ErrClosed].
 func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	if ctx == nil {
 		return badContext("check zxid")
@@ -554,25 +565,29 @@ func (m *Member) CheckZxid(ctx context.Context, z Zxid) error {
 	return public(m.sessions.CheckZxid(ctx, "check zxid", z))
 }
 
-// Attach is for protocol servers. It takes over an existing session, which may
-// have been opened on any member, for example when the session's client
-// reconnects to this member. From then on, this member hosts the session, with
-// the identities in cfg. The Session value that represented the session until
-// now fails its requests with [ErrSessionMoved]. If that old value belongs to
-// this member, it is also closed.
+// Attach is for protocol servers. It moves an existing session to this member,
+// for example when the session's client reconnects here. The session may have
+// been opened on any member. From then on, this member hosts the session, with
+// the identities in cfg.
+//
+// Attach returns a new *Session. Requests through the previous *Session fail
+// with [ErrSessionMoved]. If the previous *Session belongs to this member,
+// Attach also closes it.
 //
 // A local session (see [Member.LocalSession]) can be attached only on the
 // member that opened it, and remains local.
 //
-// For a session that the ensemble knows, Attach can lengthen the timeout but
-// never shortens it, even if the timeout exceeds this member's MaxTimeout. The
-// reason is that the previous owner may be cut off by a partition and still
-// rely on its lease. [Session.Timeout] returns the resulting timeout.
+// When Attach takes over a session that is not local, it can lengthen the
+// session's timeout, but never shortens it. The session's previous owner may be
+// cut off by a partition, and may still rely on a lease that is based on the
+// old timeout. Attach therefore keeps even a timeout that exceeds this member's
+// MaxTimeout. [Session.Timeout] returns the resulting timeout.
 //
-// Because the previous owner may still rely on its lease, closing the Session
-// that Attach returns can block. If the previous Session did not have
-// [SessionConfig.External] set, Close waits until the previous member has
-// confirmed the move, or until the session has expired.
+// Closing the Session that Attach returns can block, because the member that
+// hosted the session before may still rely on the session's lease. Close waits
+// until that member has confirmed the move, or until the session has expired.
+// This wait applies if the previous Session did not have
+// [SessionConfig.External] set.
 //
 // Attach fails with [ErrSessionExpired] if the session is unknown, with
 // [ErrAuthFailed] if the password is wrong, and with ErrSessionMoved if another
@@ -589,11 +604,12 @@ func (m *Member) Attach(ctx context.Context, id SessionID, password []byte, cfg 
 // creating an ephemeral znode fails with [ErrEphemeralOnLocalSession] until
 // [Listener.Upgrade] has made the session known to the ensemble.
 //
-// The server must keep the session alive, as with [SessionConfig.External]. If
-// [Listener.Touch] is not called for the length of the session's timeout, this
-// member ends the session. It may do so late, by at most a third of the
-// shortest session timeout. Until the session has ended, Attach can take the
-// session over, but only on this member.
+// The protocol server must keep a local session alive by calling
+// [Listener.Touch], as with [SessionConfig.External]. If a whole session
+// timeout passes without a call to Touch, this member ends the session. The
+// member checks only periodically, so it can be late by up to a third of the
+// shortest session timeout. Until the session has ended, Attach can take it
+// over, but only on this member.
 //
 // The session is suspended while no leader acknowledges this member's
 // heartbeats, and it ends when this member stops.
@@ -609,23 +625,26 @@ func (m *Member) LocalSession(cfg SessionConfig) (*Session, error) {
 // session. It can take over only a local session of this member (see
 // [Member.LocalSession]).
 //
-// AttachLocal fails with [ErrSessionExpired] if id identifies a local session
-// that this member does not have. It fails with [ErrUnavailable] if the session
-// might be one that the whole ensemble knows. It can also fail with
-// [ErrAuthFailed], [ErrBadArguments] or [ErrClosed].
+// If this member has no local session with the given ID, the error depends on
+// the ID. AttachLocal fails with [ErrUnavailable] if the ID might belong to an
+// ordinary session, which only [Member.Attach] can take over. Otherwise it
+// fails with [ErrSessionExpired]. It can also fail with [ErrAuthFailed],
+// [ErrBadArguments] or [ErrClosed].
 func (m *Member) AttachLocal(id SessionID, password []byte, cfg SessionConfig) (s *Session, err error) {
 	return m.publicSession(m.sessions.AttachLocal(id, password, cfg.internal()))
 }
 
 // ReadOnlySession is for protocol servers. It opens a read-only session, so
-// that a server can keep serving clients while there is no quorum. Only this
-// member knows the session, which needs no log entry or heartbeats, and cannot
-// own ephemeral znodes.
+// that a server can keep serving clients while there is no quorum. The session
+// exists only on this member, so it needs no log entry and no heartbeats. It
+// cannot own ephemeral znodes.
 //
-// Reads and watches show this member's copy of the tree, however old that copy
-// is. Writes, Sync and Linearizable reads fail with [ErrNotReadOnly]. Until the
-// member has caught up once since it started, reads fail with [ErrUnavailable],
-// because the member does not know which entries of its log are committed.
+// In a read-only session, reads and watches show this member's copy of the
+// tree, however old that copy is. Writes, Sync and Linearizable reads fail with
+// [ErrNotReadOnly]. A member that has just started does not know which entries
+// of its log are committed. All reads therefore fail with [ErrUnavailable]
+// until the member has caught up with the ensemble for the first time since its
+// start.
 //
 // A read-only session is never suspended, and cannot be attached on another
 // member. It lasts until it or its member is closed. Its timeout is chosen as
@@ -648,10 +667,10 @@ func (m *Member) ReadOnlySession(cfg SessionConfig) (*Session, error) {
 // The argument cfg carries what the server knows about the client. Only these
 // fields are used:
 //
-//   - Auth lists the identities that the server has verified.
-//   - Name is put in front of the name that the client gives its session.
-//   - MaxEphemerals and MaxWatches limit the values that the client may
-//     request.
+//   - cfg.Auth lists the client's identities, which the server has verified.
+//   - cfg.Name is a prefix for the session name that the client chooses.
+//   - cfg.MaxEphemerals and cfg.MaxWatches are the highest limits that the
+//     client may request for its session.
 //
 // The result is nil if the session has ended. Otherwise the error says why the
 // connection ended. [ErrMarshalling] means that the client violated the
@@ -668,11 +687,14 @@ func (m *Member) ServeSession(ctx context.Context, nc net.Conn, cfg SessionConfi
 // AwaitClients is for protocol servers. A server that is shutting down calls it
 // before closing the connections that it has passed to [Member.ServeSession].
 //
-// AwaitClients usually returns immediately. The exception is the first second
-// after a barrier or a latch has opened, during which [Member.Shutdown] gives
-// other waiters time to pass it. In that case AwaitClients waits until all
-// clients have disconnected. The wait ends early when that second is over, or
-// when half of the time that ctx had left has passed.
+// AwaitClients usually returns immediately. It blocks only if a barrier or a
+// latch of package recipes opened less than a second ago. Like
+// [Member.Shutdown], it then gives the other waiters time to pass the barrier
+// or latch. It returns as soon as one of these happens:
+//
+//   - All clients have disconnected.
+//   - One second has passed since the barrier or latch opened.
+//   - The call has used half of the time that remained until ctx's deadline.
 func (m *Member) AwaitClients(ctx context.Context) {
 	if ctx == nil {
 		return
@@ -699,15 +721,16 @@ func (m *Member) awaitHangUps(ctx context.Context) {
 	}
 }
 
-// OfferClientAddr is for protocol servers. It is a weaker form of
-// [Member.SetClientAddr], for a server that knows its listening address but
-// does not know whether clients can reach it there.
+// OfferClientAddr is for protocol servers. Like [Member.SetClientAddr], it
+// announces the address on which this member serves clients, but it usually
+// leaves an existing address in place. Use it in a server that knows its
+// listening address, but does not know whether clients can reach it there.
 //
-// An address that the program has set with SetClientAddr, in this run or in an
-// earlier one, takes precedence over the offered address addr. OfferClientAddr
-// replaces an existing address in only one case: addr has the same host and a
-// different port, and SetClientAddr has not been called in this run. If the
-// address does not change, the call writes no log entry.
+// If SetClientAddr has been called since the member was opened, OfferClientAddr
+// changes nothing. Otherwise, the member may still have an announced address,
+// for example from an earlier run of the program. OfferClientAddr replaces that
+// address only if addr has the same host and a different port. A call that does
+// not change the address writes no log entry.
 func (m *Member) OfferClientAddr(ctx context.Context, addr string) error {
 	const op = "offer client address"
 	err := m.checkArguments(ctx, op, unless(state.ValidClients(addr), badClientAddr))
@@ -736,9 +759,9 @@ func (m *Member) SessionTimeouts() (least, most time.Duration) {
 }
 
 // Listed is for protocol servers. It reports whether an unauthenticated session
-// could discover path by listing the children of its ancestors, which is the
-// case if no ancestor's ACL hides the names of its children. The path need not
-// exist.
+// could discover path by listing children, starting from the root. That is the
+// case if the ACL of every existing ancestor of path lets such a session list
+// the ancestor's children. The path itself need not exist.
 func (m *Member) Listed(path string) bool {
 	listed := strings.HasPrefix(path, "/")
 	m.replica.Read(func(t *state.State) {

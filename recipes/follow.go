@@ -10,19 +10,22 @@ import (
 )
 
 // Follow yields every transaction that changes the subtree at path, once and in
-// order. It is like [zk.Session.Feed], but continues when a session ends. It
-// then yields an update that has Stale set, gets the next session from src, and
-// resumes after the last update that it has yielded.
+// order. It is like [zk.Session.Feed], but continues when a session ends. When
+// that happens, Follow yields an update whose Stale field is true, and gets a
+// new session from src. It then resumes after the last update that it has
+// yielded.
 //
-// To maintain a copy of the subtree, set opt.Snapshot. Whenever the changes
-// that you need are not available, Follow then yields a snapshot of the whole
-// subtree instead, so you need not handle [zk.ErrCompacted].
+// To maintain a copy of the subtree, set opt.Snapshot. If the transactions that
+// Follow should yield next are not available, for example because they have
+// been compacted, it then yields a snapshot of the whole subtree instead. You
+// therefore need not handle [zk.ErrCompacted].
 //
 // The sequence ends when ctx is done, when Feed fails, or when src cannot
 // provide another session. That last case arises when a [*zk.Member] or
 // [*zk.Remote] is closed, or when src is a [*zk.Session] that has ended. Follow
-// yields the error as its last item. If the session reaches one of its limits,
-// Follow logs a warning and waits instead of ending.
+// yields the error as its last item. If Feed fails only because the session has
+// reached a resource limit, the sequence does not end: Follow logs a warning,
+// waits and tries again.
 //
 // Follow costs the same as one feed. It works on any znodes, and creates none
 // of its own.

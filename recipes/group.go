@@ -39,10 +39,10 @@ const Shallow Layout = 65
 //
 // # Cost
 //
-// Joining, changing a member's data and leaving take one write each, as for a
-// [Presence]. Members takes local reads. Watch, Changes and Settled take one
-// local watch, one local read for each change, and a goroutine until they
-// return.
+// Joining the group, changing a member's data and leaving cost one write each,
+// as for a [Presence]. [Group.Members] makes only local reads. A call of Watch,
+// Changes or Settled uses one local watch and one goroutine while it runs, and
+// makes one local read for each change.
 //
 // # Sharing a group with Curator or kazoo
 //
@@ -50,15 +50,16 @@ const Shallow Layout = 65
 // are not ephemeral do not count as members. The Layout field selects how a
 // member's znode is named:
 //
-//   - [Curator], the default: PATH/ID, which holds the member's data, as in
-//     Curator's GroupMember.
-//   - [Kazoo]: PATH/HEX__party__, which holds the member's ID, as in kazoo's
-//     Party.
-//   - [Shallow]: PATH/HEX-ID, as in kazoo's ShallowParty.
+//   - With the default layout, [Curator], the znode is PATH/ID and holds the
+//     member's data, as in Curator's GroupMember.
+//   - With the layout [Kazoo], it is PATH/HEX__party__ and holds the member's
+//     ID, as in kazoo's Party. HEX is a random hexadecimal string.
+//   - With the layout [Shallow], it is PATH/HEX-ID, as in kazoo's ShallowParty.
 //
-// A Group with the Curator layout lists members that use any of the three
-// layouts. With Kazoo or Shallow, it lists only the members that use one of
-// kazoo's two layouts.
+// The Layout field also decides which members a Group can see. If Layout is
+// Curator, the Group lists all members, whichever layout they joined with. If
+// Layout is Kazoo or Shallow, it lists only the members that joined with Kazoo
+// or Shallow.
 type Group struct {
 	_ noCopy
 
@@ -162,9 +163,10 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 // Join adds this process to the group under the given ID, and blocks until it
 // is a member. It remains a member until you stop the returned [Presence].
 //
-// In the Curator layout, if another session has already joined with the same
-// ID, Join waits until that session's znode is deleted. In kazoo's layouts Join
-// does not wait, so it is up to you to keep the IDs unique.
+// Another session may already have joined with the same ID. With the default
+// Layout, [Curator], Join then waits until that session's znode is deleted.
+// With [Kazoo] or [Shallow], Join does not wait, so it is up to you to keep the
+// IDs unique.
 //
 // Join can return the errors of [Presence.Start], and [zk.ErrBadArguments] if
 // the ID is invalid.
@@ -203,10 +205,11 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 // Watch yields the group's members, and yields the list again whenever a member
 // joins, leaves or changes its data. A slow consumer gets only the newest list.
 //
-// If an ACL denies the session read access after the first read, Watch yields
-// [zk.ErrNoAuth] and continues. The sequence ends when ctx is done, or with any
-// other read error. If the group was created with a [*zk.Session], the sequence
-// also ends when that session does. Otherwise it continues on a new session.
+// If an ACL change takes away read access after Watch has yielded its first
+// list, Watch yields [zk.ErrNoAuth] and continues. Any other read error ends
+// the sequence, and so does ctx being done. If the group was created with a
+// [*zk.Session], the sequence also ends when that session does. Otherwise it
+// continues on a new session.
 //
 // Watch copies the whole list each time. For a large group, use [Group.Changes]
 // instead.
@@ -265,9 +268,9 @@ func (g *Group) memberChange(c Change) (MemberChange, bool) {
 // negative, Settled does not wait.
 //
 // If members keep joining and leaving, Settled keeps waiting until ctx is done,
-// and returns the context's error. The next call on the same Group takes into
-// account how long the group has already been quiet. Settled can also return
-// the usual read errors.
+// and returns the context's error. If you then call Settled again on the same
+// Group, and nobody has joined or left in the meantime, the quiet time that has
+// already passed still counts. Settled can also return the usual read errors.
 //
 // Settled only knows that it has seen no changes, so it can also return during
 // a pause in a deployment, or while a network link is down.

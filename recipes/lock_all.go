@@ -38,10 +38,11 @@ import (
 //
 // # Cost
 //
-// LockAll takes one write to acquire the locks and one to release them. The
-// release takes a few more writes if the paths of the znodes add up to about
-// 500 KiB. While LockAll waits, it uses one goroutine for each path, and is
-// woken once for each path.
+// LockAll costs one write to acquire all the locks, and one to release them. If
+// the paths of the locks' znodes add up to about 500 KiB or more, the release
+// does not fit into one transaction, and is split into a few writes. While
+// LockAll waits, it uses one goroutine for each path, and is woken once for
+// each path.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
 		return nil, badArgument("lock all", "", "no paths")

@@ -25,8 +25,9 @@ type grace struct {
 	Holder zk.Token `json:"holder"`
 	Millis int64    `json:"millis"` // length of the grace period, counted from when the holder is seen to be gone
 	// Until is the end of the grace period, in Unix milliseconds of the
-	// ensemble's time. It is set by the first contender that sees that the
-	// holder is gone.
+	// ensemble's time. It is zero while the lock is held. If the holder
+	// disappears without releasing the lock, the first contender that notices
+	// sets Until.
 	Until int64 `json:"until,omitempty"`
 
 	exists  bool  // the znode exists, even if its data is not a valid record

@@ -34,8 +34,8 @@ import (
 // The distributed lock of a key can be lost, for example when the session
 // expires, and other instances can then acquire it. Within this KeyedLock,
 // however, the key stays locked until Unlock is called, and other callers keep
-// waiting. This ensures that a late Unlock never releases the next caller's
-// lock.
+// waiting. Otherwise a second caller could lock the key, and the first caller's
+// Unlock would then release the second caller's lock.
 //
 // Use [KeyedLock.Held] to detect the loss of a key's lock and to fence your
 // writes, and [KeyedLock.Relock] to acquire a lost lock again.
@@ -171,10 +171,10 @@ func (k *KeyedLock) Held(key string) (*Held, bool) {
 // returns true. Others may have held the lock in the meantime, so reread the
 // data that it protects. [KeyedLock.Held] returns the new lock from then on.
 //
-// Relock can return the errors of [KeyedLock.Lock], in which case the key stays
-// locked within this KeyedLock, but its distributed lock stays lost. Relock
-// returns [ErrReleased] if the key is not locked, or is unlocked during the
-// call.
+// Relock can return the errors of [KeyedLock.Lock]. After such an error you do
+// not hold the distributed lock, but the key is still locked within this
+// KeyedLock, so you must still call Unlock. Relock returns [ErrReleased] if the
+// key is not locked, or is unlocked during the call.
 func (k *KeyedLock) Relock(ctx context.Context, key string) (wasLost bool, err error) {
 	if err := k.check(ctx, "relock", key); err != nil {
 		return false, err

@@ -35,10 +35,13 @@ import (
 // may have changed it in between.
 //
 // Do not use a Lock and an RWLock on the same path, because they do not exclude
-// each other. If either finds that it has overtaken a contender of the other
-// kind, it logs a warning, once per path. As a partial exception, an RWLock
-// treats a Lock as a writer, but only if both the Lock and the RWLock have
-// Layout set to [Kazoo]. Even then the Lock does not wait for readers.
+// each other. If one of the two types acquires its lock and finds a contender
+// of the other type ahead of it in the wait queue, it logs a warning, once per
+// path.
+//
+// There is one case in which a Lock and an RWLock on the same path partly
+// exclude each other. If both have Layout set to [Kazoo], the RWLock treats the
+// Lock as a writer. Even then the Lock does not wait for the RWLock's readers.
 //
 // # Cost
 //
@@ -46,10 +49,12 @@ import (
 // cost the same as for a Lock, and a waiter sets two watches.
 //
 // When a writer releases the lock, all readers ahead of the next writer are
-// woken, and can acquire it together. Any other release wakes at most one
-// contender. The cost of acquiring a read lock does not grow with the number of
-// other readers, unless those readers use Curator, kazoo or an earlier release
-// of zk.
+// woken, and can acquire it together. If the next waiter is a writer, or if a
+// reader releases the lock, at most one contender is woken.
+//
+// Acquiring a read lock costs the same however many other readers there are.
+// The exception is readers that use Curator, kazoo or an earlier release of zk:
+// the cost grows with their number.
 //
 // # Sharing a lock with Curator or kazoo
 //
@@ -74,9 +79,10 @@ type RWLock struct {
 	Session zk.SessionSource
 	Path    string
 
-	// Data describes this contender to callers of Contenders. It defaults to
-	// the member's ID, or the host name on a client, followed by the session's
-	// ID.
+	// Data describes this contender to callers of Contenders. The default
+	// consists of the ID of the local ensemble member and the ID of the
+	// session. A client has no local member, so it uses its host name instead
+	// of a member's ID.
 	Data []byte
 
 	// Layout selects whose naming scheme the lock's znodes follow: Curator (the
@@ -108,14 +114,16 @@ func (l *RWLock) Lock(ctx context.Context) (*Held, error) {
 
 // TryRLock is like [RWLock.RLock], but does not wait. It returns
 // [ErrNotAcquired] if a writer holds the lock or is waiting for it. In that
-// case the call leaves no znode behind, and none appears later.
+// case the call leaves no znode behind, and does not create one in the
+// background after it has returned.
 func (l *RWLock) TryRLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try read lock", layout.Read)
 }
 
 // TryLock is like [RWLock.Lock], but does not wait. It returns [ErrNotAcquired]
 // if any reader or writer holds the lock or is waiting for it. In that case the
-// call leaves no znode behind, and none appears later.
+// call leaves no znode behind, and does not create one in the background after
+// it has returned.
 func (l *RWLock) TryLock(ctx context.Context) (*Held, error) {
 	return l.try(ctx, "try write lock", layout.Write)
 }
@@ -177,16 +185,20 @@ func (l *RWLock) try(ctx context.Context, op string, k layout.Kind) (*Held, erro
 // that no waiting writer can acquire the lock in between. Readers that are
 // ahead of the next writer in the wait queue then acquire the lock too.
 //
-// The Held that you pass to Downgrade ends as if you had released it, and it
-// ends in this process before any other contender acquires the lock. Use the
-// returned Held from then on. That Held has its own [Held.Guard], but keeps the
-// fencing token of the write lock, because a new token would be higher than the
-// tokens of the writers that are already waiting.
+// Downgrade returns a new Held for the read lock, which you must use from then
+// on. The write lock's Held ends as if you had released it, and does so before
+// any other contender can acquire the lock.
+//
+// The read lock has its own [Held.Guard], but keeps the fencing token of the
+// write lock. A new token would be higher than the tokens of the writers that
+// are already waiting, although they get the lock later.
 //
 // Downgrade returns [zk.ErrBadArguments] if the Held that you pass is not a
 // write lock on this path, or if [Held.Retain] has created other handles on it.
-// In that case nothing has changed. After any other error, you hold neither the
-// write lock nor a read lock:
+// In that case nothing has changed.
+//
+// If Downgrade fails for any other reason, you hold neither the write lock nor
+// a read lock. These are the other errors:
 //
 //   - Downgrade returns [ErrLost] or [ErrReleased] if the write lock had
 //     already ended.
@@ -263,11 +275,12 @@ func (l *RWLock) Downgrade(ctx context.Context, write *Held) (*Held, error) {
 }
 
 // Contenders lists the lock's holders and waiters in the order of the wait
-// queue. [Contender.Holding] is true for the writer, or the readers, that do
-// not have to wait. An empty list means that the lock is free.
+// queue. [Contender.Holding] is true for the holders, which are either one
+// writer or any number of readers. An empty list means that the lock is free.
 //
-// The list shows only what this member knows, and may or may not reflect
-// concurrent changes. On a member, Contenders needs no network message, but its
+// The result of Contenders comes from one ensemble member's copy of the tree,
+// so it may be stale, and may or may not reflect concurrent changes. When
+// called on an ensemble member, Contenders needs no network message, but its
 // time and memory grow with the length of the wait queue. It can return the
 // usual read errors.
 func (l *RWLock) Contenders(ctx context.Context) ([]Contender, error) {

@@ -27,9 +27,10 @@ import (
 //		return download(ctx) // ctx is canceled if the unit is lost
 //	})
 //
-// A Semaphore's limit is exact, because the ensemble checks it whenever a lease
-// is created. The number of leases therefore never exceeds the limit that
-// applied when the newest lease was created.
+// Concurrent callers cannot exceed a Semaphore's limit, because the ensemble
+// checks the limit in the same transaction that acquires a unit. The number of
+// held units therefore never exceeds the limit that the most recent acquisition
+// was checked against.
 //
 // Waiters are served in arrival order. A later waiter never takes units that an
 // earlier waiter needs, even if the later waiter asks for fewer. If enough
@@ -38,30 +39,33 @@ import (
 // # Cost
 //
 // Acquiring takes one write if enough units are free and nobody is waiting, and
-// two writes if the caller has to wait. Releasing takes one write. Reads of the
-// tree cost the same as for a [Lock]. A [Semaphore.TryAcquire] that gets no
-// unit costs one round trip and no write.
+// two writes if the caller has to wait. Releasing takes one write. As with a
+// [Lock], reads are local on an ensemble member, and cost a round trip each on
+// a client. A [Semaphore.TryAcquire] that gets no unit costs one round trip and
+// no write.
 //
 // The first waiter sets three watches, and every other waiter sets two. A
-// release wakes only the first waiter. The write with which that waiter takes
-// its units also wakes the following waiters for which enough units are free.
+// release wakes only the first waiter. That waiter then takes its units in one
+// write. If enough units are left for the waiters behind it, the same write
+// wakes them too.
 //
 // # Znodes
 //
 // A Semaphore uses these znodes:
 //
-//   - PATH stores the limit as decimal text. The first user writes the limit,
-//     as kazoo's Semaphore does. A user also fills in the limit if PATH is
-//     empty, which is how Curator leaves it.
+//   - PATH stores the limit as decimal text, as in kazoo's Semaphore. The first
+//     caller to use the semaphore writes the limit. Curator creates PATH
+//     without data, so a Semaphore also writes the limit if it finds the data
+//     empty.
 //   - PATH/leases/_c_UUID-lease-SEQ is an ephemeral znode for each unit that is
 //     held. As in Curator, every child of PATH/leases counts as a lease.
 //   - PATH/locks/_c_UUID-lock-SEQ is an ephemeral znode for each waiter.
 //
 // PATH, PATH/leases and PATH/locks are containers, which are deleted
-// automatically after use. With SharedLimit, PATH is persistent instead,
-// because the stored limit has to survive even an hour in which nobody uses the
-// semaphore. Creating the persistent PATH costs the first user one more write,
-// and [Semaphore.SetLimit] may add the child PATH/keep.
+// automatically after use. With SharedLimit, PATH is persistent instead, so
+// that the stored limit is not deleted while nobody uses the semaphore.
+// Creating the persistent PATH costs the first user one more write, and
+// [Semaphore.SetLimit] may add the child PATH/keep.
 //
 // # Sharing a semaphore with Curator or kazoo
 //
@@ -91,8 +95,9 @@ type Semaphore struct {
 	SharedLimit bool
 
 	// Data is stored in each lease, and describes the holder to callers of
-	// Holders. It defaults to the member's ID, or the host name on a client,
-	// followed by the session's ID.
+	// Holders. The default consists of the ID of the local ensemble member and
+	// the ID of the session. A client has no local member, so it uses its host
+	// name instead of a member's ID.
 	Data []byte
 }
 
@@ -116,20 +121,20 @@ func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: layout.Lock
 //
 // Besides the errors of [Lock.Acquire], Acquire can fail in these ways:
 //
-//   - Acquire returns a [*DecodeError] that wraps [ErrMismatch] if the data
-//     stored at PATH is not a valid limit.
+//   - Acquire returns a [*DecodeError] that wraps [ErrMismatch] if the data of
+//     the znode at the semaphore's Path is not a valid limit.
 //   - It returns ErrMismatch if the semaphore's units are taken up by znodes in
-//     PATH/leases that no session owns, because such znodes would never be
-//     released.
+//     PATH/leases that are not ephemeral. No session owns such znodes, so their
+//     units would never be released.
 func (m *Semaphore) Acquire(ctx context.Context) (*Held, error) { return m.AcquireN(ctx, 1) }
 
 // AcquireN is like [Semaphore.Acquire], but acquires n units. It takes all of
 // them atomically, so the caller never holds only some, and they are released
 // together.
 //
-// n must be at least 1 and, unless SharedLimit is set, at most Limit. If n
-// exceeds a shared limit, AcquireN waits until the limit is raised far enough,
-// and all later callers wait behind it.
+// n must be at least 1. Without SharedLimit, n must also be at most Limit. With
+// SharedLimit, n may exceed the current limit. AcquireN then waits until the
+// limit is raised far enough, and all later callers wait behind it.
 //
 // All units are acquired in one transaction with an operation for each unit, so
 // AcquireN fails with [zk.ErrTooLarge] if n is close to [zk.Config.MaxTxnOps].
@@ -166,7 +171,8 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 // TryAcquire is like [Semaphore.Acquire], but does not wait. It returns
 // [ErrNotAcquired] if others hold all units or if anyone is waiting, and
 // [ErrMismatch] in the same cases as Acquire. In these cases the call leaves no
-// znode behind, and none appears later.
+// znode behind, and does not create one in the background after it has
+// returned.
 func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	s, err := m.check(ctx, "try acquire", 1)
 	if err != nil {
@@ -404,17 +410,18 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 //
 // # Paths that were created without SharedLimit
 //
-// A Semaphore without SharedLimit creates PATH as a container, which is
-// deleted, along with the stored limit, once it is unused. If PATH may be such
-// a container and its data has never been updated, SetLimit prevents the
-// deletion by creating the child PATH/keep, which takes one more write. The
-// limit then remains until you delete PATH with [zk.Session.DeleteTree]. If the
-// additional write is rejected, SetLimit logs a warning.
+// Suppose that a semaphore's path was first used without SharedLimit. The znode
+// PATH is then a container, so it is deleted once it has no children, and the
+// stored limit would be lost with it. To prevent that, SetLimit creates the
+// child PATH/keep, which costs one more write. If that write is rejected,
+// SetLimit logs a warning. Otherwise the limit remains until you delete PATH
+// with [zk.Session.DeleteTree].
 //
-// If PATH is a container whose data was updated before the call, SetLimit does
-// not add the protecting child PATH/keep. The container is then still deleted
-// when it is unused, and the limit is lost. PATH is in this state if Curator
-// created PATH and a Semaphore later filled in the limit.
+// SetLimit cannot see whether the znode PATH is a container. It creates
+// PATH/keep only if PATH may be one, and if the data of PATH has never been
+// updated before. This rule misses a container that Curator created and that a
+// Semaphore later wrote its limit to. Such a container is still deleted when it
+// is unused, and the limit is then lost.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
@@ -474,10 +481,11 @@ func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 // out children of PATH/leases that are not named like a lease, although they
 // count against the limit too.
 //
-// The list shows only what this member knows, and may or may not reflect
-// concurrent changes. On a member, Holders needs no network message, but its
-// time and memory grow with the number of units held. It can return the usual
-// read errors.
+// The result of Holders comes from one ensemble member's copy of the tree, so
+// it may be stale, and may or may not reflect concurrent changes. When called
+// on an ensemble member, Holders needs no network message, but its time and
+// memory grow with the number of units held. It can return the usual read
+// errors.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, m.Session, "holders", m.Path)
 	if err != nil {

@@ -43,16 +43,21 @@ import (
 //
 // # Losing the lease
 //
-// The [Held] of a TimedLease ends when the lease's time is up, rather than with
-// the session, so a holder whose member is partitioned keeps the lease for its
-// full duration. [Held.Lost] is closed as soon as either of two clocks says
-// that the time is up: the ensemble's time as this member knows it, or the
-// local clock, counted from when the lease was requested.
+// The [Held] of a TimedLease does not end with the session, but when the
+// lease's time is up. A holder that is cut off by a network partition therefore
+// keeps the lease for its full duration.
 //
-// As long as the Session field supplies a live session, the holder also notices
-// if it loses the lease early. The lease is lost early if someone else takes it
-// by force, takes it over under the same Holder name, or shortens it. It is
-// also lost early if restoring a backup undoes the lease or its renewal.
+// The holder times its lease by two clocks: its view of the ensemble's time,
+// and the local clock, counted from when it requested the lease. [Held.Lost] is
+// closed as soon as either clock says that the time is up.
+//
+// A holder can also lose a TimedLease before its time is up. The holder notices
+// such a loss as long as it can get a live session from the Session field. A
+// lease is lost early in these cases:
+//
+//   - Someone else takes the lease by force, takes it over under the same
+//     Holder name, or shortens it.
+//   - The tree is restored from a backup that lacks the lease or its renewal.
 //
 // A holder whose process is paused past the end of the lease keeps working
 // until it next checks its Held. To guard against such a holder, write to the
@@ -64,10 +69,11 @@ import (
 //
 // # Cost
 //
-// Acquiring, renewing and releasing the lease take one write each. Taking over
-// another holder's expired lease takes one more. A Try that does not get the
-// lease costs one round trip and no write. No other process is woken. The
-// holder uses one local watch and one goroutine.
+// Acquiring, renewing and releasing the lease cost one write each. Acquiring
+// costs two writes if it replaces another holder's expired lease. A Try that
+// does not get the lease costs one round trip and no write. Nobody waits for a
+// TimedLease, so these calls wake no waiters in other processes. The holder
+// uses one local watch and one goroutine.
 //
 // # Znodes
 //
@@ -76,9 +82,9 @@ import (
 // second. With more than one slot, the znodes are PATH/0/lease_holder,
 // PATH/1/lease_holder and so on.
 //
-// PATH is a container, which is deleted automatically once the lease has been
-// released or has been expired for a minute. If [zk.Config.RefuseTTL] is set,
-// the znode of a lease that is never released stays in the tree.
+// PATH is a container, which is deleted automatically after the lease is
+// released, or a minute after the lease expires. If [zk.Config.RefuseTTL] is
+// set, the znode of a lease that is never released stays in the tree.
 //
 // # Sharing a lease with kazoo
 //
@@ -146,7 +152,8 @@ type slot struct {
 
 // Try acquires the lease if it is free, has expired, or is held under the same
 // Holder name. The lease then lasts for the duration in the For field, counted
-// from now. It can last up to a second longer if the local clock is fast.
+// from now. If the local clock is ahead of the ensemble's time, the lease can
+// last up to a second longer than that.
 //
 // If this TimedLease already holds the lease, Try renews it, and returns the
 // same Held with a later end. If the lease was acquired under the same name

@@ -29,20 +29,23 @@ type Step struct {
 	// as one transaction on the session s. To apply the step, Migrate calls Ops
 	// while it holds the migration lock, and cancels ctx if that lock is lost.
 	//
-	// Unless Reads is set, every later call of Migrate calls Ops again, without
-	// the lock, to check that the step's checksum has not changed. Ops must
-	// therefore always return the same operations, and have no side effects.
+	// Migrate also calls Ops for a step that has already been applied, to check
+	// that the checksum of its operations has not changed. It does so on every
+	// call, and without holding the lock. Ops must therefore always return the
+	// same operations, and have no side effects. Setting Reads turns this check
+	// off.
 	//
-	// Ops may have side effects only in a step that changes something outside
-	// the tree, such as the tables of a database. Such a step does its work in
-	// Ops and returns no operations, and Ops is not called again once it has
-	// succeeded. If the process dies before the success is recorded, another
-	// process repeats the work.
+	// A step can instead change something outside the tree, such as the tables
+	// of a database. Only in such a step may Ops have side effects. Ops then
+	// does the work itself and returns no operations, and Migrate does not call
+	// it again once it has succeeded. If the process dies before the success is
+	// recorded, another process repeats the work.
 	Ops func(ctx context.Context, s *zk.Session) ([]zk.Op, error)
 
 	// Reads declares that the result of Ops depends on what Ops reads from the
-	// tree. Once such a step has been applied, Migrate compares only its Name
-	// with the record, and does not call Ops again.
+	// tree. Once such a step has been applied, Migrate does not call Ops again
+	// to verify the step. It only checks that Name matches the name that was
+	// recorded when the step was applied.
 	//
 	// Such a step should include operations like zk.OpCheck, so that its
 	// transaction fails if the data that it has read has changed.
@@ -76,10 +79,12 @@ type stepRecord struct {
 	Step string `json:"step"`
 	Sum  string `json:"sum"` // hex SHA-256 of the step's name and operations
 
-	// Quoted is the quoted form of the name that went into Sum. It is stored
-	// only if the name is not ASCII, because strconv.Quote escapes characters
-	// that its version of Unicode lacks, so a program built with another Go
-	// version may quote the same name differently.
+	// Quoted is the result of strconv.Quote for the step's name, exactly as it
+	// was hashed into Sum. It is stored so that a program built with another Go
+	// version can compute the same Sum. Go versions may quote a name
+	// differently, because strconv.Quote escapes the characters that its
+	// version of Unicode lacks. ASCII names are not affected, so Quoted is
+	// empty for them.
 	Quoted string `json:"quoted,omitempty"`
 }
 
@@ -97,8 +102,9 @@ type stepRecord struct {
 // undone if a later step fails.
 //
 // Migrate does not know what a step does, so if a step is too large for one
-// transaction, you must split it yourself. Do not modify the records. For
-// example, if an operator deletes the last record, its step is applied again.
+// transaction, you must split it yourself. Do not modify the znodes in which
+// Migrate records the applied steps. For example, if an operator deletes the
+// last record, its step is applied again.
 //
 // # Changing the list of steps
 //
@@ -115,9 +121,11 @@ type stepRecord struct {
 // Migrate can return the errors of [Lock.Acquire], or a [*StepError] that wraps
 // the cause:
 //
-//   - The StepError wraps [ErrMismatch] if a step differs from its record.
-//   - It wraps ErrUnknownStep if there are more records than steps.
-//   - It wraps [ErrBroken] if a record is missing.
+//   - The StepError wraps [ErrMismatch] if a step differs from the step that
+//     was recorded as applied in the same position.
+//   - It wraps ErrUnknownStep if the tree records more applied steps than you
+//     passed to Migrate.
+//   - It wraps [ErrBroken] if there is a gap in the records of applied steps.
 //   - It wraps a [*DecodeError] if a record cannot be decoded.
 //   - If the step's Ops function or its transaction fails, it wraps that error.
 //
@@ -133,11 +141,12 @@ type stepRecord struct {
 //
 // # Znodes
 //
-// The znode at the path given by the id argument is a container for the
-// persistent records meta-0000000000, meta-0000000001 and so on. The migration
-// lock is a Lock at the same path plus the suffix "-lock". Curator's
-// MigrationManager uses the same names for its metadata, but a different
-// format, so each rejects the records that the other has written.
+// The id argument is the path of a container znode. Each applied step is
+// recorded in a persistent child of that znode, named meta-0000000000,
+// meta-0000000001 and so on. The migration lock is a Lock at the same path plus
+// the suffix "-lock". Curator's MigrationManager uses the same names for its
+// metadata, but a different format, so each rejects the records that the other
+// has written.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
 		return badArgument("migrate", id, "the path leaves no room for a sibling lock znode")

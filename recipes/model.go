@@ -22,8 +22,8 @@ import (
 //	conf, _, err := confs.Get(ctx, "/app/acme/conf")
 //
 // For other operations, such as Update and Watch, get a [Value] for one path
-// from [Model.Value]. As with a Value, reads return what the session's member
-// knows, which may be stale.
+// from [Model.Value]. Like a Value, a Model reads from one ensemble member's
+// copy of the tree, so the result may be stale.
 //
 // A Model is a plain value, which you may copy.
 //

@@ -41,33 +41,39 @@ import (
 // is cut off by a network partition. If they then want the same shard, one
 // waits for the other to release it.
 //
-// An owner whose process is paused for longer than its session's lease keeps
-// working until it next checks, although the shard may have moved by then. To
-// guard against such an owner, send the fencing token [Held.Token] with
-// everything that it does, or add [Held.Guard] to its transactions.
+// Suppose that the process that owns a shard is paused for longer than its
+// session's lease. When the process resumes, it keeps working until it next
+// checks its Held, although the shard may have moved by then. To guard against
+// such an owner, send the fencing token [Held.Token] with everything that it
+// does, or add [Held.Guard] to its transactions.
 //
 // # Instances with different shards
 //
 // All instances must use the same Assign function, and should have the same
 // list of shards. The lists may differ while you roll out a release that
-// changes them. Each list is then divided among the instances that have that
-// list, and a warning is logged. A shard that is in both lists is still worked
-// on by only one instance.
+// changes them. In that case a warning is logged, the old list is divided among
+// the old instances, and the new list among the new instances. A shard that is
+// in both lists is still worked on by only one instance at a time.
 //
 // # Cost
 //
-// Joining the group, leaving it, acquiring a shard and releasing a shard take
-// one write each. An instance uses two local watches, plus one for each shard
-// that it owns (two if Addr is set), plus two for each shard that it is waiting
-// for. When the group changes, each instance computes the assignment once,
-// without sending a message.
+// Joining the group, leaving it, acquiring a shard and releasing a shard cost
+// one write each. When the group changes, each instance computes the assignment
+// once, without sending a message.
+//
+// Each instance sets these local watches:
+//
+//   - two, however many shards it has
+//   - one for each shard that it owns, or two if Addr is set
+//   - two for each shard that it is waiting for
 //
 // # Sharing shards with kazoo
 //
-// The znodes are those of kazoo's SetPartitioner. Each instance has a znode
-// PATH/party/HEX-ID in a Group with the layout Shallow. Each shard has a Lock
-// with the layout Kazoo at PATH/locks/ITEM, whose data is the instance's ID and
-// address as JSON.
+// A Partitioner uses the same znodes as kazoo's SetPartitioner. The instances
+// form a [Group] whose Layout is [Shallow], so each has a znode
+// PATH/party/HEX-ID. Each shard has a [Lock] at PATH/locks/ITEM, whose Layout
+// is [Kazoo]. An instance stores its ID and address, as JSON, in its znode for
+// that lock.
 //
 // Programs that use kazoo can take part if both sides assign shards in the same
 // way. To match kazoo's default, set Assign to [Deal].
@@ -86,9 +92,10 @@ type Partitioner struct {
 	// Addr is the address at which other instances can reach this one, in any
 	// form, such as host:port. Owner and Route report it to their callers.
 	//
-	// The address is stored in the data of each shard's lock, and Revoke
-	// overwrites that data. An instance that has an Addr therefore releases a
-	// shard whose lock is revoked, and queues for the lock again.
+	// If Addr is set, the instance publishes it in the data of each shard lock
+	// that it holds. Calling Revoke on such a lock overwrites the data, and so
+	// erases the address. If that happens, the instance releases the shard and
+	// queues for the lock again.
 	Addr string
 
 	// Assign decides which instance should own each shard. It is given the IDs
@@ -108,10 +115,10 @@ type Partitioner struct {
 	// after three times Quiet, among the instances that have been in the group
 	// for at least Quiet.
 	//
-	// An instance is considered to be flapping if, twice in a row, it leaves
-	// the group before it has been in it for ten Quiet periods. A flapping
-	// instance is left out of assignments until it has remained in the group
-	// for ten Quiet periods.
+	// An instance that keeps joining and leaving gets no shards for a while. A
+	// stay in the group counts as short if it lasts less than ten times Quiet.
+	// After two short stays in a row, an instance is left out of assignments
+	// until it has been in the group for ten times Quiet without a break.
 	Quiet time.Duration
 
 	// Retry keeps the failure of one shard from ending Run. If Retry is nil,
@@ -148,10 +155,11 @@ func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partit
 // the others, and those of an instance that leaves. Instances get equal numbers
 // of shards only on average.
 //
-// If two instances have the same 64-bit hash for a shard, the one that comes
-// first in the members list gets the shard, so all callers that use the same
-// order agree. Duplicates in members or items have no effect. If members is
-// empty, the result is empty too.
+// The hash has 64 bits. If two instances tie for a shard's highest hash, the
+// shard is given to the one that comes first in the members argument, so
+// callers that pass members in the same order get the same result. Duplicates
+// in members or items have no effect. If members is empty, the result is empty
+// too.
 //
 // Rendezvous is a pure function that is safe for concurrent use, and returns
 // the same result in every version and on every machine. Its running time is
@@ -197,9 +205,12 @@ func mix(x uint64) uint64 {
 //
 // The result depends on the order of both lists, so all callers must use the
 // same order. A Partitioner ensures this by sorting the lists and removing
-// duplicates. If you call Deal yourself, an instance that is listed twice gets
-// two shares. A shard that is listed twice is assigned by its last position,
-// and shifts the shards that follow it. If members is empty, so is the result.
+// duplicates.
+//
+// Deal itself does not remove duplicates: it gives items[i] to
+// members[i%len(members)]. An instance that is listed twice therefore gets two
+// shares. If a shard is listed twice, its last position decides its owner, but
+// both entries use up a turn. If members is empty, so is the result.
 //
 // Deal is a pure function that is safe for concurrent use. Its running time is
 // proportional to the number of shards.
@@ -225,45 +236,47 @@ var errMoved = errors.New("recipes: the item is another member's now")
 //
 // The context passed to own is canceled in these cases:
 //
-//   - The shard's lock is lost, because the session was lost or an operator
-//     intervened. Run then acquires the lock again.
-//   - The shard is assigned to another instance, or ctx is canceled. In both
-//     cases, Run first lets the running calls of [Partitioner.Do] for that
-//     shard finish.
+//   - The context is canceled if the shard's lock is lost, because the session
+//     was lost or an operator intervened. Run then acquires the lock again.
+//   - It is canceled if the shard is assigned to another instance, or if the
+//     context passed to Run is canceled. In both cases, Run first lets the
+//     running calls of [Partitioner.Do] for that shard finish.
 //
-// If the own function returns nil while the shard is still assigned to this
-// instance, the instance keeps the shard, and own is called again only if the
-// lock is lost. If handing over a shard takes longer than a session timeout,
-// Run logs a warning that names the shard.
+// If your function returns nil while its shard is still assigned to this
+// instance, the instance keeps the shard. Run calls the function again for that
+// shard only after losing the shard's lock and acquiring it again. If handing
+// over a shard takes longer than a session timeout, Run logs a warning that
+// names the shard.
 //
 // # Stopping
 //
-// When Run begins to stop, it leaves the group immediately, so that each shard
-// can move as soon as the own function has returned for that shard, however
-// slow the other calls are. By the time Run returns, all calls of own have
-// returned. The shards have been released and the group has been left, or that
-// cleanup continues in the background.
+// When Run begins to stop, it leaves the group immediately. Each shard can then
+// move as soon as your function has returned for that shard, without waiting
+// for the other shards. Run returns only after all calls of your function have
+// returned. By then, Run has either released the shards and left the group, or
+// continues to do so in the background.
 //
 // # Errors
 //
-// Run returns the context's error when ctx is canceled. It also stops and
-// returns an error in the following cases, joined with any errors that the own
-// function returns for the remaining shards:
+// Run returns the context's error when ctx is canceled. If your function
+// returns errors while Run is stopping, they are joined to the error that Run
+// returns. Run also stops with an error in these cases:
 //
-//   - Run stops if Retry is nil, and the own function returns an error other
-//     than the error of its context. A call of runtime.Goexit in own counts as
-//     an error. However, an error that own returns after its shard was lost or
-//     has moved is only logged.
-//   - Run stops if a read or a write fails, unless the cause is a limit or the
-//     end of a session. With Retry, a failure to acquire a shard's lock is
-//     retried instead.
+//   - Run stops if your function returns an error or calls runtime.Goexit, and
+//     Retry is nil. Returning the error of the function's own context does not
+//     stop Run. Neither does an error that is returned after the shard was lost
+//     or has moved, which is only logged.
+//   - Run stops if a read or a write of the tree fails. It does not stop if the
+//     cause is the end of a session, or a resource limit such as a quota. If
+//     Retry is set, Run also retries when it fails to acquire a shard's lock.
 //
-// If a full tree, a quota or a session's limit keeps Run from joining the group
-// or locking a shard, Run logs a warning, waits and tries again.
+// Joining the group or locking a shard can fail because the tree is full, or
+// because a quota or a per-session limit has been reached. Run then logs a
+// warning, waits and tries again.
 //
-// If the own function panics and Retry is nil, Run logs the function's stack
-// trace and panics with the same value. If the program crashes as a result, the
-// crash output includes that stack trace too.
+// If the function that you pass to Run panics and Retry is nil, Run logs the
+// function's stack trace and panics with the same value. If the program crashes
+// as a result, the crash output includes that stack trace too.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
 	s, err := session(ctx, p.Session, "partition", p.Path)
 	if err != nil {

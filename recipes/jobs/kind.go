@@ -64,9 +64,10 @@ func (k Kind[T]) Handle(p *Pool, do func(ctx context.Context, job *Job[T]) error
 // the same results and errors. The kind does not need a handler in this
 // process.
 //
-// All kinds in a pool share the same namespaces for keys, IDs and order keys.
-// Include the kind's name in a Key or an ID, because otherwise this job can be
-// dropped as a duplicate of a job of another kind.
+// The Key, the ID and the order key in opt are compared across all kinds in the
+// pool, not just within one kind. Include the kind's name in a Key or an ID.
+// Otherwise the new job can be dropped as a duplicate of a job of another kind
+// that has the same Key or ID.
 func (k Kind[T]) Enqueue(ctx context.Context, p *Pool, args T, opt recipes.EnqueueOptions) (added bool, err error) {
 	if err := p.check("enqueue"); err != nil {
 		return false, err

@@ -20,8 +20,9 @@ import (
 // After that it is safe for concurrent use.
 type Pool struct {
 	// Queue is the underlying queue that holds the jobs. Use it to look up or
-	// cancel jobs, to set a concurrency limit or pause the pool, and, with
-	// Kind.Payload, to enqueue jobs in a transaction. Do not change its Codec.
+	// cancel jobs, to set a concurrency limit, or to pause the pool. To enqueue
+	// a job as part of a transaction, pass the result of Kind.Payload to
+	// Queue.EnqueueOps. Do not change the queue's Codec.
 	Queue *recipes.Queue[Payload]
 	// Failed is the dead-letter queue. By default its path is the pool's path
 	// followed by "-dead". Use it to list or redrive dead letters. If you run a
@@ -33,16 +34,17 @@ type Pool struct {
 	Grace    time.Duration
 	Prefetch int
 
-	// DisableThrottle makes Work always run up to n jobs, however busy the CPUs
-	// are, as in recipes.Retry. Too many CPU-bound jobs then cause the process
-	// to lose its session.
+	// DisableThrottle makes Work always run up to its n jobs at a time, however
+	// busy the CPUs are, like the field of the same name in recipes.Retry. Too
+	// many CPU-bound jobs can then delay the session's heartbeats until the
+	// process loses its session.
 	DisableThrottle bool
 
 	// Wrap, if set, is middleware that runs around every handler, for example
 	// for logging, tracing or recovery. Wrap calls next to run the handler, and
-	// the error that Wrap returns is treated as the handler's result. job is a
-	// copy of the handler's job, and the dynamic type of its Args is the kind's
-	// argument type.
+	// the error that Wrap returns is treated as the handler's result. The job
+	// parameter is a copy of the job that the handler gets. Its Args field
+	// holds the decoded arguments, so for a Kind[T] it holds a T.
 	Wrap func(ctx context.Context, job *Job[any], next func(context.Context) error) error
 
 	mu       sync.Mutex // guards handlers

@@ -29,42 +29,54 @@ import (
 // [Rate.Wait] blocks until the caller may proceed, whereas [Rate.Take] and
 // [Rate.Allow] report whether it may proceed now.
 //
-// The fields Events and Per set the rate, such as 100 events per second. In any
-// period, a Rate allows at most as many events as that rate permits, plus Burst
-// more. Periods are measured in the ensemble's time (see [zk.Session.Now]),
-// which a member may learn a few milliseconds late. Events that were allowed
-// count against the limit even if the caller does not use them.
+// The fields Events and Per set the rate, such as 100 events per second. Over
+// any stretch of time, a Rate allows at most the events for that time, plus
+// Burst extra events. For example, 100 events per second with a Burst of 20
+// allow at most 320 events in 3 seconds.
+//
+// Time is measured by the ensemble's clock (see [zk.Session.Now]), and a
+// member's view of that clock may lag by a few milliseconds. Events that were
+// allowed count against the limit even if the caller does not use them.
 //
 // # Changing the limit
 //
-// A Rate stores the time up to which events have been reserved, rather than a
-// count. If you raise the limit on a path, callers must therefore still wait
-// out the time that was reserved under the lower limit. For example, after
-// using all of 100 events a day, they wait for nearly a day. If users can move
-// between plans with different limits, give each plan its own path.
+// A Rate stores no event count. Each allowed event reserves a slice of time
+// (Per divided by Events), and the Rate stores when the last slice ends.
+// Raising the limit on a path does not shorten the slices that are already
+// reserved. For example, suppose that callers use up a limit of 100 events a
+// day, and you then raise the limit. They still have to wait for nearly a day.
+// If users can move between plans with different limits, give each plan its own
+// path.
 //
 // # Cost
 //
-// Each call that is allowed takes one write, however many events it asks for.
-// Concurrent calls on the same Rate are combined into one write, so share one
-// Rate among the goroutines of a process. A caller that has to wait just
-// sleeps.
+// Each call that the Rate allows costs one write, however many events it asks
+// for. Concurrent calls on the same Rate are combined into one write, so share
+// one Rate among the goroutines of a process. While Wait is blocked, it only
+// sleeps, and does not poll.
 //
 // Instances write one after another, and each waits for its write to commit. If
 // that is too slow for you, ask for several events in each call.
 //
-// A Wait of more than 30 s may make a second write, which creates a child znode
-// so that PATH does not expire during the wait. The same write may also happen
-// on an instance whose Burst takes longer to refill, at its rate, than the
-// Burst of the instance that created PATH.
+// The Rate's znode expires when it is idle. A call to Wait that blocks for more
+// than 30 s may therefore make a second write, which creates a child znode to
+// prevent the expiry.
+//
+// If instances use different settings for one path, other calls may need a
+// second write to keep the Rate's znode from expiring. This affects an instance
+// that takes longer to refill its Burst than the instance that created the
+// znode.
 //
 // # Znodes
 //
 // The znode PATH holds the time up to which events are reserved, in
-// microseconds of the ensemble's time. It expires when it is idle, so you can
-// afford a Rate for each user. Its time to live is a minute plus 2^n seconds,
-// where 2^n seconds is at least the time in which the creating instance's Burst
-// refills. To record n, the stored number has n leading zeros.
+// microseconds of the ensemble's time. The znode expires when it is idle, so
+// you can afford a Rate for each user.
+//
+// The instance that creates the znode chooses its time to live. It takes the
+// time needed to refill its Burst, rounds that up to 2^n seconds, and adds a
+// minute. So that other instances can tell the time to live, the number in the
+// znode is written with n leading zeros.
 //
 // PATH does not expire if it existed before the Rate first wrote to it, even if
 // it existed only as the parent of another Rate's path. With

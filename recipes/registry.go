@@ -43,18 +43,20 @@ import (
 //
 // # Cost
 //
-// Registering, updating and deregistering take one write each, as for a
-// [Presence]. Services and Instances take local reads. Watch and Changes take
-// one local watch, one local read for each change, and a goroutine until they
-// return.
+// Registering, updating and deregistering an instance cost one write each, as
+// for a [Presence]. The Services and Instances methods only read the member's
+// local copy of the tree. Watch and Changes each set one local watch, make one
+// local read for each change, and run a goroutine until they return.
 //
 // # Znodes
 //
-// The layout is that of Curator's service discovery. Each instance is a znode
-// BASE/SERVICE/ID that holds the instance in Curator's JSON format, where BASE
-// is the Base field. The directories above the znode are containers. The znode
-// is ephemeral for a [Dynamic] instance, also has a sequence number for
-// [DynamicSequential], and is persistent for [Static] and [Permanent].
+// A Registry uses the same znodes as Apache Curator's service discovery. Each
+// instance is stored in Curator's JSON format at BASE/SERVICE/ID, where BASE is
+// the Base field. The parents of that znode are container znodes.
+//
+// The znode of a [Dynamic] instance is ephemeral, and that of a
+// [DynamicSequential] instance is ephemeral and sequential. [Static] and
+// [Permanent] instances have persistent znodes.
 type Registry[T any] struct {
 	_ noCopy
 
@@ -296,9 +298,10 @@ func (k *Registration[T]) Instance() Instance[T] {
 	return k.in.own()
 }
 
-// Update replaces the registered instance with in. The fields Name, ID, Type
-// and Registered cannot change, so either leave them zero or pass their current
-// values. Otherwise Update fails with [zk.ErrBadArguments].
+// Update replaces the registered instance's data with that of the given
+// Instance. The fields Name, ID, Type and Registered cannot change, so either
+// leave them zero or pass their current values. Otherwise Update fails with
+// [zk.ErrBadArguments].
 //
 // Update can also return the codec's error and the errors of [Presence.Set].
 func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
@@ -342,11 +345,13 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 // reason why it is not. See [Presence.Err] for the details.
 func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
-// Deregister removes the instance from the registry, whatever its type, and
-// deletes no znode other than the instance's own. Once Deregister has returned
-// nil, the instance is never registered again. However, if the member that
-// registered the instance has already stopped, an ephemeral znode stays listed
-// until its session expires.
+// Deregister removes the instance from the registry, even if it is [Static] or
+// [Permanent]. It deletes only the instance's own znode. Once Deregister has
+// returned nil, the instance is never registered again.
+//
+// If you call Deregister after the member that registered the instance has
+// stopped, an instance with an ephemeral znode stays listed until its session
+// expires.
 //
 // If ctx is done before the znode is deleted, Deregister returns the context's
 // error, and the removal continues in the background. Call Deregister again to
@@ -366,13 +371,13 @@ func (k *Registration[T]) Close() error {
 }
 
 // Services returns the names of the services that have at least one instance,
-// in byte order and as of one zxid. It reads this member's copy of the tree,
-// which may be stale. Unlike Instances and Watch, it does not decode the
-// znodes, so it also lists a service whose znodes are not valid instances.
+// sorted in byte order. It reads a consistent snapshot of this member's copy of
+// the tree, which may be stale. Unlike Instances and Watch, it does not decode
+// the znodes, so it also lists a service whose znodes are not valid instances.
 //
-// On a member, Services sends no message. Its time and memory grow with the
-// number of services, but not with the number of instances. It can return the
-// usual read errors.
+// When called on a member, Services causes no network traffic. Its time and
+// memory grow with the number of services, but not with the number of
+// instances. It can return the usual read errors.
 func (r *Registry[T]) Services(ctx context.Context) (names []string, err error) {
 	s, err := session(ctx, r.Session, "services", r.Base)
 	if err != nil {
@@ -397,14 +402,14 @@ func (r *Registry[T]) serviceDir(service string) (string, error) {
 }
 
 // Instances returns the instances of a service, including those that are not
-// enabled, in the order of their znodes and as of one zxid. It reads this
-// member's copy of the tree, which may be stale. It skips znodes that cannot be
-// decoded as an instance, and logs one warning for each of them.
+// enabled, sorted by the names of their znodes. It reads a consistent snapshot
+// of this member's copy of the tree, which may be stale. It skips znodes that
+// cannot be decoded as an instance, and logs one warning for each of them.
 //
-// On a member, Instances sends no message, but it decodes every instance on
-// every call, whereas a [Provider] decodes each instance only once. It can
-// return the usual read errors, and [zk.ErrBadArguments] if the service name is
-// invalid.
+// When called on a member, Instances causes no network traffic. However, it
+// decodes every instance on every call, whereas a [Provider] decodes each
+// instance only once. It can return the usual read errors, and
+// [zk.ErrBadArguments] if the service name is invalid.
 func (r *Registry[T]) Instances(ctx context.Context, service string) (all []Instance[T], err error) {
 	s, err := session(ctx, r.Session, "instances", r.Base)
 	if err != nil {

@@ -5,9 +5,10 @@ package recipes
 // DialAddr returns the "host:port" at which to call the instance. If tls is
 // true and the instance has a TLS port, DialAddr uses that port.
 //
-// The result ok is false if the instance is not enabled, or lacks an address or
-// a port. The address is checked because Curator allows instances without one,
-// and dialing an empty address would connect the caller to its own machine.
+// DialAddr returns false if the instance is not enabled, or lacks an address or
+// a port. An instance that was registered by Apache Curator may have no
+// address, and dialing an empty address would connect the caller to its own
+// machine.
 func (in Instance[T]) DialAddr(tls bool) (addr string, ok bool) {
 	if tls && in.TLS != 0 {
 		in.Port = in.TLS

@@ -15,16 +15,20 @@ import (
 // request on another instance. Report the result of each attempt with
 // [Provider.NoteResult], and stop the loop when an attempt succeeds.
 //
-// The first instance is the one that [Provider.Pick] would return. The
-// provider's strategy chooses each further instance from the remaining ones, or
-// they come in random order if there is no strategy. Instances that Pick skips
-// because of their errors come last. Even if all instances have been failing,
-// you therefore reach the service as soon as one of them recovers.
+// Picks first yields the instance that [Provider.Pick] would return. The
+// Provider's [Strategy] then chooses each further instance from those that
+// remain. Without a Strategy, the remaining instances come in random order.
 //
-// The first instance costs as much as a call to Pick, and each further instance
-// costs a copy of the list. An error ends the sequence. The errors are the same
-// as for Pick, except that Picks yields [ErrNoInstance] only if no instance is
-// enabled.
+// Picks also yields the instances that Pick skips because of their errors, but
+// only after all others. Even if every instance has been failing, your retry
+// loop therefore reaches the service as soon as one instance recovers.
+//
+// Yielding the first instance costs as much as a call to Pick. For each further
+// instance, Picks copies the list of remaining instances.
+//
+// Picks yields the same errors as Pick, and stops after an error. Unlike Pick,
+// it reports [ErrNoInstance] only if the service has no enabled instance at
+// all.
 func (p *Provider[T]) Picks(ctx context.Context) iter.Seq2[Instance[T], error] {
 	return func(yield func(Instance[T], error) bool) {
 		first, err := p.Pick(ctx)

@@ -19,10 +19,9 @@ import (
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
-// ErrNoInstance means that a service has no instance that could be picked,
-// because none is registered and enabled as far as this member knows.
-// [Provider.Pick] also returns it if all instances have had too many recent
-// errors.
+// ErrNoInstance means that a [Provider] has no instance to pick. It is returned
+// if this member knows of no enabled instance of the service. [Provider.Pick]
+// also returns it if every instance has had too many recent errors.
 var ErrNoInstance = errors.New("recipes: no instance")
 
 // Provider is a client-side load balancer. It picks an instance of a service
@@ -49,10 +48,11 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // In two cases, a Provider waits only one second for an up-to-date list of
 // instances, and then picks from its last list until it has caught up:
 //
-//   - The Provider runs on a client that cannot read a change within one
-//     second, because the connection is down or slow.
-//   - The Provider's session has expired, and no new session has opened within
-//     one second.
+//   - The Provider uses its last list if it runs on a remote client, and
+//     reading a change from the ensemble takes more than one second. That
+//     happens when the connection is down or slow.
+//   - It also uses its last list if its session has expired, and no new session
+//     has opened within one second.
 //
 // # Cost
 //
@@ -63,27 +63,29 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // service.
 //
 // A Provider sets one watch, which it removes on Close or after a minute
-// without a Pick. It runs a goroutine only while a client reads a change, or
-// while a new session is being opened. It reads the znodes of its [Registry],
-// and creates none of its own.
+// without a Pick. It runs a goroutine only while it waits for a new session or,
+// on a remote client, while it fetches a change from the ensemble. It reads the
+// znodes of its [Registry], and creates none of its own.
 //
 // # Access control
 //
-// If an ACL denies read access to a service that the Provider has already read,
-// the Provider logs a warning and keeps picking from its last list. Pick fails
-// with an error that matches [zk.ErrNoAuth] if that list has no instance to
-// pick, or if the list must be read again, for example after the session has
-// expired or after a minute without a Pick.
+// Suppose that a Provider has read a service's list of instances, and an ACL
+// then denies it read access. The Provider logs a warning, and keeps picking
+// from the list that it has. If that list has no instance to pick, Pick fails
+// with an error that matches [zk.ErrNoAuth]. Pick fails in the same way once
+// the Provider has to read the list again, for example after its session has
+// expired, or after a minute without a Pick.
 //
 // If an ACL denies read access only to the znode of one instance, the Provider
 // may keep that instance in its list.
 type Provider[T any] struct {
 	_ noCopy
 
-	// Threshold and Window control when Pick skips an instance. An instance
-	// that has had Threshold errors within Window is skipped until fewer of its
-	// errors are that recent. If Threshold is above 1, Do and NoteResult also
-	// take the instance's successful calls into account.
+	// Threshold and Window control when Pick skips an instance. Pick skips an
+	// instance while it has had at least Threshold errors within the last
+	// Window. If you report results with Do or NoteResult, and Threshold is
+	// above 1, an instance that also has successful calls may be allowed more
+	// errors. See [Provider.NoteResult] for the rules.
 	//
 	// Zero values mean 2 errors and 30 s, as in Curator. Set both fields before
 	// the first call.
@@ -124,11 +126,13 @@ type pickList[T any] struct {
 // reuse by concurrent calls.
 const maxSpareLists = 16
 
-// Provider returns a load balancer for the given service, which chooses among
-// the instances with the [Strategy] that you pass as pick. If pick is nil, the
-// Provider takes the instances in turn. Unlike with [RoundRobin], it then does
-// not copy the list after a change, so its cost does not grow with the size of
-// the service.
+// Provider returns a load balancer for the given service. The pick argument is
+// the [Strategy] that chooses an instance for each call.
+//
+// If pick is nil, the Provider uses the instances in turn. For a large service,
+// nil is cheaper than [RoundRobin], because a Provider with a Strategy copies
+// the whole list of instances after each change. With nil, the cost does not
+// grow with the size of the service.
 func (r *Registry[T]) Provider(service string, pick Strategy[T]) *Provider[T] {
 	return &Provider[T]{registry: r, service: service, pick: pick}
 }
@@ -149,8 +153,12 @@ func (p *Provider[T]) window() time.Duration {
 
 // Pick returns an instance to use for one call. The instance is enabled, and is
 // not being skipped because of its errors. If there is no such instance, Pick
-// fails with [ErrNoInstance] rather than waiting for one. Only the first Pick
-// can wait longer than a second for a session.
+// fails with [ErrNoInstance] rather than waiting for one.
+//
+// Pick needs a session with the ensemble to read the list of instances, so the
+// first call may block until a session is open. If that session ends, later
+// calls wait at most one second for a new one, and then pick from the last list
+// that was read.
 //
 // Pick can also return the usual read errors, [zk.ErrClosed] after Close, and
 // [zk.ErrBadArguments] if the strategy returns an index that is out of range.
@@ -338,27 +346,30 @@ func (p *Provider[T]) giveBack(c *pickList[T]) {
 }
 
 // NoteError reports that a call to an instance has failed. It does no I/O, and
-// affects only this Provider. The error counts only against the instance's
-// current registration, as identified by ID and Registered, so a restarted
-// instance begins with no errors.
+// affects only this Provider. The Provider counts errors separately for each
+// registration, which it identifies by the fields Instance.ID and
+// Instance.Registered. An instance that restarts and registers again therefore
+// begins with no errors.
 //
-// Successful calls do not offset the errors that NoteError reports. With a high
-// rate of calls, even rare errors can therefore make Pick skip every instance.
-// If you also know which calls succeed, use [Provider.NoteResult] instead.
+// NoteError counts errors regardless of how many calls succeed. If you make
+// many calls, even a small share of errors can therefore reach Threshold on
+// every instance, so that Pick skips them all. If you also know which calls
+// succeed, use [Provider.NoteResult] instead.
 func (p *Provider[T]) NoteError(in Instance[T]) {
 	p.noteError(in, true)
 }
 
 // NoteResult reports the result of a call to an instance, where a nil err means
 // success. An error counts towards Threshold, as it does with
-// [Provider.NoteError]. However, once an instance has had a successful call, an
-// error makes Pick skip the instance only if one of these conditions also
-// holds:
+// [Provider.NoteError]. If the instance has never had a successful call,
+// reaching Threshold is enough for Pick to skip it. Otherwise, one of the
+// following conditions must hold as well:
 //
 //   - The last 5 calls to the instance have failed.
 //   - Of the last 64 calls to the instance, 14 have failed.
-//   - Of the last 64 calls, 4 have failed, and few instances have had errors
-//     within Window: either only this one, or at most a fifth of all instances.
+//   - Of the last 64 calls to the instance, 4 have failed, while most instances
+//     are healthy. That means that no other instance has had errors within
+//     Window, or that at most a fifth of all instances have.
 //   - The last 2 calls have failed, and no call to the instance has succeeded
 //     for 2 s.
 //   - The Provider's Threshold is 1.
@@ -404,16 +415,16 @@ func (p *Provider[T]) Close() {
 }
 
 // Strategy is a load-balancing policy for a [Provider]. It gets the instances
-// that Pick may return, in the order of their znodes, and returns the index of
-// the instance to use. The slice is never empty. If the index is out of range,
-// Pick fails with [zk.ErrBadArguments].
+// that Pick may return, sorted by the names of their znodes, and returns the
+// index of the instance to use. The slice is never empty. If the index is out
+// of range, Pick fails with [zk.ErrBadArguments].
 //
 // A Strategy must follow these rules:
 //
 //   - A Strategy must be safe for concurrent use, because each Pick calls it on
 //     the caller's goroutine.
-//   - It must not keep an index for later, because the next call may get
-//     different instances.
+//   - It must not rely on an index from an earlier call, because the same index
+//     may now refer to a different instance.
 //   - It must not keep the slice of instances or overwrite its elements,
 //     because later calls reuse the slice. If it sorts the slice, later calls
 //     may get it in that order.
@@ -427,9 +438,9 @@ type Strategy[T any] func(instances []Instance[T]) int
 // pick. When an instance is added or removed, the rotation continues from a
 // different instance.
 //
-// The strategy's only state is a counter in this process, so all processes
-// begin with the same instance. The strategy takes constant time and no lock,
-// and is safe for concurrent use.
+// RoundRobin counts its picks locally and does not coordinate with other
+// processes, so all processes begin with the same instance. The returned
+// strategy takes constant time and no lock, and is safe for concurrent use.
 func RoundRobin[T any]() Strategy[T] {
 	var picks atomic.Uint64
 	return func(instances []Instance[T]) int {
@@ -447,14 +458,17 @@ func Random[T any]() Strategy[T] {
 
 // Sticky returns a strategy that keeps picking the same instance, identified by
 // its ID, for as long as that instance can be picked. If the instance has had
-// too many errors (see [Provider.NoteError]) or is no longer enabled, the inner
-// strategy chooses another instance, which Sticky then keeps picking.
+// too many errors (see [Provider.NoteError]) or is no longer enabled, Sticky
+// calls the strategy passed as inner to choose another instance, and then keeps
+// picking that one.
 //
-// Apart from the state of the inner strategy, Sticky remembers only the ID of
-// the instance that it picked last. It searches the list for that ID only after
-// the list has changed. Sticky holds its own mutex while it calls inner, so it
-// is safe for concurrent use even if inner is not. For the same reason, inner
-// must not call back into the sticky strategy.
+// Sticky remembers the ID of the instance that it picked last, and searches for
+// that ID only after the list of instances has changed. Any other state belongs
+// to the strategy passed as inner.
+//
+// Sticky holds its own mutex while it calls inner, so it is safe for concurrent
+// use even if inner is not. For the same reason, inner must not call back into
+// the sticky strategy.
 func Sticky[T any](inner Strategy[T]) Strategy[T] {
 	var mu sync.Mutex // guards last and at
 	var last string

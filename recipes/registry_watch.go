@@ -22,10 +22,10 @@ import (
 //   - It yields [zk.ErrNoAuth] if an ACL denies the session read access after
 //     the first read.
 //
-// The sequence that Watch returns ends when ctx is done, or after a read error
-// that is not listed above. If the registry was created with a [*zk.Session],
-// the sequence also ends when that session does. Otherwise it continues on a
-// new session.
+// Any read error other than these two (a *DecodeError, or zk.ErrNoAuth after
+// the first read) ends the sequence. The sequence also ends when ctx is done.
+// If the registry was created with a [*zk.Session], the sequence ends when that
+// session ends. Otherwise Watch continues on a new session.
 //
 // Watch decodes only the znodes that have changed, but it copies the whole list
 // each time. For a large service, use [Registry.Changes] instead.

@@ -29,9 +29,10 @@ import (
 // The ensemble does not enforce a schema, so programs that do not use it can
 // still break its rules. A schema is also independent of access control lists.
 //
-// Each operation is checked on its own before it is sent, using the path that
-// the caller gave. For a sequential znode, that is the path without the
-// sequence number. Parents that are created by [zk.Parents] are not checked.
+// The schema checks each operation separately, before it is sent, and sees only
+// the path that the caller passed. A sequential znode is therefore checked
+// without its sequence number. Missing parents that [zk.Parents] creates along
+// the way are not checked at all.
 //
 // # Cost
 //
@@ -118,8 +119,8 @@ type Rule struct {
 	// Pattern selects the paths to which the rule applies. It is a path that
 	// may contain these wildcards:
 	//
-	//   - A segment in braces, as in /app/{tenant}/conf, matches any one
-	//     segment.
+	//   - In a pattern, a name in braces matches any one path segment. For
+	//     example, /app/{tenant}/conf matches /app/acme/conf.
 	//   - A star matches any characters within one segment.
 	//   - A final /** matches everything below the path before it.
 	//

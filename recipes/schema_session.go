@@ -15,9 +15,9 @@ import (
 // the schema does not allow the operation. All methods are safe for concurrent
 // use.
 //
-// Methods that are only promoted from the embedded Session, such as View, Walk
-// and Listener, are not checked. The operations of recipes are not checked
-// either, because recipes use the embedded Session directly.
+// Some methods, such as View, Walk and Listener, come straight from the
+// embedded zk.Session and bypass the schema. The operations of recipes bypass
+// the schema too, because recipes use the embedded Session directly.
 type SchemaSession struct {
 	*zk.Session
 
@@ -26,8 +26,8 @@ type SchemaSession struct {
 }
 
 // On returns a session that sends its operations through s, after checking them
-// against the schema. The patterns of the rules are matched against paths as s
-// sees them.
+// against the schema. If s has a path prefix, for example from
+// [zk.Session.Sub], write the rules' patterns without that prefix.
 func (x *Schema) On(s *zk.Session) *SchemaSession { return &SchemaSession{Session: s, schema: x} }
 
 // Sub is like [zk.Session.Sub], and returns a session whose paths are relative
@@ -81,9 +81,10 @@ func (s *SchemaSession) Delete(ctx context.Context, path string, version int32) 
 	return s.Session.Delete(ctx, path, version)
 }
 
-// DeleteTree calls [zk.Session.DeleteTree] if the schema allows deleting every
-// znode of the subtree, as the session's member currently knows it. Znodes that
-// others create in the meantime are not checked.
+// DeleteTree checks that the schema allows deleting every znode of the subtree,
+// and then calls [zk.Session.DeleteTree]. The check covers the znodes that are
+// in the member's copy of the tree at that moment. Znodes that others create in
+// the meantime are not checked.
 func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	if err := checkContext(ctx, "delete tree", path); err != nil {
 		return err

@@ -14,9 +14,10 @@ import (
 )
 
 // Tree reads and writes the znodes below a path without making you manage a
-// session. Each call uses the current session of the Tree's source, such as a
-// *zk.Member, so there is no session to reopen after an expiry. Paths are
-// relative to the Tree's own path, as with [zk.Session.Sub].
+// session. You give [NewTree] a source of sessions, such as a *zk.Member, and
+// each call uses that source's current session. You therefore never have to
+// reopen an expired session. Paths are relative to the Tree's own path, as with
+// [zk.Session.Sub].
 //
 // You can also pass a Tree to any recipe in place of a *zk.Member, which
 // confines the recipe to the subtree:
@@ -51,17 +52,19 @@ func NewTree(s zk.SessionSource, path string) *Tree { return &Tree{src: s, path:
 // created through it, including the znodes that recipes create, as
 // [zk.Session.WithACL] does. Existing znodes keep their ACLs.
 //
-// If the znode at the Tree's own path is missing, the first call on each
-// session creates it with acl. For that reason, even a read can fail with one
-// of the usual write errors. The ancestors of that znode do not get acl,
-// because other programs may share them.
+// The returned Tree also creates its root znode, at the path given to
+// [NewTree], with this ACL. The first time that it uses a session, it checks
+// for the root znode and creates it if it is missing. Even a read can therefore
+// fail with one of the usual write errors. The root znode's ancestors do not
+// get the ACL, because other programs may share them.
 func (t *Tree) WithACL(acl ...zk.ACL) *Tree {
 	return &Tree{src: t.src, path: t.path, acl: new(slices.Clone(acl))}
 }
 
-// Session returns the current session of the Tree's source, with paths that are
-// relative to the Tree's own path. It implements [zk.SessionSource], so that
-// recipes can use a Tree.
+// Session returns the current session of the member or other source that was
+// passed to [NewTree]. On the returned session, paths are relative to the
+// Tree's own path. This method makes Tree a [zk.SessionSource], so that recipes
+// can use a Tree.
 func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 	var below *zk.Session
 	err := onSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {

@@ -52,18 +52,22 @@ import (
 //
 // # Cost
 //
-// Propose and Forget take one write each. Each site makes one write to announce
-// that it is alive, and one to vote. The decision is written together with the
-// last vote, or with a vote to abort. If the last votes are cast at the same
-// moment, the decision takes one more write. When the time for voting is over,
-// each caller that is still waiting makes one write to decide.
+// Propose and Forget cost one write each. Each site makes two writes: one to
+// announce that it is alive, and one to vote.
+//
+// Recording the decision usually needs no write of its own, because it is part
+// of the write for the last vote, or for a vote to abort. If the last votes are
+// cast at the same moment, the decision costs one separate write. If the
+// Timeout passes without a decision, each caller that is waiting in Decision
+// makes one write to record it.
 //
 // Waiting for the decision uses one local watch, on the decision's znode only,
 // and sends no message. The decision wakes each waiter once.
 //
-// Proposals uses one local watch, which [zk.Stats] counts as two. For each new
-// proposal it lists all children of PATH again with a local read, so call
-// [Proposal.Forget] on proposals that are finished.
+// The Proposals method sets one local watch. [zk.Stats] counts that watch as
+// two, because it covers both data and children. Whenever a proposal is added,
+// the method lists all stored proposals again with a local read. To keep that
+// cheap, call [Proposal.Forget] on proposals that are finished.
 //
 // # Znodes
 //
@@ -78,20 +82,24 @@ import (
 //   - PATH/ID/SITE/alive is ephemeral, and exists for as long as the site's
 //     session does.
 //
-// Propose creates its znodes in one transaction, so they share a zxid. A znode
-// that is created later in place of one of them is not treated as part of the
-// proposal. Any program that speaks ZooKeeper's protocol can vote, by setting
-// the data of its site's znode with an expected version of 0.
+// Propose creates a proposal's znodes in one transaction, so they all have the
+// same creation zxid. If someone deletes one of these znodes and creates it
+// again, the new znode has a different zxid, and does not count as part of the
+// proposal.
+//
+// Any program that speaks ZooKeeper's protocol can vote, by setting the data of
+// its site's znode with an expected version of 0.
 type TwoPhase struct {
 	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
 
-	// Timeout is how long the sites have to vote, measured from Propose in the
-	// ensemble's time. Zero means one minute. Each caller applies its own
-	// Timeout, so the shortest one among the callers that wait for the decision
-	// takes effect.
+	// Timeout is how long the sites have to vote after Propose, as measured by
+	// the ensemble's clock (see [zk.Session.Now]). Zero means one minute.
+	//
+	// The Timeout is not stored with the proposal. If processes with different
+	// Timeouts wait for the same decision, the shortest Timeout takes effect.
 	//
 	// Only Proposal.Decision enforces the Timeout, so a late vote still
 	// counts if the proposal has not been decided yet.
@@ -174,8 +182,9 @@ func (t *TwoPhase) named(op, name string) error {
 //
 // If a proposal with this ID exists, Propose returns [zk.ErrNodeExists], and
 // you can get that proposal from [TwoPhase.Find]. Propose can also return the
-// usual write errors. A call that fails can have created the proposal only if
-// [zk.MaybeApplied] is true for its error.
+// usual write errors. After an error, check [zk.MaybeApplied]. If it returns
+// true, the proposal may have been created anyway. If it returns false, this
+// call created nothing.
 func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites ...string) (*Proposal, error) {
 	if _, err := t.find(ctx, "propose"); err != nil {
 		return nil, err
@@ -253,18 +262,22 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 // order in which the proposals were made. It begins with the existing
 // proposals, and then waits for new ones. Existing proposals are yielded even
 // if they are already decided, because the site may have stopped before it
-// could carry them out. Before an undecided proposal is yielded, the site is
-// marked as alive in it (see [Site]).
+// could carry them out.
+//
+// Before Proposals yields an undecided proposal, it records that the site has
+// received the proposal. [Proposal.Sites] then reports the site as Alive for as
+// long as the site's session lasts.
 //
 // The iteration ends when ctx is done, or when a read or a write fails, with
 // these exceptions:
 //
 //   - If the tree is full, or a quota or a session's limit is reached,
 //     Proposals waits and tries again.
-//   - If the session ends and Session is a [*zk.Member], Proposals continues on
-//     a new session. With a [*zk.Session], the iteration ends.
-//   - If an ACL denies the session access while Proposals is waiting, it logs a
-//     warning and keeps waiting.
+//   - If the session ends, and TwoPhase.Session is a [*zk.Member], Proposals
+//     continues on a new session. If that field is a [*zk.Session], the
+//     iteration ends.
+//   - If an ACL denies the session access while Proposals is waiting for new
+//     proposals, Proposals logs a warning and keeps waiting.
 func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Proposal, error] {
 	return func(yield func(*Proposal, error) bool) {
 		_, err := t.find(ctx, "proposals")
@@ -593,8 +606,8 @@ const decideJitter = 100 * time.Millisecond
 
 // Decision blocks until the proposal is decided, and reports whether it was
 // committed. Every caller gets the same decision, and it never changes. If the
-// time for voting runs out first, Decision writes the decision itself, and
-// aborts the proposal unless all sites have voted to commit.
+// Timeout passes without a decision, this method decides the proposal itself:
+// it commits if all sites have voted to commit, and aborts otherwise.
 //
 // Besides the context's error and the usual write errors, Decision can fail in
 // these ways:
@@ -602,8 +615,9 @@ const decideJitter = 100 * time.Millisecond
 //   - Decision returns [ErrBroken] if another client has deleted the proposal
 //     or its decision.
 //   - It returns a [*DecodeError] if the stored decision cannot be decoded.
-//   - It returns the session's error if the session ends, but only if the
-//     TwoPhase was created with a [*zk.Session].
+//   - If the TwoPhase was created with a [*zk.Session] and that session ends,
+//     Decision returns the session's error. Otherwise it continues on a new
+//     session.
 func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
@@ -656,10 +670,10 @@ func (p *Proposal) awaitDecision(
 	return false, nil
 }
 
-// Sites returns the state of each site, sorted by name, as the session's member
-// knows it. A site that is not alive may still come back and vote before the
-// deadline. Sites can return [ErrBroken] if the proposal has been deleted, and
-// the usual read errors.
+// Sites returns the state of each site, sorted by name. It reads the member's
+// copy of the tree, which may be stale. A site whose Alive field is false may
+// still come back and vote before the deadline. Sites can return [ErrBroken] if
+// the proposal has been deleted, and the usual read errors.
 func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 	s, err := p.of.find(ctx, "sites")
 	if err != nil {

@@ -33,7 +33,7 @@ import (
 //
 // # Cost
 //
-// Get is a local read. Without contention, Set, SetIf and Update take one write
+// Get is a local read. Without contention, Set, SetIf and Update cost one write
 // each, and every conflict with another writer costs one more write. Concurrent
 // calls to Update on the same Value are combined into one write, so share a
 // Value among the goroutines of a process.
@@ -61,13 +61,15 @@ type Value[T any] struct {
 	// caller gets its own copy of Default.
 	Default T
 
-	// MergeDefault makes reads take from Default every field that the stored
-	// value lacks. A field that a new release adds then has its default value
+	// MergeDefault fills in missing fields on reads: if the stored value lacks
+	// a field, the field gets its value from Default. For example, when a new
+	// release of your program adds a field, that field has its default value
 	// until somebody stores it. MergeDefault requires the JSON codec.
 	//
-	// JSON objects, whether structs or maps, are merged field by field. Any
-	// other stored value overrides the default, even if it is zero or null, and
-	// a stored array replaces the default array as a whole.
+	// MergeDefault merges JSON objects (structs and maps) with Default field by
+	// field. A stored value of any other kind overrides its default, even if it
+	// is zero or null. In particular, a stored array replaces the whole default
+	// array.
 	//
 	// With MergeDefault, a write fails with zk.ErrBadArguments if its JSON
 	// lacks a field that Default has, because readers would see the default
@@ -89,14 +91,14 @@ func NewValue[T any](s zk.SessionSource, path string) *Value[T] {
 // The check function must not modify its argument, and must be safe for
 // concurrent use. A nil function removes the check.
 //
-// If check returns an error for the value that Set, [Value.SetIf] or Update is
-// about to write, the call changes nothing and fails with [zk.ErrBadArguments],
-// which wraps check's error.
+// Set, [Value.SetIf] and Update call the check function before they write. If
+// it returns an error, they write nothing and fail with [zk.ErrBadArguments],
+// which wraps the function's error.
 //
-// Clients that do not use the check can still store an invalid value. Get and
-// Watch then report a [*DecodeError] that wraps check's error, and Live keeps
-// the last valid value. Update passes the invalid value to its function, so
-// that the function can repair it.
+// A program that does not use ValidateWith can still store an invalid value.
+// Get and Watch then report a [*DecodeError] that wraps the check function's
+// error, and Live keeps the last valid value. Update passes the invalid value
+// to its function, so that the function can repair it.
 //
 // The check also applies to Default. You can therefore make the value required
 // by leaving Default invalid: reading a missing znode then fails with a
@@ -239,11 +241,10 @@ func (v *Value[T]) Set(ctx context.Context, x T) error {
 	})
 }
 
-// SetIf is a compare-and-set. It stores x only if the znode has been neither
-// written nor recreated since [Value.Get] returned the Stat that you pass as
-// the at argument. If that Stat is zero, SetIf stores x only if the znode still
-// does not exist. When the condition does not hold, SetIf fails with
-// [zk.ErrBadVersion]. In all other respects it is like [Value.Set].
+// SetIf is a compare-and-set. Pass it the Stat that [Value.Get] returned. SetIf
+// stores x only if nobody has written or recreated the znode since that call to
+// Get, and otherwise fails with [zk.ErrBadVersion]. A zero Stat means that the
+// znode must not exist. In all other respects, SetIf is like [Value.Set].
 //
 // A Stat that was read before a backup was restored is no longer valid, so call
 // Get again after a restore.
@@ -270,19 +271,21 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // Update can call it several times: again after a conflict with another writer,
 // and even after fn has returned an error.
 //
-// If fn returns an error, Update changes nothing and returns that error. The
-// error is never based on an outdated value: fn has seen a value that was
-// current at some point after Update was called. Update can also return the
-// codec's error, a [*DecodeError] if the stored data cannot be decoded, and the
-// usual write errors.
+// If fn returns an error, Update changes nothing and returns that error. Before
+// it does so, Update makes sure that fn did not fail because of an outdated
+// value: the value that fn rejected was current at some point during the call
+// to Update.
+//
+// Update can also return the codec's error, a [*DecodeError] if the stored data
+// cannot be decoded, and the usual write errors.
 //
 // # Unknown JSON fields
 //
 // With the [JSON] codec, Update preserves stored fields that T does not have,
 // at any depth, so that an older program does not erase what a newer program
-// has stored. Such unknown fields are dropped only together with the object
-// that contains them. That happens if fn removes the object, or empties an
-// object that is tagged omitzero.
+// has stored. These unknown fields are kept for as long as the JSON object that
+// contains them. They are lost only if fn removes that object, or empties it
+// while it is tagged omitzero.
 //
 // To preserve unknown fields inside a list, Update has to match each new
 // element with an old element. Give the elements distinct IDs that never
@@ -290,11 +293,13 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // ID alone: an element whose ID was in the list before keeps its unknown
 // fields, and an element with a new ID inherits none.
 //
-// If the elements of a list have no IDs, Update has to guess. An unchanged
-// element keeps its unknown fields wherever fn moves it. A changed element is
-// matched by a field whose value differs among all elements, such as Name, or
-// failing that by its position. As a result, an element that takes the place of
-// another may inherit the other's unknown fields.
+// If the elements of a list have no IDs, Update has to guess which old element
+// each new one corresponds to, in order to carry over its unknown JSON fields.
+// An unchanged element keeps its unknown fields wherever fn moves it. To
+// recognize a changed element, Update looks for a field that is unique to each
+// element, such as Name. If that fails, it uses the element's position. An
+// element that takes the place of another may therefore inherit the other's
+// unknown fields.
 func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err error) {
 	s, err := session(ctx, v.Session, "update value", v.Path)
 	if err != nil {
@@ -342,10 +347,10 @@ func (v *Value[T]) Update(ctx context.Context, fn func(T) (T, error)) (x T, err 
 //   - [zk.ErrNoAuth], if an ACL denies the session read access after the first
 //     read.
 //
-// The sequence that Watch returns ends when ctx is done, or after a read error
-// that is not listed above. If the Value was created with a [*zk.Session], the
-// sequence also ends when that session does. With a [*zk.Member], it continues
-// on a new session.
+// Any read error other than these two (a *DecodeError, or zk.ErrNoAuth after
+// the first read) ends the sequence. The sequence also ends when ctx is done.
+// If the Value was created with a [*zk.Session], the sequence ends when that
+// session ends. With a [*zk.Member], Watch continues on a new session.
 func (v *Value[T]) Watch(ctx context.Context) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) { (&valueWatch[T]{value: v}).all(ctx, v.decode, yield) }
 }

@@ -31,12 +31,14 @@ type liveSnapshot[T any] struct {
 // up to date until ctx is canceled. After that, [Live.Get] keeps returning the
 // last value, and [Live.Err] reports why the updates have stopped.
 //
-// If the first read fails, this method returns the read's error. With a
-// [*DecodeError], it also returns a usable [Live], which holds Default until a
-// valid value is written. The Live cannot fall back on an earlier value,
-// because the last valid value is only kept in memory. Unless your program can
-// run on Default, treat this error as fatal, so that a rolling restart stops at
-// its first instance.
+// If the first read fails, this method returns the read's error. If that error
+// is a [*DecodeError], the method also returns a usable [Live], which holds
+// Default until a valid value is written. No earlier value is available,
+// because zk keeps the last valid value only in the memory of a running Live.
+//
+// Unless your program can run on Default, treat a *DecodeError at startup as
+// fatal. A rolling restart then stops at the first instance, instead of
+// restarting every instance with Default.
 //
 // # Failures after the first read
 //
@@ -147,10 +149,13 @@ func (l *Live[T]) Get() T { return deepCopy(l.now.Load().value) }
 //     such as the context's error.
 func (l *Live[T]) Err() error { return l.now.Load().err }
 
-// Stale reports whether the value may be out of date. That is the case if the
-// Live is not currently receiving updates, if its session is stale (see
-// [zk.Session.Stale]), or if it learned of a change more than 3 s ago and has
-// not read that change yet.
+// Stale reports whether the value may be out of date. It returns true in each
+// of these cases:
+//
+//   - The Live is not currently receiving updates.
+//   - The Live's session is stale (see [zk.Session.Stale]).
+//   - The Live learned of a change more than 3 s ago, and has not read the new
+//     value yet.
 //
 // Stale does no I/O. Poll it if you need it, because [Live.Changed] does not
 // signal when its result changes.

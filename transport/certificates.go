@@ -13,17 +13,17 @@ import (
 )
 
 // Certificates returns the certificates that this transport would present on a
-// new connection, whether it dials or accepts it, and the CA certificates that
+// new outgoing or incoming connection, together with the CA certificates that
 // they depend on. A member calls Certificates once a minute, so that it can log
 // a warning before any of them expires.
 //
-// To find the certificates, the transport performs a TLS handshake in memory.
-// The tls.Config callbacks that choose a configuration or a certificate
-// therefore run as they do for a real connection.
+// To find the certificates, the transport performs a test TLS handshake with
+// itself, in memory. The tls.Config callbacks that choose a configuration or a
+// certificate therefore run as they do for a real connection.
 //
-// Certificates returns nil if the in-memory handshake fails, if the transport
-// does not use TLS, or if TLS is provided by the listener and dial function
-// that were passed to [Wrap].
+// Certificates returns nil if the transport does not use TLS, or if its test
+// handshake in memory fails. It also returns nil for a transport from [Wrap]
+// whose listener and dial function handle TLS themselves.
 func (t *Transport) Certificates(ctx context.Context) []*x509.Certificate {
 	if t.certificates == nil {
 		return nil

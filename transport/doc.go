@@ -18,8 +18,8 @@
 // If the listen address has no host part, the transport listens only on
 // loopback, so ":7000" means 127.0.0.1:7000. To accept connections from other
 // machines, specify an address, or use "0.0.0.0:7000" to listen on all
-// interfaces. The other members cannot dial 0.0.0.0, so in that case give them
-// a real address, as Advertise does above.
+// interfaces. The other members cannot dial 0.0.0.0, so if you listen on it,
+// set zk.Config.Advertise to an address that they can dial.
 //
 // # Identity
 //
@@ -44,7 +44,9 @@
 // A transport limits incoming connections, so that a flood of them cannot use
 // up the program's file descriptors. At most 4096 accepted connections can be
 // open at a time, of which at most 128 can be in their TLS handshake.
-// Connections beyond these limits are closed immediately. A handshake may take
-// 5 seconds, or up to 25 seconds while the members' processes are short of CPU.
-// The transport does not limit outgoing connections.
+// Connections beyond these limits are closed immediately. The transport does
+// not limit outgoing connections.
+//
+// A TLS handshake times out after 5 seconds. While the members' processes are
+// short of CPU, this timeout is extended, to at most 25 seconds.
 package transport

@@ -57,11 +57,12 @@ func (d Dialer) LogValue() slog.Value {
 // "host:port". It gives up after 10 s. Its signature matches
 // wire.ClientConfig.Dial.
 //
-// The error matches:
+// Use errors.Is to tell these failures apart:
 //
-//   - transport.ErrConfig if a field of the Dialer is invalid.
-//   - fs.ErrPermission if the secret is wrong.
-//   - syscall.ECONNREFUSED if no server for clients is running at addr.
+//   - Dial fails with transport.ErrConfig if a field of the Dialer is invalid.
+//   - It fails with fs.ErrPermission if the secret is wrong.
+//   - It fails with syscall.ECONNREFUSED if no server for clients is running at
+//     addr.
 func (d Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err := cmp.Or(d.Secret.Check(), checkPath(d.Path)); err != nil {
 		return nil, err

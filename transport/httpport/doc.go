@@ -2,7 +2,7 @@
 
 // Package httpport lets members and clients connect through the HTTP server
 // that a service already runs, so that zk needs no port of its own. Register a
-// [Port] as an HTTP handler, and pass it to zk.Open as the Secret:
+// [Port] as an HTTP handler, and set the same Port as zk.Config.Secret:
 //
 //	port := &httpport.Port{Secret: secret, ClientSecret: clientSecret}
 //	mux.Handle(httpport.DefaultPath, port)
@@ -25,19 +25,19 @@
 // # Shutdown
 //
 // You can call http.Server.Shutdown and Member.Shutdown in either order. If
-// your HTTP handlers use the member, shut down the HTTP server first. That
-// closes the listener, so the other members can no longer dial this member.
-// They can still reach it, because existing connections stay open, and the
-// member dials any further connections that they need.
+// your HTTP handlers use the member, shut down the HTTP server first. The other
+// members can then no longer dial this member, but they can still communicate
+// with it. Existing connections stay open, and if another member needs a new
+// connection, this member dials it instead.
 //
 // In two cases, shut down the member before the HTTP server:
 //
-//   - Shut down the member first if the ensemble still has a member of an
-//     earlier release, which cannot use the connections that a stopping member
-//     dials for it.
-//   - Do the same if more than three instances stop at the same time. If their
-//     HTTP servers stop first, the last jobs that ran on an observer (a member
-//     without a vote) may run again.
+//   - Shut down the member before the HTTP server if another member still runs
+//     an earlier release of zk. Such a member needs to dial this one, because
+//     it cannot use connections that are dialed on its behalf.
+//   - Also shut down the member first if more than three instances of your
+//     service stop at the same time. Otherwise, the last jobs that ran on
+//     an observer (a member without a vote) may run a second time.
 //
 // # Security
 //
@@ -50,9 +50,9 @@
 // traffic, join the ensemble or vote.
 //
 // A client's connection is encrypted only if it uses HTTPS. Over plain HTTP, an
-// eavesdropper can read the traffic and reuse the token, so use HTTPS on a
-// network that you do not trust. ACLs apply to clients as they do on any other
-// port.
+// eavesdropper can read the traffic, and can copy the client's authentication
+// token to connect as a client. Use HTTPS on a network that you do not trust.
+// ACLs apply to clients as they do on any other port.
 //
 // # Behind a proxy
 //

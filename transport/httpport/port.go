@@ -82,10 +82,11 @@ func (p *Port) Check() error {
 // Listen returns the transport for the member with the given ID. zk.Open calls
 // it when the Port is set as zk.Config.Secret.
 //
-// Listen does not open a socket. addr is the "host:port" at which the other
-// members reach the HTTP server, where the host 0.0.0.0 stands for this
-// machine's address. A Port can serve only one member at a time. Errors from
-// Listen match transport.ErrConfig.
+// Listen does not open a socket, because connections arrive through your HTTP
+// server. The addr argument is the "host:port" at which the other members reach
+// that server. A host of 0.0.0.0 stands for this machine's address. A Port can
+// serve only one member at a time. Errors from Listen match
+// transport.ErrConfig.
 func (p *Port) Listen(id, addr string) (*transport.Transport, error) {
 	if err := p.Check(); err != nil {
 		return nil, err
@@ -139,10 +140,12 @@ func (p *Port) route(protocol string) (transport.Secret, *listener) {
 // connection has been accepted. If it cannot upgrade the request, it responds
 // with one of these status codes:
 //
-//   - 426 if the request is not an upgrade request from a member or a client.
-//   - 403 if the secret is wrong.
-//   - 503 if the member, or for a client the wire.Server, is not running.
-//   - 500 if [Port.Check] fails, or the connection cannot be hijacked.
+//   - The status is 426 if the request is not an upgrade request from a member
+//     or a client.
+//   - It is 403 if the sender used the wrong secret.
+//   - It is 503 if the request is from a member and the local member is not
+//     running, or if it is from a client and the wire.Server is not running.
+//   - It is 500 if [Port.Check] fails, or the connection cannot be hijacked.
 func (p *Port) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	protocol := r.Header.Get("Upgrade")
 	if r.Method != http.MethodGet || protocol != memberProtocol && protocol != clientProtocol {

@@ -41,21 +41,24 @@
 //
 // The methods of Network inject four kinds of fault:
 //
-//   - Stalled (Partition, Isolate, Cut, Stall, Hold): data is held back, and is
-//     delivered when the fault ends. A dial blocks while either direction is
-//     stalled, or until its context is done.
-//   - Slow (Slow): data is delayed in addition to the network's normal latency.
-//   - Silent (Drop): after a chunk has been lost, nothing more arrives in that
-//     direction. The writer notices only when the 1 MiB buffer is full.
-//   - Broken (Reset, Crash): both ends of a connection get ECONNRESET.
+//   - Partition, Isolate, Cut, Stall and Hold stall traffic: data is held back
+//     until the fault ends. A dial blocks until neither direction is stalled,
+//     or until its context is done.
+//   - Slow delays data, in addition to the network's normal latency.
+//   - Drop loses data silently. Once a connection has lost data, nothing more
+//     arrives in that direction. The writer notices only when the connection's
+//     1 MiB buffer is full.
+//   - Reset and Crash break connections, so that both ends get ECONNRESET.
 //
-// [Network.Heal] ends all faults except those injected with [Network.Hold], but
-// does not bring back crashed hosts or broken connections. It keeps the setting
-// of [Network.Latency], which describes the healthy network and is not a fault.
+// [Network.Heal] ends the injected faults, with three exceptions: a
+// [Network.Hold] stays in effect, crashed hosts stay down, and broken
+// connections stay broken. Heal also keeps the delay set by [Network.Latency],
+// because that delay is part of the healthy network.
 //
-// Stalls are attached to host names. A stall therefore remains in effect after
-// its host has crashed, and also applies to the next host with that name. Only
-// [Network.Hold] stalls the connections from a host to itself.
+// A fault that stalls traffic applies to a host's name. If the host crashes and
+// you create a new host with the same name, the new host's traffic is therefore
+// stalled too. Only [Network.Hold] stalls the connections from a host to
+// itself.
 //
 // # Randomness
 //

@@ -83,10 +83,12 @@ func (n *Network) Narrow(a, b string, rate int) {
 // Drop makes the network lose each chunk of data and each dial with the given
 // probability, from 0 (none) to 1 (all).
 //
-// Lost data is not retransmitted. Once a connection has lost a chunk, nothing
-// more arrives in that direction, not even a close, until the connection is
-// reset. [Network.Heal] resets such connections. A dial that is lost blocks
-// until its context is done or Heal is called.
+// Lost data is not retransmitted. Once a connection has lost some data, nothing
+// more arrives in that direction until the connection is reset. The reader does
+// not even get io.EOF when the writer closes its end. [Network.Heal] resets
+// every connection that has lost data.
+//
+// A dial that is lost blocks until its context is done or Heal is called.
 func (n *Network) Drop(rate float64) { n.fault(func() { n.drop = rate }) }
 
 // Reset breaks every existing connection between two hosts. Both ends get

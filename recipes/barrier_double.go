@@ -28,9 +28,12 @@ import (
 //
 // Give all participants the same Size. If their sizes differ, the Size of the
 // participant that arrived last decides when the round begins, and everyone who
-// is waiting takes part. The round also includes all waiting participants if
-// one of them has set AllowLate, or uses Curator, kazoo or a zk release from
-// 2026-12-28 or earlier.
+// is waiting takes part.
+//
+// A round can have more than Size participants for other reasons too. It
+// includes everyone who is waiting if any waiting participant has set
+// AllowLate. The same happens if any of them uses Curator, kazoo or a zk
+// release from 2026-12-28 or earlier.
 //
 // If your program exits after a round, stop the member with
 // [zk.Member.Shutdown], which gives the other participants a second to leave.
@@ -38,18 +41,20 @@ import (
 // # Restarting after an interrupted run
 //
 // Use a new path for each run of your program, and the same path in all
-// processes of that run. A process that has died still counts as a participant
-// until its session expires, and the session's timeout starts over whenever the
-// ensemble starts. If you reuse the path of an interrupted run, a round can
-// therefore begin with a dead participant in place of a live one, and the live
-// one then waits forever.
+// processes of that run. Suppose that you reuse the path of a run that was
+// interrupted. The dead processes of that run still count as participants until
+// their sessions expire. They may do so even after a long downtime, because
+// session timeouts start over whenever the ensemble starts. A round can then
+// begin with a dead participant in place of a live one, and the live
+// participant that was left out waits forever.
 //
 // # Cost
 //
-// A round of n participants takes n+1 writes to enter, and n writes to leave.
-// Every participant is woken once when the round begins, and once when it has
-// ended. The participant whose znode has the lowest name is also woken each
-// time that the participant with the highest name leaves.
+// For a round of n participants, entering costs n+1 writes in total, and
+// leaving costs n writes. Every participant is woken once when the round
+// begins, and once when it has ended. One participant is woken more often: the
+// one whose znode name sorts first. It watches the remaining participant whose
+// name sorts last, and is woken each time that the watched participant leaves.
 //
 // # Znodes
 //
@@ -62,11 +67,14 @@ import (
 // # Sharing a barrier with Curator or kazoo
 //
 // Programs that use Curator, kazoo or ZooKeeper's recipes can take part,
-// because they use the same znodes. DoubleBarrier differs from them in two
-// ways: it never counts PATH/ready as a participant, and it puts a participant
-// that arrives while PATH/ready exists into the next round. The other programs
-// do not tell rounds apart, so if they take part, nobody may enter the next
-// round before everyone has left the previous one.
+// because they use the same znodes. Those programs cannot tell one round from
+// the next. If you share a barrier with them, make sure that nobody enters the
+// next round before everyone has left the previous one.
+//
+// DoubleBarrier differs from the other implementations in two ways. It never
+// counts the znode PATH/ready as a participant. Also, if a participant arrives
+// during a round, while PATH/ready exists, DoubleBarrier makes it wait for the
+// next round.
 type DoubleBarrier struct {
 	_ noCopy
 
@@ -119,12 +127,11 @@ type Membership struct {
 // deletes the participant's znode. After any error, the participant is removed
 // from the barrier.
 //
-// When Enter fails, the caller's znode is removed in the background, after
-// Enter has returned. Until the znode is gone, the other participants still
-// count the caller, so a round might begin that includes it. That round then
-// treats the caller as a participant that left immediately, as if it had
-// crashed just then. This cannot be prevented, because only the caller knows
-// that it has given up.
+// When Enter fails, it returns first, and the caller's znode is then removed in
+// the background. Until the znode is gone, the other participants cannot know
+// that the caller has given up, so they still count it. A round might therefore
+// begin with the caller as one of its participants. To the others, it then
+// looks as if the caller had crashed at the start of the round.
 //
 // A caller that retries is not counted twice, because the next Enter on the
 // same DoubleBarrier waits until the old znode has been deleted.
@@ -420,10 +427,13 @@ func (b *DoubleBarrier) admit(ctx context.Context, c *contender, round barrierRo
 // participants of the round have left or disappeared. If it is called
 // concurrently, one call does the leaving and the others wait for that call.
 //
-// If ctx is done or the membership is lost before the others have left, Leave
-// returns the corresponding error. The caller has left the round even so, and
-// does not hold up the others. After the context's error, you can call Leave
-// again to keep waiting for them. If the session has ended, such a repeated
+// If ctx is done before the other participants have left, Leave returns the
+// context's error. If the membership is lost before then, Leave returns the
+// error for that loss. In both cases the caller has left the round, and does
+// not hold up the others.
+//
+// If Leave has returned the context's error, you can call it again to keep
+// waiting for the other participants. If the session has ended by then, the new
 // call fails with [ErrLost] and the session's error.
 //
 // Leave returns [ErrReleased] if an earlier call of Leave has returned nil, or

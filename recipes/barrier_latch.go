@@ -34,10 +34,11 @@ import (
 //
 // # Cost
 //
-// CountDown takes one write, and one more for each conflict with another
-// caller. Each CountDown wakes all waiters. Wait takes one round trip and one
-// local watch, which [zk.Stats] counts as two. It also takes one write if the
-// latch's znode does not exist yet.
+// CountDown costs one write, and one more for each conflict with another
+// caller. Each CountDown wakes all waiters. Wait costs one round trip, plus one
+// write if the latch's znode does not exist yet. Wait also sets one local
+// watch. That watch covers both data and children, so [zk.Stats] counts it as
+// two.
 //
 // # Znodes
 //
@@ -45,10 +46,11 @@ import (
 // decimal text. The znode remains after the count has reached zero, so delete
 // it if you want to use the path again.
 //
-// If a Latch was the first to write the count, the text in PATH begins with a
-// +. The + means that the znode's version is the number of CountDown calls so
-// far. A Latch compares that number with its own Count, which allows a new
-// release of your program to use a different Count.
+// A Latch writes a plus sign before the count, as in "+3", unless another
+// program stored the first count without one. The sign means that the znode's
+// version equals the number of CountDown calls so far. Each Latch then compares
+// that version with its own Count field, so a new release of your program can
+// use a different Count.
 //
 // PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
 // other times.
@@ -106,11 +108,12 @@ func (l *Latch) text(n int) []byte { return strconv.AppendInt([]byte("+"), int64
 // CountDown decrements the count, and returns the remaining count. It does
 // nothing if the count is already zero.
 //
-// It returns [ErrMismatch] if the count stored in the znode has no leading +
-// (see [Latch]) and is higher than Count, and a [*DecodeError] if the znode's
-// data is not a count. It can also return the usual write errors. A call that
-// fails can have decremented the count only if [zk.MaybeApplied] is true for
-// its error.
+// CountDown returns [ErrMismatch] if another program has stored a count that is
+// higher than Count. Such a count is recognized by its lack of a leading plus
+// sign (see [Latch]). CountDown returns a [*DecodeError] if the znode's data is
+// not a count, and can also return the usual write errors. After an error, the
+// call has not decremented the count, unless [zk.MaybeApplied] reports that the
+// outcome is unknown.
 func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	s, err := l.begin(ctx, "count down")
 	if err != nil {

@@ -33,11 +33,14 @@ type Codec[T any] interface {
 // read data that a newer version wrote. It is stateless and safe for concurrent
 // use.
 //
-// Only the exported fields of a struct are stored, so a struct without exported
-// fields is stored as {} and loses its data. If a recipe encodes a non-zero
-// value of such a struct, it logs a warning, once per type and process. Structs
-// that are fields of other structs are not checked. A call that does not open a
-// session, such as [Queue.PutOps], may log the warning through slog.Default.
+// JSON stores only the exported fields of a struct. A struct without exported
+// fields is therefore stored as {}, and loses its data. If a recipe encodes a
+// non-zero value of such a struct, it logs a warning, once per type and
+// process. This check does not cover structs that are fields of other structs.
+//
+// The warning about a struct without exported fields normally goes to the
+// session's logger. A call that works without a session, such as
+// [Queue.PutOps], may send it to slog.Default instead.
 type JSON[T any] struct{}
 
 // Encode returns the result of json.Marshal.

@@ -16,11 +16,11 @@ var (
 	// ErrLost means that a Held, such as a lock or a leadership, has ended
 	// without its holder releasing it.
 	//
-	// An error that matches ErrLost also wraps the cause of the loss. That
-	// cause is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed, unless
-	// another client has deleted the holder's znode, in which case it is
-	// zk.ErrNoNode. For a TimedLease, the cause is zk.ErrNoAuth if an ACL
-	// prevents the holder from seeing who holds the lease now.
+	// An error that matches ErrLost also wraps the cause of the loss. If
+	// another client has deleted the holder's znode, the cause is zk.ErrNoNode.
+	// Otherwise it is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed. A
+	// TimedLease can also be lost with the cause zk.ErrNoAuth, if an ACL
+	// prevents the holder from checking who holds the lease now.
 	ErrLost = errors.New("recipes: lock or leadership lost")
 
 	// ErrReleased means that a Held, such as a lock or a leadership, has ended
@@ -40,10 +40,12 @@ var (
 	// ErrMismatch means that the znodes at the recipe's path are not what the
 	// recipe expects. The usual causes are:
 	//
-	//   - Another client uses the znodes differently, for example with a
-	//     different layout, count or step.
-	//   - The recipe is blocked by a znode that no session owns. Such a znode
-	//     remains until someone deletes it.
+	//   - Another client uses the same path in a different way. For example, it
+	//     uses another Layout for a queue or another count for a Latch, or it
+	//     has applied a different migration step.
+	//   - The recipe is waiting behind a znode that no session owns. Such a
+	//     znode never expires, so it blocks the recipe until someone deletes
+	//     it.
 	ErrMismatch = errors.New("recipes: znode used differently by another client")
 
 	// ErrNoLeader means that the election has no leader.
@@ -120,9 +122,10 @@ func endOfWait(ctx context.Context, s *zk.Session, err error) error {
 //		log.Print(err)
 //	}
 //
-// Besides ctx's error, err can also say what the call was waiting for when ctx
-// was done, namely another holder or a quorum. Ended returns true for such an
-// error too. It returns false if err is nil.
+// A call that is canceled while it waits may wrap a second error along with
+// ctx's error. The second error only says what the call was waiting for: a
+// quorum, or a release by another holder. Ended returns true in that case too.
+// It returns false if err is nil.
 func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }

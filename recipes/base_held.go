@@ -30,16 +30,19 @@ import (
 // # Guarantees
 //
 // A Held ends in the holder's process before another contender can acquire the
-// same thing. For an exclusive path, [Held.Valid] is therefore never true for
-// two holders at the same time. This assumes that, within one session timeout,
-// the clocks of two members drift apart by less than the safety margin of the
-// session's lease. In addition, the fencing tokens of successive holders
-// strictly increase.
+// same thing. For something that allows only one holder, such as a Lock,
+// [Held.Valid] is therefore never true for two holders at the same time. In
+// addition, the fencing tokens of successive holders strictly increase.
+//
+// The guarantee that holders do not overlap assumes that clocks run at nearly
+// the same speed. A session's lease ends a safety margin earlier than the
+// session's timeout. During one session timeout, the clocks of any two members
+// must drift apart by less than that margin.
 //
 // Two holders can overlap if an operator deletes a holder's znode or calls
-// [Lock.Break]. The old Held then stays valid until its member has applied the
-// deletion, and in the meantime only fencing tokens and guards protect against
-// the old holder.
+// [Lock.Break]. The old Held then stays valid until the deletion has been
+// applied on the member that the old holder uses. In the meantime, only fencing
+// tokens and [Held.Guard] preconditions protect against the old holder.
 //
 // # Cost
 //
@@ -317,9 +320,10 @@ var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 // if the Held is valid, and otherwise the error of [Held.Err] or the error of
 // the read.
 //
-// A nil result means that the Held was valid at some moment after the call
-// began, but it can be lost immediately afterwards. To be sure at the moment of
-// a write, use [Held.Fenced] or [Held.Guard].
+// If Verify returns nil, the Held was valid at some moment after the call
+// began. The Held can still be lost immediately afterwards. To make sure that
+// you are the holder at the moment when a write is applied, use [Held.Fenced]
+// or [Held.Guard].
 func (h *Held) Verify(ctx context.Context) error {
 	if err := checkContext(ctx, "verify", h.grant.path); err != nil {
 		return err
@@ -434,11 +438,12 @@ func (h *Held) Retain() *Held {
 // [Held.Retain] has made other handles, only the release of the last handle has
 // these effects.
 //
-// Release returns nil once the znode or its session is gone, even if that
-// happened long before the call. If ctx is done first, Release returns the
+// Release returns nil once the holder's znode or its session is gone, even if
+// that happened long before the call. If ctx is done first, Release returns the
 // context's error and the deletion continues in the background. You can call
-// Release again to wait for it. After [zk.ErrNoAuth], the deletion is also
-// retried in the background until the ACL allows it.
+// Release again to wait for the deletion. If an ACL forbids the deletion,
+// Release returns [zk.ErrNoAuth], and the deletion is retried in the background
+// until the ACL allows it.
 //
 // It is safe to pass a context that the release itself cancels, such as the one
 // from [Held.Context] or [Do]. Release then waits for the deletion for at most
@@ -570,10 +575,12 @@ func (h *Held) self() *Held { return h }
 // joins fn's error with any error from the release, and with [ErrLost] if the
 // Held was lost before fn returned.
 //
-// Do waits for the release for at most the session's timeout, after which the
-// release continues in the background. If Do acquired a queue's [Message] and
-// fn did not acknowledge it, the message can be received again. Do costs no
-// more than calling the acquire function and [Held.Release] yourself.
+// If the release takes longer than the session's timeout, Do returns, and the
+// release continues in the background. Do costs no more than calling the
+// acquire function and [Held.Release] yourself.
+//
+// If you use Do to receive a [Message] from a queue, and fn does not
+// acknowledge the message, then the message can be received again.
 func Do[R Right](
 	ctx context.Context, acquire func(context.Context) (R, error), fn func(ctx context.Context, right R) error,
 ) error {

@@ -18,9 +18,10 @@ import (
 //
 //	err := recipes.Again(ctx, func(ctx context.Context) error { return lock.Do(ctx, work) })
 //
-// A loss is recoverable if the session has expired, a lock or leadership was
-// lost, or another client has deleted the recipe's znode. Again pauses for up
-// to 5 s between calls, and has no other cost.
+// Again retries fn if its error says that the session has expired, that a lock
+// or leadership was lost, or that another client has deleted the recipe's
+// znode. These errors are called recoverable losses. Again pauses for up to 5 s
+// between calls, and has no other cost.
 //
 // Again returns nil as soon as fn returns nil. It returns fn's error if the
 // error is not a recoverable loss, or if ctx is done. Use [Ended] to recognize
@@ -29,9 +30,10 @@ import (
 // fn may be interrupted at any point, and Again does not undo what fn has done
 // so far, so fn must be able to start over after partial work.
 //
-// Create the recipes that fn uses with a [*zk.Member] or a Tree, which can open
-// a new session. A [*zk.Session] cannot recover once it has expired, so with
-// such a session Again soon gives up and returns the session's error.
+// If fn uses recipes, pass a [*zk.Member] or a [Tree] to their constructors, so
+// that they can open a new session after theirs has expired. A recipe that was
+// created with a [*zk.Session] cannot do so. Once that session has expired,
+// every attempt fails, so Again soon gives up and returns the session's error.
 func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 	if err := checkContext(ctx, "again", ""); err != nil {
 		return err

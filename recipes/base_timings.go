@@ -18,9 +18,10 @@ type Timing struct {
 	// Kind is "lock" for waits in Lock, KeyedLock, RWLock, LockAll and Semaphore,
 	// "job" for runs in Queue.Work, and "cron" for runs of a scheduled job.
 	Kind string
-	// Path is the Path of the Queue or the Cron. For a lock, it is the parent
-	// of the lock's path, because programs often have one lock per user or
-	// file. If two Trees use the same path, their timings are combined.
+	// Path says which recipe was timed. For a Queue or a Cron, it is the
+	// recipe's Path field. For a lock, it is the parent of the lock's path,
+	// because programs often have one lock per user or file. If recipes in two
+	// different Trees have the same path, their timings are combined.
 	//
 	// At most 64 paths are tracked for each Kind. Any further paths are
 	// combined under the Path "other".
@@ -32,9 +33,9 @@ type Timing struct {
 }
 
 // Timings returns how long lock waits and job runs have taken on m's sessions,
-// sorted by kind, path and outcome. If m is nil, it covers all sessions in this
-// process that have no member, such as those of clients. Package admin exports
-// these metrics to Prometheus.
+// sorted by kind, path and outcome. Pass a nil m to get the timings of all
+// sessions in this process that do not belong to a member, such as those of a
+// *zk.Remote client. Package admin exports these metrics to Prometheus.
 //
 // Timings is safe for concurrent use.
 func Timings(m *zk.Member) []Timing {

@@ -254,10 +254,11 @@ type Contender struct {
 	// Token is the zxid at which the znode was created. Revoke and Lock.Break
 	// use it to tell this znode from a later one with the same path.
 	//
-	// For a holder, Token equals its Held.Token, which strictly increases from
-	// one holder of a path to the next, forever. The exception is a reader that
-	// results from RWLock.Downgrade, whose Token here is higher than its
-	// Held.Token.
+	// If the contender is a holder, Token equals its fencing token, Held.Token.
+	// Fencing tokens strictly increase from one holder of a path to the next,
+	// forever. The two values differ in one case: after RWLock.Downgrade has
+	// turned a writer into a reader, the reader's Contender.Token is higher
+	// than its Held.Token.
 	Token zk.Token
 
 	// Session is the session that owns the znode, or 0 if the znode is not

@@ -29,29 +29,31 @@ import (
 //	defer cache.Close()
 //	route, ok := cache.Get("/app/routes/search")
 //
-// The copy lags slightly behind the member, so it may not yet show a write that
-// the caller has just made. To check whether it does, compare the write's zxid
-// with [Cache.Zxid]. [Cache.Stale] reports when the copy may be further behind.
+// A Cache lags slightly behind the member's tree, so it may not yet show a
+// write that you have just made. The cache includes the write once [Cache.Zxid]
+// has reached the write's zxid. [Cache.Stale] reports when the cache may be
+// further behind than usual.
 //
 // # Cost
 //
-// A Cache makes no writes, and on a member it sends no messages. It sets one
-// local watch, which [zk.Stats] counts as two if Depth is 1, and takes one
-// local read for each change. On a client, it reads up to 256 changed znodes in
-// one round trip.
+// A Cache makes no writes, and on a member it sends no messages. It makes one
+// local read for each change, and sets one local watch. If Depth is 1, that
+// watch covers both data and children, so [zk.Stats] counts it as two. On a
+// client, a Cache reads up to 256 changed znodes in one round trip.
 //
-// The copy shares the znodes' data with this member's tree, and takes about 250
-// more bytes for each znode. A consumer of Changes that falls behind keeps one
-// old version of the copy in memory.
+// A Cache shares the znodes' data with the member's tree instead of copying it,
+// so it needs only about 250 bytes of additional memory for each znode. If a
+// loop over [Cache.Changes] falls behind, it keeps one old version of the
+// cache's contents in memory.
 //
 // A Cache normally reads only the znodes that have changed. It reads the whole
 // subtree again in these cases:
 //
 //   - The Cache has moved to a new session.
-//   - Changes arrive faster than the Cache can read them, so that its watch
-//     overflows. The watch buffers 4,096 events by default. In general its size
-//     is 32 times [zk.Config.WatchBuffer], capped at 4,096. If WatchBuffer
-//     itself is above that cap, the size is WatchBuffer.
+//   - Changes arrive faster than the Cache can read them, so that the buffer of
+//     its watch overflows. The buffer holds 4,096 events by default. If you set
+//     [zk.Config.WatchBuffer], it holds max(WatchBuffer, min(32*WatchBuffer,
+//     4096)) events.
 //   - The Cache runs on a client that has reconnected, and either the client
 //     has missed a change or there are more than 1,024 znodes below Root. With
 //     Depth 1, the number of znodes below Root does not matter.
@@ -166,18 +168,20 @@ func changes(from, to *subtree.Tree) []Change {
 // the cache up to date until Close is called. If Root does not exist, the cache
 // is empty until Root is created.
 //
-// If Session is a [*zk.Session], the cache also stops when that session ends.
-// With a [*zk.Member], it continues on a new session. Once the cache is filled,
-// it does not stop if it reaches one of the session's limits, such as the limit
-// on watches. It only becomes stale.
+// If the Session field is a [*zk.Session], the cache stops being updated when
+// that session ends. With a [*zk.Member], the cache continues on a new session.
+// A cache that has been filled may later reach one of the session's limits,
+// such as the limit on watches. It then keeps retrying instead of stopping, and
+// is stale in the meantime (see [Cache.Stale]).
 //
 // ctx bounds only the call to Start. If ctx is done before the cache is filled,
 // Start returns the context's error, but the cache keeps loading, and you can
 // call Start again to wait for it.
 //
-// Start fails with [zk.ErrClosed] after Close, and returns the reason if the
-// cache could not be filled. It does not fail if an ACL denies read access to
-// Root, which [Cache.Err] reports instead.
+// Start returns [zk.ErrClosed] if Close has been called. If an error prevents
+// the cache from being filled, Start returns that error. The exception is an
+// ACL that denies read access to Root: Start then succeeds, and [Cache.Err]
+// reports the problem.
 func (c *Cache) Start(ctx context.Context) error {
 	if _, err := session(ctx, c.Session, "start cache", c.Root); err != nil {
 		return err
@@ -346,8 +350,9 @@ func (c *Cache) Changes(ctx context.Context) iter.Seq2[Change, error] {
 //
 // Use Refreshes instead of Changes if you want to reread the cache after each
 // update, for example with [Cache.All]. Your loop then runs once for a whole
-// transaction, rather than once for each znode. If what you have read from the
-// cache becomes outdated, another iteration always follows.
+// transaction, rather than once for each znode. If the cache changes after your
+// loop has read it, the loop always runs again, so you cannot miss the latest
+// state.
 func (c *Cache) Refreshes(ctx context.Context) iter.Seq2[zk.Zxid, error] {
 	return func(yield func(zk.Zxid, error) bool) {
 		err := c.eachSnapshot(ctx, "refreshes", func(at *cacheSnapshot) bool { return yield(at.zxid, nil) })

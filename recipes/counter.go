@@ -33,9 +33,10 @@ import (
 //
 // Concurrent calls of Add on the same Counter are combined into one write.
 // Share one Counter among the goroutines of a process, so that only processes
-// compete with each other. Competing processes write one after another, and
-// each conflict costs one more write. If it takes more than a second for every
-// competing process to write once, the processes are no longer served fairly.
+// compete with each other. Competing processes take turns to write, and each
+// conflict costs one more write. The turns are fair as long as all competing
+// processes can write once within a second. Under heavier contention, some
+// processes may get more turns than others.
 //
 // Get is a local read. Set and [Counter.CompareAndSwap] take one write each,
 // and a CompareAndSwap that does not swap takes one round trip. Watch uses one
@@ -76,11 +77,11 @@ const (
 	// Int64BE stores the value as eight bytes in big-endian order, like
 	// Curator's DistributedAtomicLong. It is the default.
 	//
-	// If the eight bytes spell a decimal number, such as "10000000", the
-	// Counter assumes that somebody typed them by hand, and returns a
-	// *DecodeError. As a result, Int64BE cannot store the few values whose
-	// bytes look like such text. They all lie beyond ±6e17, and Counter.Add
-	// skips them.
+	// If the stored bytes read as a decimal number in text form, such as
+	// "10000000", the Counter assumes that somebody typed the value by hand,
+	// and returns a *DecodeError. A few integers happen to have a binary form
+	// that looks like such text, so Int64BE cannot store them. They are all
+	// above 6e17 or below -6e17, and Counter.Add skips over them.
 	Int64BE Encoding = iota
 	// Int32BE stores the value as four bytes in big-endian order, like
 	// Curator's SharedCount and DistributedAtomicInteger. It cannot detect a
@@ -237,8 +238,8 @@ func (c *Counter) Set(ctx context.Context, v int64) error {
 //
 // CompareAndSwap can return [ErrOverflow] if the Encoding cannot store the new
 // value, a [*DecodeError] if the stored data cannot be decoded, and the usual
-// write errors. A call that fails can have swapped the value only if
-// [zk.MaybeApplied] is true for its error.
+// write errors. After an error, the call has not swapped the value, unless
+// [zk.MaybeApplied] reports that the outcome is unknown.
 func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped bool, err error) {
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {
 		return false, err
@@ -255,11 +256,11 @@ func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped b
 // before and after the addition. Concurrent calls on the same Counter are
 // combined into one write, and take effect in the order of the calls.
 //
-// Add returns [ErrOverflow] if the Encoding cannot store the sum. This does not
-// affect the other calls that share the write. Add can also return a
-// [*DecodeError] if the stored data cannot be decoded, and the usual write
-// errors. A call that fails can have changed the counter only if
-// [zk.MaybeApplied] is true for its error.
+// Add returns [ErrOverflow] if the Encoding cannot store the sum. Concurrent
+// calls that were combined into the same write are not affected by this error.
+// Add can also return a [*DecodeError] if the stored data cannot be decoded,
+// and the usual write errors. After an error, the call has not changed the
+// counter, unless [zk.MaybeApplied] reports that the outcome is unknown.
 func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, err error) {
 	if _, err := c.begin(ctx, "add"); err != nil {
 		return 0, 0, err
@@ -301,10 +302,11 @@ type Block struct {
 	used        atomic.Int64
 }
 
-// Block reserves the next size values of the counter with a single Add, so that
-// the caller can hand them out without further writes. They are the values that
-// size calls of Add(ctx, 1) would have returned as their after result. Values
-// that you do not use are lost, and leave a gap in the sequence.
+// Block reserves a range of consecutive values with a single Add, so that the
+// caller can hand them out without further writes. The size argument is the
+// number of values. For example, if the counter is 10 and size is 3, Block
+// reserves 11, 12 and 13. Values that you do not use are lost, and leave a gap
+// in the sequence.
 //
 // Block returns [zk.ErrBadArguments] if size is less than 1. It can also return
 // the errors of [Counter.Add].

@@ -54,10 +54,11 @@ import (
 //
 // # Cost
 //
-// A Cron costs as much as an Election that every instance observes, plus two
-// writes per run. Moving the job to another instance takes up to one write per
-// instance. While nothing else is being written, one empty write per minute
-// keeps the ensemble's time current.
+// A Cron costs two writes per run. It also has the cost of an [Election] in
+// which every instance is a candidate and calls [Election.Observe]. Moving the
+// job to another instance costs up to one write per instance. While nothing
+// else is being written to the tree, the Cron makes one empty write per minute
+// to keep the ensemble's time current.
 //
 // # Znodes
 //
@@ -83,10 +84,12 @@ type Cron struct {
 	// tick in the future.
 	//
 	// If the instances have different schedules or options, as they may during
-	// a rolling update, the settings of the elected instance apply. A changed
-	// schedule also starts with its first tick in the future, unless a tick of
-	// the old schedule is overdue. In that case the overdue tick, and the new
-	// schedule's ticks since then, are treated as missed (see CatchUp).
+	// a rolling update, the settings of the elected instance apply.
+	//
+	// When the schedule changes, the job normally continues with the new
+	// schedule's first tick in the future. If a tick of the old schedule is
+	// overdue, however, that tick is treated as missed (see CatchUp). So are
+	// the ticks that the new schedule would have had since the overdue tick.
 	Schedule Schedule
 
 	// Location is the time zone of the schedule. If it is nil, UTC is used.
@@ -121,10 +124,10 @@ type Cron struct {
 	// runs keep being interrupted by a crash or a lost leadership. After that,
 	// the tick counts as failed. Zero means 3.
 	//
-	// A run that is interrupted because Run's context is canceled does not use
-	// up an attempt, so a rolling restart uses none. The exception is a
-	// MaxAttempts of 1, which guarantees that a tick is started at most once,
-	// whatever interrupts it.
+	// Canceling Run's context interrupts a run without using up an attempt, so
+	// a rolling restart uses up no attempts. This does not apply if MaxAttempts
+	// is 1. In that case a tick is started at most once, whatever interrupts
+	// it.
 	MaxAttempts int
 }
 
@@ -147,10 +150,10 @@ const (
 
 // Tick describes one run of a Cron job.
 //
-// The embedded Held is this instance's leadership of the job, which the job can
-// use for fencing. The job must not release it, and it may end as soon as the
-// job returns. Its Token is the same for all runs during one leadership, and is
-// higher for each later leadership.
+// The embedded Held represents this instance's leadership of the Cron. Your job
+// function can use the Held for fencing, but must not release it. The
+// leadership may end as soon as the function returns. Held.Token is the same
+// for all runs during one leadership, and is higher for each later leadership.
 type Tick struct {
 	*Held
 
@@ -174,15 +177,17 @@ func NewCron(s zk.SessionSource, path string, schedule Schedule) *Cron {
 // The failure is logged and stored in the [CronStatus], and the tick is not
 // retried.
 //
-// A run counts as interrupted rather than failed if the job function fails
-// after ctx was canceled, or if the outcome cannot be stored because the
-// leadership was lost. The next leader repeats an interrupted run.
+// Unlike a failed run, an interrupted run is repeated by the next leader. A run
+// counts as interrupted if the job function fails after ctx was canceled. It
+// also counts as interrupted if this instance has lost the leadership, and
+// therefore cannot store the run's outcome.
 //
-// The schedule keeps running when the tree is full or a quota is exhausted,
-// although the stored [CronStatus] may then lack its Runner and the text of its
-// Error. If a limit rejects even that shorter status, or prevents this instance
-// from joining the election, Run logs a warning, waits and retries. A job that
-// has never run waits until there is room for its status.
+// The job keeps running on schedule when the tree is full or a quota is
+// exhausted. To save space, Run may then store a shorter [CronStatus], without
+// the Runner field and the text of the Error field. If there is no room even
+// for the shorter status, Run logs a warning, waits and retries. It does the
+// same if a limit prevents this instance from joining the election. A job that
+// has never run does not start until there is room for its status.
 //
 // Run can return:
 //

@@ -100,11 +100,11 @@ func (c *Cron) SetPaused(ctx context.Context, paused bool) error {
 // schedule. In the extra run, Tick.Manual is true, and Tick.Time is the time
 // when the run begins. Overlap and MaxAttempts apply as they do to any run.
 //
-// A RunNow request is stored until the next run begins. If a run is in
-// progress, or no instance is running, the extra run therefore happens later.
-// Several pending requests result in only one run. If a scheduled tick is due
-// by then, the run for that tick satisfies the request, and there is no extra
-// run.
+// The request that RunNow makes is stored until the next run begins. If a run
+// is in progress, or no instance is running, the extra run therefore happens
+// later. Several pending requests result in only one run. If a scheduled tick
+// is due when the extra run could start, only the scheduled run takes place,
+// and it satisfies the request.
 //
 // RunNow uses only the Session and Path fields. It has the same cost and errors
 // as pausing the job with [Cron.SetPaused].

@@ -22,9 +22,9 @@ type CronStatus struct {
 	Location string `json:"location"`           // the name of the time zone
 
 	// Next is the time of the next tick. It is in the past if that tick is
-	// overdue, and zero while the job is paused. Just after the job is resumed,
-	// it can be the time of the resume, until an instance has computed the next
-	// tick.
+	// overdue, and zero while the job is paused. After a paused job is resumed,
+	// an instance has to compute the next tick. Until it has done so, Next can
+	// hold the time at which the job was resumed.
 	Next time.Time `json:"next,omitzero"`
 
 	Paused    bool `json:"-"` // whether the job is paused by Cron.SetPaused
@@ -50,9 +50,9 @@ type CronStatus struct {
 	Failures  int       `json:"failures,omitempty"` // how many runs have failed since the last success
 
 	// Skipped is the total number of ticks that were dropped because of the
-	// CatchUp, MaxDelay or Overlap settings. For a single outage or a single
-	// long run, each of these settings adds at most 10,000 to the count, even
-	// if more ticks were dropped.
+	// CatchUp, MaxDelay or Overlap settings. It can be too low, because
+	// counting stops at 10,000 dropped ticks for each outage or long run. That
+	// ceiling applies to each of the three settings separately.
 	Skipped int64 `json:"skipped,omitempty"`
 }
 

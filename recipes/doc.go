@@ -177,24 +177,25 @@
 //
 // # Limits do not end a loop
 //
-// Some calls run until their context is done. Such a call does not return when
-// one of its operations is rejected because the tree is full, or because a
-// quota or a session's limit has been reached. Instead, it tries again within
-// 5 s, and logs a warning once a minute. The following behave this way:
+// Long-running calls such as [Queue.Work] run until their context is done, and
+// reaching a limit does not end them. The limit can be a full tree, a quota, or
+// one of a session's limits. If a limit rejects one of the call's operations,
+// the call tries again within 5 s, and logs a warning once a minute. The
+// following behave this way:
 //
 //   - [Queue.Work], every Run method, and [Value.Live] retry an operation that
 //     a limit has rejected.
 //   - The iterators that follow changes, such as the Watch methods and
 //     [Queue.Messages], retry too.
-//   - A [Cache], a [Presence] and a [Registration] retry once they have
-//     started. A Presence and a Registration log a warning only about the first
-//     rejection.
+//   - A [Cache], a [Presence] and a [Registration] retry if they reach a limit
+//     after they have started. A Presence and a Registration log a warning only
+//     about the first rejection.
 //
-// Apart from the long-running calls listed above, a call returns the error if a
-// full tree, a quota or a session's limit rejects one of its operations. Even
-// [Again] returns such an error instead of retrying. [Election.Run] and
-// [Partitioner.Run] also return such an error if it comes from the function
-// that you passed to them.
+// A call that is not long-running does not retry if a full tree, a quota or a
+// session's limit rejects one of its operations. It returns the error, and so
+// does [Again]. If the function that you passed to [Election.Run] or
+// [Partitioner.Run] returns an error about one of these limits, Run returns
+// that error too.
 //
 // # Holding and losing
 //
@@ -255,9 +256,9 @@
 //
 // The recipes name and arrange their znodes as the ZooKeeper libraries Apache
 // Curator (Java) and kazoo (Python) do, so that programs in other languages can
-// take part. Unless you share paths with such programs, you do not need to set
-// a [Layout] or an [Encoding], or to use [Queue.PutID], [Queue.PutPriority],
-// [Queue.Remove] or [ShardedQueue].
+// take part. You need the following only if you share paths with such programs:
+// the [Layout] and [Encoding] options, [Queue.PutID], [Queue.PutPriority],
+// [Queue.Remove] and [ShardedQueue].
 //
 // The [specification] lists the guarantees of each recipe.
 //

@@ -46,9 +46,10 @@ import (
 //
 // # Cost
 //
-// Becoming a candidate, resigning and [Leadership.Proclaim] take one write
-// each. On a member, all reads are local. A candidate sets two local watches
-// and is woken once. A call to Observe sets one watch.
+// Becoming a candidate, resigning and [Leadership.Proclaim] cost one write
+// each. On a member, all reads are local. A candidate sets two local watches.
+// While it waits, it is woken only once, when its turn comes, rather than at
+// every change of leader. A call to Observe sets one watch.
 //
 // # Sharing an election with Curator or kazoo
 //
@@ -58,9 +59,10 @@ import (
 //
 // With the default Layout, programs that use Curator's LeaderLatch on the same
 // path take part in the election. Set Layout to [Selector] for Curator's
-// LeaderSelector, or to [Kazoo] for kazoo's Election. An Election recognizes
-// all three kinds of candidate, whatever its Layout. The three do not recognize
-// each other, however, so they must not share a path with each other.
+// LeaderSelector, or to [Kazoo] for kazoo's Election. Whatever its Layout, an
+// Election of this package recognizes the candidates of all three
+// implementations. However, LeaderLatch, LeaderSelector and kazoo do not
+// recognize each other's candidates, so use at most one of them on a path.
 type Election struct {
 	_ noCopy
 
@@ -143,8 +145,8 @@ type Leadership struct{ *Held }
 //   - It returns [ErrBroken] if another client deletes the candidate's znode.
 //   - It returns [ErrMismatch] if the candidate directly ahead of the caller is
 //     a znode that no session owns.
-//   - It returns [zk.ErrBadArguments] if the value argument is one of the
-//     markers that are reserved for [Revoke].
+//   - It returns [zk.ErrBadArguments] if the value argument is "__REVOKE__" or
+//     "unlock". These values are reserved as the markers for [Revoke].
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
 	s, err := session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
@@ -219,10 +221,10 @@ func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 //     a session's limit has been reached, Run logs this, and waits before it
 //     tries again.
 //
-// Run returns the context's error when ctx is done. It returns earlier if lead
-// returns an error without the leadership having been lost, or if
-// [Election.Campaign] fails for a reason that Run does not retry. It leaves no
-// candidate behind.
+// Run returns the context's error when ctx is done. If lead returns an error
+// while the caller is still the leader, Run stops and returns that error. Run
+// also stops if [Election.Campaign] fails with an error that Run does not
+// retry. In all cases, Run withdraws the caller from the election.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
 		return badArgument("run", e.Path, "nil function")
@@ -314,10 +316,11 @@ func leaderOf(z zk.Znode) Leader {
 
 // Leader returns the election's current leader, as far as this member knows.
 //
-// The result can be out of date: the reported leader may already have lost its
-// leadership, in which case anything that it does with its fencing token or
-// guard fails. However, if a [Leadership] of this instance has been lost,
-// Leader never reports it as the leader, even during a network partition.
+// The result can be out of date, so the reported leader may already have lost
+// its leadership. Anything that such a former leader does with its fencing
+// token or guard fails. An instance does know about its own loss, however. Once
+// this instance has lost a [Leadership], Leader never reports that Leadership
+// as current, even during a network partition.
 //
 // Besides the usual read errors, Leader returns [ErrNoLeader] if there is no
 // leader, or if an ACL hides the leader from the caller. The error also matches
@@ -351,10 +354,10 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // [Contender.Data] is the value that each candidate passed to Campaign or
 // Proclaim. If you only need the leader, call [Election.Leader] instead.
 //
-// The list shows only what this member knows, and may or may not reflect
-// concurrent changes. On a member, Candidates needs no network message, but its
-// time and memory grow with the number of candidates. It can return the usual
-// read errors.
+// Candidates returns only what this member knows, and the result may or may not
+// reflect concurrent changes. On a member, Candidates needs no network message,
+// but its time and memory grow with the number of candidates. It can return the
+// usual read errors.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	s, err := session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
@@ -369,13 +372,18 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 // of falling behind, and the tokens of the yielded leaders never decrease.
 //
 // The iteration ends when ctx is done or a read fails. If the Election was
-// created with a [*zk.Session], it also ends with that session, whereas with a
-// [*zk.Member] it continues on a new session. If an ACL denies any read but the
-// first, Observe yields [zk.ErrNoAuth] and continues.
+// created with a [*zk.Session], the iteration also ends with that session. With
+// a [*zk.Member], it continues on a new session.
 //
-// When a [Leadership] of this instance is lost, Observe reports that there is
-// no leader, even during a network partition. If the leader is another
-// instance, a partitioned caller knows only the last leader that it saw.
+// If an ACL denies Observe's first read, the iteration ends with
+// [zk.ErrNoAuth]. If an ACL denies a later read, Observe yields that error and
+// continues.
+//
+// If this instance is the leader and loses its [Leadership], Observe reports
+// that there is no leader. This works even if a network partition has cut the
+// instance off from the ensemble. If another instance is the leader, a caller
+// that is cut off learns of no change, and knows only the last leader that it
+// saw.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		o := observer{election: e, yield: yield, seen: seenNothing}

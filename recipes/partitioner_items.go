@@ -61,13 +61,15 @@ func (l *itemList) of(key string) (item string) {
 // instance at about the same time, for example whenever a [Live] that holds the
 // list changes.
 //
-// After the Quiet period, new shards get an owner and removed shards are
-// released. With [Rendezvous], no other shard moves. If the tree or a quota is
-// full, the change may be delayed until there is space, and Run logs a warning.
+// The ownership of shards changes after the delay set by [Partitioner.Quiet]:
+// shards that were added to the list get an owner, and shards that were removed
+// from it are released. If shards are assigned by [Rendezvous], all other
+// shards keep their owners. If the tree or a quota is full, the change may be
+// delayed until there is space, and Run logs a warning.
 //
-// Keys are mapped to the new list immediately. While two instances have
-// different lists, they may therefore map the same key to different shards.
-// Even then, no shard has two owners.
+// As soon as an instance calls SetItems, it maps keys to the new list of
+// shards. An instance that still has the old list may therefore map the same
+// key to a different shard. Even then, no shard has two owners.
 //
 // SetItems does not block, and causes Run to make one write. If a shard's name
 // is not a valid znode name, SetItems returns [zk.ErrBadArguments] and changes

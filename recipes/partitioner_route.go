@@ -120,16 +120,20 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 // works before and after Run.
 //
 // If send returns [ErrNotOwner] or a failure to dial (a *net.OpError), Route
-// looks up the owner again and retries. To make use of this, have the receiver
-// serve the request with [Partitioner.Do], and have send return ErrNotOwner
-// whenever the receiver's Do has returned that error. Requests then do not fail
-// when a shard moves, but are delayed. The delay is about Quiet after a
-// graceful shutdown, and about Quiet plus a session timeout after a crash.
+// looks up the owner again and retries. To make use of this, have the receiving
+// instance serve the request with [Partitioner.Do]. If Do returns ErrNotOwner
+// there, have send return ErrNotOwner too.
 //
-// Route returns any other result of send without retrying, because the request
-// may have taken effect. If the request is idempotent, wrap every connection
-// error in ErrNotOwner, so that the request is also retried if the owner
-// crashes while serving it.
+// With that setup, a request whose shard is moving to another instance is
+// delayed instead of failing. If the old owner shut down gracefully, the delay
+// is about [Partitioner.Quiet]. If it crashed, the delay is about Quiet plus a
+// session timeout.
+//
+// Route retries only after ErrNotOwner or a failure to dial. It returns any
+// other result of send to the caller, because the request may have taken
+// effect. If your request is idempotent, have send wrap every connection error
+// in ErrNotOwner. Route then also retries the request if the owner crashes
+// while serving it.
 //
 // Give ctx a deadline. If ctx is done while Route waits to retry, the returned
 // error wraps both the context's error and the error of the last attempt. Route
@@ -138,11 +142,12 @@ var routeBackoff = Backoff{Base: 5 * time.Millisecond, Max: 200 * time.Milliseco
 //
 // # Owners that do not answer
 //
-// A machine that is frozen or switched off does not answer at all. Route
-// therefore cancels send's context within 2 s after the owner has both lost the
-// shard and left the group. If send then returns an error that Route does not
-// retry, [zk.MaybeApplied] is true for Route's error. To detect that the owner
-// is gone, Route makes a local read every second while a slow send is running.
+// If the owner's machine is frozen or switched off, send gets no answer at all.
+// To end that wait, Route checks on the owner with one local read per second
+// while a slow send is running. Once the owner has both lost the shard and left
+// the group, Route cancels send's context within 2 s. If send then returns an
+// error that Route does not retry, the request's outcome is unknown, and
+// [zk.MaybeApplied] is true for Route's error.
 func (p *Partitioner) Route(ctx context.Context, key string, send func(ctx context.Context, o Owner) error) error {
 	if send == nil {
 		return badArgument("route", p.Path, "nil function")
@@ -306,9 +311,10 @@ func undelivered(err error) bool {
 // fn with the shard's name and the shard's lock, which fn must not release. If
 // this instance does not own the shard, Do immediately returns [ErrNotOwner].
 //
-// The shard is not handed over to another instance before fn has returned. The
-// context passed to fn is canceled when ctx is canceled, when the lock is lost,
-// or when a handover has been waiting for a session timeout.
+// If the shard is reassigned to another instance while fn is running, the
+// handover waits until fn has returned. Once the handover has waited for a
+// session timeout, Do cancels fn's context. That context is also canceled when
+// ctx is canceled, and when the shard's lock is lost.
 //
 // Calls of Do run concurrently with each other, and with the function that Run
 // has started for the shard. If that function is still loading the shard's

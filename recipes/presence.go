@@ -26,9 +26,9 @@ import (
 // and after a crash it stays until the session times out.
 //
 // If another session already has an ephemeral znode at the path, Start waits
-// until that znode is deleted, unless Replace is set. Start also waits for the
-// znode of another Presence in this process that was never stopped, so always
-// defer Close.
+// until that znode is deleted, unless Replace is set. Start waits in the same
+// way if an earlier Presence in this process used the path and was never
+// stopped, so always defer Close.
 //
 // # Cost
 //
@@ -52,24 +52,28 @@ type Presence struct {
 	Data []byte // the znode's initial data; nil is stored as null
 
 	// Mode is the mode with which the znode is created. It is usually
-	// zk.Ephemeral, which NewPresence sets, or zk.Ephemeral|zk.Sequential.
-	// Without Ephemeral, the znode remains if this process ends without calling
-	// Stop, and the next process takes it over. In every mode, missing parents
-	// are created as containers.
+	// zk.Ephemeral, which NewPresence sets, or zk.Ephemeral|zk.Sequential. In
+	// every mode, missing parents are created as containers.
 	//
-	// In a Presence that was not created by NewPresence, a Mode of 0 means
-	// Ephemeral. Because zk.Persistent is 0, such a Presence needs
-	// zk.Persistent|zk.Parents to get a persistent znode.
+	// If Mode lacks Ephemeral and this process ends without calling Stop, the
+	// znode remains. The next process that starts the same Presence then takes
+	// over the existing znode as its own.
+	//
+	// If you build a Presence as a struct literal instead of calling
+	// NewPresence, a Mode of 0 means Ephemeral. The constant zk.Persistent is
+	// also 0, so setting it alone has no effect there. To get a persistent
+	// znode from a struct literal, set Mode to zk.Persistent|zk.Parents.
 	Mode zk.CreateMode
 
 	// Replace makes Start replace an existing znode at the path in a single
 	// transaction, even if the znode belongs to another session. Sequential
 	// modes ignore Replace, because they always create a new path.
 	//
-	// A Presence only replaces znodes that are older than its own. If another
-	// process later replaces this Presence's znode, the Presence waits until
-	// the newer znode is deleted, so that two processes do not keep replacing
-	// each other's znodes forever.
+	// Suppose that this Presence has created its znode, and another process
+	// then replaces that znode. This Presence does not take the path back, but
+	// waits until the other process's znode is deleted. A Presence only ever
+	// replaces znodes that are older than its own, so that two processes do not
+	// keep replacing each other's znodes forever.
 	Replace bool
 
 	made      bool // whether NewPresence created this Presence
@@ -87,11 +91,14 @@ func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 // started, Start only waits for the znode. You can call Start again after Stop,
 // in which case the znode begins with the Data field again.
 //
-// If the path is taken by a znode that no session owns, waiting for that znode
-// would never end. Start then fails with [zk.ErrNodeExists], unless Replace is
-// set or the Presence takes the znode over (see Mode). Start can also return
-// the context's error and the errors of [zk.Session.Create]. After an error,
-// either no znode is left, or it is being deleted in the background.
+// If a znode that is not ephemeral already exists at the path, Start does not
+// wait for it to be deleted, but fails with [zk.ErrNodeExists]. There are two
+// exceptions: Start replaces the znode if Replace is set, and takes it over in
+// the case that [Presence.Mode] describes.
+//
+// Start can also return the context's error and the errors of
+// [zk.Session.Create]. If Start fails after creating the znode, the znode has
+// been deleted, or is being deleted in the background.
 func (p *Presence) Start(ctx context.Context) error {
 	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
@@ -175,36 +182,40 @@ func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(),
 //	}
 //	defer p.Close()
 //
-// The TTL is measured from the last renewal, in the ensemble's time, and the
-// ensemble's leader deletes the znode within a second after the TTL has run
-// out. After a Stop or a crash, the znode remains for at least two thirds of
-// TTL, so a process that restarts within that time finds it still there.
+// The TTL is measured from the last renewal, in the ensemble's time. Once the
+// TTL has run out, the ensemble's leader deletes the znode within a second.
+//
+// The znode is renewed whenever a third of TTL has passed. After a Stop or a
+// crash, it therefore remains for at least two thirds of TTL, and a process
+// that restarts within that time finds it still there.
 //
 // Several processes may keep the same znode alive. It then remains for at least
 // half of TTL after the last of them has stopped.
 //
 // # Changing the TTL
 //
-// If the znode already exists, a TTLPresence uses it as it is, whether it has a
-// different TTL or none at all. If a new release of your program changes TTL,
-// it therefore needs a new path. Alternatively, delete the znode after the
-// rollout, and it is recreated with the new TTL. Until then the old TTL
-// applies, so the znode can expire between two renewals.
+// A TTLPresence never changes the TTL of a znode that already exists, even if
+// that znode has a different TTL or none at all. To change TTL in a new release
+// of your program, use a new path.
+//
+// Alternatively, keep the path and delete the znode after the rollout, so that
+// it is recreated with the new TTL. Until you delete it, the znode still has
+// the old TTL, and so it can expire between two renewals.
 //
 // # Cost
 //
 // The znode is renewed three times per TTL, however many processes keep it
-// alive, and each renewal takes one write. Start and Set take one write each,
-// and every write comes with two local reads. A TTLPresence also takes one
-// local watch, and a goroutine from Start to Stop.
+// alive. Each renewal, Start and Set costs one write and two local reads. From
+// Start to Stop, a TTLPresence also keeps one local watch and runs one
+// goroutine.
 //
 // # Sharing a path with Curator
 //
-// The znode is PATH itself, and is persistent with a TTL. A program that uses
-// Curator's PersistentTtlNode on the same path helps to keep the znode alive.
-// In Curator 5.4, for example, PersistentTtlNode creates PATH as a container,
-// and gives the TTL to the child PATH/touch. PATH is not deleted as long as
-// that child exists.
+// A TTLPresence creates PATH itself as a persistent znode with a TTL. A program
+// that uses Curator's PersistentTtlNode can share the path, and then keeps the
+// znode alive too. Curator 5.4, for example, does so by creating PATH as a
+// container with a child PATH/touch that has the TTL. PATH is not deleted as
+// long as that child exists.
 type TTLPresence struct {
 	_ noCopy
 

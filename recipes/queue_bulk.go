@@ -24,19 +24,23 @@ import (
 // both. To change only certain jobs, pass their Job.Name values as names. A
 // named job that has a different status is left unchanged.
 //
-// Without names, RunNow changes every job that has the status when the call
-// starts. It then reads all jobs once, and changes many jobs per write. An
-// empty slice is the same as no names, so if you pass a selection of jobs,
-// first check that the selection is not empty.
+// If you pass no names, RunNow changes every job that has the given status when
+// the call starts. To do so, it reads all jobs once, and changes many jobs per
+// write.
+//
+// Note that an empty slice of names also selects every job with the given
+// status. If you compute the names, check that there is at least one before you
+// call RunNow.
 //
 // No job is lost or duplicated, even if two calls to RunNow overlap.
 //
 // RunNow can return:
 //
-//   - [zk.ErrBadArguments] for any other status, or if the queue uses the
-//     Curator layout, which does not support delays.
-//   - [zk.ErrNoNode] if a named job is not in the queue. The other named jobs
-//     are made due first.
+//   - [zk.ErrBadArguments] if status is not JobRetrying, JobScheduled or
+//     JobDelayed, or if the queue uses the Curator layout, which does not
+//     support delays.
+//   - [zk.ErrNoNode] if a named job is not in the queue. RunNow still makes the
+//     other named jobs due before it returns this error.
 //   - The usual write errors, which stop the call. The jobs that were already
 //     made due remain due. If [zk.MaybeApplied] is true for the error, more
 //     jobs may have been made due than the result says.

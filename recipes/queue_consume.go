@@ -49,13 +49,15 @@ func loneConsumer(kind consumerKind) consumer { return consumer{kind: kind, idle
 //   - The context's error.
 //   - The session's error, if Session is a [*zk.Session] and that session ends.
 //   - [*DecodeError] for an entry that cannot be decoded.
-//   - A DecodeError that matches [ErrMismatch] for an entry whose claim no
-//     session owns, because such a claim would never be released.
+//   - A DecodeError that matches [ErrMismatch] if an entry is blocked by a
+//     claim znode that belongs to no session. Such a claim would never be
+//     released.
 //
-// Receive reports a DecodeError only once for each bad entry, and skips the
-// entry after that. In a queue with order keys or a concurrency limit, entries
-// cannot be skipped, so the entry is postponed instead, and is reported each
-// time that it comes up.
+// Normally Receive returns a DecodeError only once for each bad entry, and
+// later calls skip that entry. A queue with order keys or a concurrency limit
+// cannot skip entries, so there Receive postpones the bad entry instead. It
+// then returns the error again each time that the entry reaches the front of
+// the queue.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, loneConsumer(forReceive))
 }

@@ -18,11 +18,11 @@ import (
 // CuratorDelay is the layout of Curator's DistributedDelayQueue. It applies
 // only to queues.
 //
-// Curator puts text between two vertical bars in the name of a job's znode. In
-// this layout the text is the job's due time, whereas in the Curator layout it
-// is an ID, as in DistributedIdQueue. The name does not show which of the two
-// is meant, which is why there are two layouts. Curator also keeps the two
-// kinds of job in different queues.
+// CuratorDelay is separate from the [Curator] layout because the name of a
+// job's znode can be ambiguous. The name may contain text between two vertical
+// bars, as in queue-|TEXT|SEQ. In CuratorDelay that text is the job's due time.
+// In the Curator layout it is the job's ID, as in DistributedIdQueue. Curator
+// itself also keeps delayed jobs and jobs with IDs in different queues.
 const CuratorDelay Layout = 64
 
 // Curator's entries have these names, where SEQ is the sequence number:

@@ -37,22 +37,24 @@ import (
 // shards. If the smallest shard is full too, Put creates a new shard, unless
 // there are already MaxShards. Empty shards are not deleted.
 //
-// Producers need no leader to create shards, because the transaction that
-// creates a shard checks that no other producer has just created one. If a
-// QueueSharder shares the path, its leader also creates shards, and may exceed
-// MaxShards.
+// Any producer may create a shard, without a leader election. The transaction
+// that creates the shard checks that no other producer has just created one. If
+// Curator's QueueSharder shares the path, the leader that it elects creates
+// shards too, and may exceed MaxShards.
 //
 // # Cost
 //
-// Adding a job takes one write, plus one if a shard has to be created.
-// Receiving and acknowledging a job take two writes. The first claim in a shard
-// takes two more, because it fails until the shard's directory of claims has
-// been created. To find a job, a consumer checks the shards one after another
-// on this member.
+// Adding a job costs one write, plus one if a shard has to be created.
+// Receiving a job and acknowledging it cost one write each. The first job that
+// is claimed in a shard costs two extra writes: one for a claim that fails
+// because the shard has no directory for claims yet, and one to create that
+// directory. To find a job, a consumer checks the shards one after another in
+// this member's replica.
 //
-// Share one ShardedQueue among the consumers in a process. While they are idle,
-// one of them then keeps two watches on behalf of all, and a new job wakes only
-// one goroutine on each member.
+// Share one ShardedQueue value among the consumers in a process. Idle consumers
+// that share a value need only two watches in total, because one consumer
+// watches on behalf of the others. A new job then wakes only one goroutine on
+// each member.
 //
 // # Sharing a queue with Curator
 //
@@ -100,7 +102,7 @@ func (q *ShardedQueue[T]) locks() string { return q.Path + layout.CuratorClaimsS
 
 // Put adds a job to the end of one of the shards.
 //
-// It can return the codec's error, the context's error and the usual write
+// Put can return the codec's error, the context's error and the usual write
 // errors. If [zk.MaybeApplied] is true for the error, the job may have been
 // added anyway.
 func (q *ShardedQueue[T]) Put(ctx context.Context, item T) error {

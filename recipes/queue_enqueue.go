@@ -53,16 +53,16 @@ type EnqueueOptions struct {
 	// in the order in which they were enqueued. An order key can be up to 512
 	// bytes long.
 	//
-	// A job that is delayed or being retried holds up the later jobs with its
-	// order key, whatever their priority. Once it has moved to the dead-letter
-	// queue, those later jobs run. If jobs must not overtake each other, leave
-	// Retry.Times at 0 (no limit on attempts).
+	// While a job is delayed or being retried, later jobs with the same order
+	// key wait for it, whatever their priority. If the job moves to the
+	// dead-letter queue, the later jobs run without it. If they must never
+	// overtake it, leave Retry.Times at 0 (no limit on attempts).
 	//
 	// Consumers that use kazoo or an earlier release of zk ignore order keys.
 	OrderKey string
-	// Priority ranges from -100 to 899, and jobs with lower values run first.
-	// It is relative to the default priority of 100, so the job's znode name
-	// contains 100 + Priority.
+	// Priority ranges from -100 to 899, and defaults to 0. Jobs with lower
+	// values run first. The job's znode name stores the value as 100 +
+	// Priority, so the default appears there as 100.
 	Priority int
 }
 
@@ -129,9 +129,10 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 //
 // # Cost
 //
-// Enqueue takes one write, or two if an earlier job with the same ID has left
-// an outcome because of Keep. A duplicate Key takes no write. Each Key is
-// stored in a TTL znode until its window has passed.
+// Enqueue normally costs one write. It costs two if the queue still stores the
+// outcome of an earlier job with the same ID (see [EnqueueOptions.Keep]). If
+// the job is dropped because of a duplicate Key, Enqueue makes no write. Each
+// Key is stored in a TTL znode until its Window has passed.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
 	s, err := q.session(ctx, "enqueue")
 	if err != nil {

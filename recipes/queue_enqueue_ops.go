@@ -29,11 +29,12 @@ import (
 //
 // The transaction that contains the operations fails with:
 //
-//   - [zk.ErrNodeExists] if a job's Key or ID is in use, even if only by an
+//   - [zk.ErrNodeExists] if another job already has the same Key or ID, even an
 //     earlier job in the same transaction. [zk.TxnError.Index] then points to
-//     one of the rejected job's operations. In contrast, Enqueue and
-//     [Queue.PrepareEnqueue] drop a duplicate, and replace a Key or ID that is
-//     merely left over, such as a Key whose Window has just passed.
+//     one of the rejected job's operations. A leftover znode, such as that of a
+//     Key whose Window has just passed, causes this error too. In contrast,
+//     Enqueue and [Queue.PrepareEnqueue] drop a duplicate job, and replace a
+//     leftover znode.
 //   - [zk.ErrGuard] if the queue already has MaxItems jobs. Unlike Enqueue, the
 //     transaction does not wait for space.
 //   - [zk.ErrTooLarge] if the transaction exceeds a limit on transactions, such
@@ -41,9 +42,11 @@ import (
 //
 // # Cost
 //
-// EnqueueOps itself makes no read and no write, except that the first use of
-// OrderKey on a Queue checks whether the members support order keys. A job
-// takes one operation, plus one for a Key, one for MaxItems and four for an ID.
+// EnqueueOps itself makes no read and no write. The exception is the first use
+// of OrderKey on a Queue, which checks whether the members support order keys.
+//
+// EnqueueOps returns one operation for the job itself. A Key adds one more
+// operation, MaxItems adds one, and an ID adds four.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
 	prefix, create, err := q.entryOps(ctx, item, opt)
 	if err != nil {
@@ -74,10 +77,12 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 //
 // # Cost
 //
-// PrepareEnqueue takes one read for a Key, and two or more for an ID. Curator's
-// layouts add one read. It writes only to create the queue's znode in Curator's
-// layouts, and occasionally to delete the IDs of jobs that a kazoo consumer has
-// finished.
+// PrepareEnqueue makes one read to check a Key, and two or more to check an ID.
+// In Curator's layouts, it makes one more read.
+//
+// PrepareEnqueue writes in only two cases. In Curator's layouts, it creates the
+// queue's znode if that is missing. Occasionally, it also deletes the IDs left
+// behind by jobs that a kazoo consumer has finished.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
 	prefix, create, err := q.entryOps(ctx, item, opt)
 	if err != nil {

@@ -65,17 +65,18 @@ type Job[T any] struct {
 	// queue.
 	//
 	// In the Kazoo layout, Enqueued does not change when the job is retried or
-	// snoozed. RunNow resets it for a job that has never been delivered to a
-	// worker.
+	// snoozed. However, if RunNow ends the delay of a job that has never been
+	// delivered to a worker, Enqueued becomes the time of that call.
 	Enqueued time.Time
 }
 
 // Jobs returns an iterator over the queue's jobs, sorted by [Job.Name], which
-// is not always the order of delivery. The listing begins with the first name
-// that sorts after the argument after. Pass "" to list all jobs.
+// is not always the order of delivery. To list all jobs, pass "" as after. To
+// resume a listing, pass a job's name, and Jobs lists only the jobs whose names
+// sort later.
 //
-// Jobs does not claim anything, and takes a few reads per job. A job that is
-// added or removed during the iteration may or may not be listed.
+// Listing a job does not claim it, and costs a few reads. A job that is added
+// or removed during the iteration may or may not be listed.
 //
 // If a job cannot be decoded, the iterator yields the job together with a
 // [*DecodeError], and continues. It can also yield the usual read errors, which
@@ -96,9 +97,10 @@ func (q *Queue[T]) Jobs(ctx context.Context, after string) iter.Seq2[Job[T], err
 // scheduled jobs from retrying jobs, it may also read every job once, a page at
 // a time.
 //
-// On a client, JobsByStatus does not read every job to find the retrying jobs
-// in a queue of more than 10,000 jobs. In such a queue it may miss retries that
-// were delayed by an earlier release, or by a worker that had reached a quota.
+// On a client, the list of retrying jobs can be incomplete if the queue has
+// more than 10,000 jobs, because JobsByStatus then does not read every job. It
+// may miss a job whose retry was scheduled by an earlier release of zk, or by a
+// worker that had reached a quota.
 func (q *Queue[T]) JobsByStatus(ctx context.Context, status JobStatus, after string) iter.Seq2[Job[T], error] {
 	return func(yield func(Job[T], error) bool) {
 		s, err := q.session(ctx, "list jobs")

@@ -25,11 +25,15 @@ import (
 //
 // # Repeated delivery
 //
-// The job may have been delivered before, and its work may already be done.
-// This is because a consumer that dies, or is partitioned for longer than its
-// lease, loses its claims without finding out in time. To be safe, write the
-// job's effects with [Message.AckWith], or send the claim's fencing token
-// (Token) along with them. [Message.Deliveries] is only a hint.
+// Another consumer may already have received this job and done its work. That
+// happens if the other consumer died before acknowledging the job, or was
+// partitioned for longer than its session's lease. Such a consumer loses its
+// claim without finding out in time.
+//
+// To be safe against repeated delivery, write the job's effects with
+// [Message.AckWith], or send the claim's fencing token (Token) along with them.
+// Do not rely on [Message.Deliveries] to detect a repeat, because it is only a
+// hint.
 //
 // # Cost
 //
@@ -49,8 +53,9 @@ type Message[T any] struct {
 	// and Queue.Job returns it. Its size can be up to about 3/4 of
 	// zk.Config.MaxValueSize.
 	//
-	// If there is no space for Result because the tree is full or a quota is
-	// used up, the job ends without it, and the loss is logged.
+	// If Result cannot be stored because the tree is full or a quota is used
+	// up, the job is still acknowledged. Result is then dropped, and the loss
+	// is logged.
 	Result []byte
 	*Held
 
@@ -145,8 +150,8 @@ func (m *Message[T]) withKind(args ...any) []any {
 // Attempt returns the number of the current attempt, starting at 1. This is the
 // count that [Retry.Times] limits. Unlike [Message.Deliveries], it leaves out
 // deliveries that ended in a graceful shutdown, or in a snooze (see
-// [Message.Nack]). When a job is requeued with a delay, its count is capped at
-// 100.
+// [Message.Nack]). A job that is requeued with a delay remembers at most 100
+// earlier attempts.
 func (m *Message[T]) Attempt() int { return m.attempts }
 
 // Redelivered reports whether the job was claimed before by a consumer that did
@@ -161,9 +166,9 @@ func (m *Message[T]) Redelivered() bool { return m.deliveries > 1 }
 //   - Claims by kazoo's and Curator's consumers leave no trace and are not
 //     counted. Such a consumer may have done the work even if Deliveries
 //     returns 1.
-//   - A Nack with a delay preserves the count only up to 100. It does not
-//     preserve the count of a job that Curator has put into one entry together
-//     with other jobs.
+//   - A job that is requeued by a Nack with a delay remembers at most 100
+//     earlier deliveries. If Curator had put the job into one entry together
+//     with other jobs, such a Nack does not preserve the count at all.
 //   - With [Retry.Prefetch], the count includes each time that the job was
 //     prefetched and then requeued without running.
 func (m *Message[T]) Deliveries() int { return m.deliveries }

@@ -22,9 +22,14 @@ import (
 // The returned Queue has no MaxItems, because that limit is not stored in the
 // tree.
 //
-// OpenQueue returns [ErrMismatch] if the queue's znodes are in a different
-// layout than the one given, or if path is a whole ShardedQueue or a queue's
-// directory of entries. It can also return the usual read errors.
+// OpenQueue returns [ErrMismatch] in these cases:
+//
+//   - The queue's znodes are in a different layout than the one given.
+//   - path is the root of a ShardedQueue, rather than one of its shards.
+//   - path is the directory of entries inside a queue, rather than the queue
+//     itself.
+//
+// It can also return the usual read errors.
 func OpenQueue(ctx context.Context, src zk.SessionSource, path string, layout Layout) (*Queue[[]byte], error) {
 	q := &Queue[[]byte]{Session: src, Path: path, Codec: Raw{}, Layout: layout}
 	s, err := q.session(ctx, "open queue")

@@ -17,10 +17,13 @@ import (
 // In the Kazoo layout, the job is stored with the default priority, 100. If the
 // queue is full, Put blocks until there is room or ctx is done.
 //
-// Put returns [ErrMismatch] if the queue is filled by znodes that are not jobs.
-// It can also return the codec's error, the context's error and the usual write
-// errors. If [zk.MaybeApplied] is true for the error, the job may have been
-// added anyway.
+// Znodes that are not jobs count towards MaxItems if they are in the queue's
+// directory of entries. If such znodes fill the queue, Put returns
+// [ErrMismatch] instead of waiting for room.
+//
+// Put can also return the codec's error, the context's error and the usual
+// write errors. If [zk.MaybeApplied] is true for the error, the job may have
+// been added anyway.
 func (q *Queue[T]) Put(ctx context.Context, item T) error {
 	return q.put(ctx, placement{prio: noPriority}, item)
 }
@@ -53,8 +56,9 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 }
 
 // PutAfter is like [Queue.PutAt] with a time that is d from now, and returns
-// the same errors. If d is zero or negative, the job is due immediately, but is
-// still treated as a job with a delay.
+// the same errors. If d is zero or negative, the job is due immediately. It is
+// still stored as a delayed job, so PutAfter always needs a layout that
+// supports delays.
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of d.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
@@ -69,8 +73,9 @@ func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error 
 }
 
 // PutID adds a job with an ID, so that [Queue.Remove] can delete the job later.
-// The ID must be 1 to 512 bytes long, and does not have to be unique.
-// [Queue.Cancel] and [Queue.Job] cannot find jobs by this kind of ID.
+// The ID must be 1 to 512 bytes long, and does not have to be unique. It is not
+// the same as [EnqueueOptions.ID], so [Queue.Cancel] and [Queue.Job] cannot
+// find a job that was added with PutID.
 //
 // You need PutID only for a queue that you share with Curator. Otherwise use
 // [EnqueueOptions.ID].
@@ -106,9 +111,10 @@ func (q *Queue[T]) PutAll(ctx context.Context, items ...T) error {
 // The result contains one create operation per job. If MaxItems is set, they
 // are preceded by a guard that fails the transaction unless the queue has room.
 //
-// In Curator's layouts, the operations create a missing PATH as a container,
-// which is deleted after it has been empty for a while. Programs that use
-// Curator expect PATH to be a persistent znode.
+// If the queue's znode does not exist yet, the returned operations create it as
+// a container, which is deleted after it has been empty for a while. This
+// matters in Curator's layouts, because programs that use Curator expect the
+// queue's znode to be persistent.
 func (q *Queue[T]) PutOps(items ...T) ([]zk.Op, error) {
 	names := q.names()
 	if names == nil {

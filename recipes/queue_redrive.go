@@ -21,19 +21,23 @@ import (
 // starts again at zero. If a newer job has taken the ID in the meantime, the
 // redriven job loses its ID.
 //
-// If the argument to is not nil, the jobs are added to that queue as new jobs,
-// instead of returning to their original queues. This also works for jobs that
-// have no Job.Source. to.Path is resolved in this queue's session.
+// To send the jobs somewhere other than their original queues, pass a
+// destination queue as the argument "to". The jobs are then added to the
+// destination as new jobs. This also works for jobs whose original queue is
+// unknown (see [Job.Source]). Redrive accesses to.Path through this queue's
+// session, rather than through to.Session.
 //
 // To move only certain jobs, pass their [Job.Name] values as names. Without
 // names, Redrive moves every unclaimed job that is in this queue when the call
 // starts.
 //
 // Each job is moved atomically, so no job is lost or duplicated, even if two
-// calls to Redrive overlap. Many jobs share a transaction, but their order is
-// preserved: they are moved in the order of the names argument, or sorted by
-// name if no names are given. A dead letter that was retried or snoozed in this
-// queue has a new name, and so has lost its original place.
+// calls to Redrive overlap. One transaction moves many jobs.
+//
+// The jobs are moved in the order in which you pass their names. If you pass no
+// names, they are moved in order of [Job.Name]. Retrying or snoozing a job in
+// the dead-letter queue gives it a new name, so such a job loses its original
+// place in that order.
 //
 // If the destination is full, Redrive blocks until there is room or ctx is
 // done.
@@ -52,9 +56,10 @@ import (
 // jobs may have been moved than the result says.
 //
 // When the destination reaches a hard quota, Redrive stops with
-// [zk.ErrQuotaExceeded]. However, a client cannot read quotas if it uses a
-// chroot or [zk.Session.Sub], so on such a client the last transaction may
-// exceed the quota.
+// [zk.ErrQuotaExceeded]. To stay within the quota, Redrive has to read it,
+// which is impossible on a client that uses a chroot or [zk.Session.Sub]. On
+// such a client, Redrive's last transaction may therefore take the destination
+// over its quota.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {

@@ -33,24 +33,29 @@ type QueueStats struct {
 	// Age is how long the oldest waiting job has been due, or 0 if no job is
 	// waiting.
 	//
-	// To bound its cost, Stats examines only the 1,000 oldest jobs and the next
-	// job of each priority. Stats examines only a sample of the jobs that have
-	// an ID if there are many delayed jobs older than them.
+	// To bound its cost, Stats computes Age from only the 1,000 oldest jobs and
+	// the next job of each priority. If many delayed jobs are older than the
+	// jobs that have an ID, Stats examines only a sample of the jobs with an
+	// ID. Age can then be too low.
 	Age time.Duration
 
 	// Retrying is the number of jobs that were requeued with a delay after an
-	// attempt. Such a job is still counted once it is due or running again.
+	// attempt. It includes such jobs even after their delay has passed, and
+	// while they are running again.
 	//
 	// Retrying is always 0 in Curator's layouts. It is only an estimate while
 	// kazoo or earlier releases consume the queue's jobs, and while a quota is
 	// exhausted.
 	Retrying int
 
-	// Undecodable shows whether jobs are held up because consumers cannot
-	// decode them. For each job that is currently postponed for that reason,
-	// Stats takes the time from the first try to decode it to the latest try,
-	// and Undecodable is the longest of these times. Stats examines only the
-	// 1,000 oldest postponed or snoozed jobs, and the oldest retries.
+	// Undecodable shows how long jobs have been held up because consumers
+	// cannot decode them. Consumers postpone such a job and try it again later.
+	// For each job that is currently postponed for this reason, Stats measures
+	// the time between the first and the latest failure to decode it.
+	// Undecodable is the longest of these times.
+	//
+	// To bound its cost, Stats looks for such jobs only among the 1,000 oldest
+	// postponed or snoozed jobs, and the oldest retries.
 	//
 	// If consumers skip an undecodable job instead of postponing it, as they do
 	// in Curator's layouts, the job shows up in Age instead.
@@ -67,8 +72,10 @@ const maxRetryScan = 20
 
 // Stats returns the size of the queue and the age of its jobs, as far as this
 // member knows. The numbers are read one after another, so they are not a
-// consistent snapshot. If kazoo or Curator consumes dead letters, DeadLetters
-// can be too high for a while.
+// consistent snapshot.
+//
+// If a kazoo or Curator consumer removes a dead letter from this queue,
+// [QueueStats.DeadLetters] can still count that job for a while.
 //
 // The cost of Stats grows with the number of claimed jobs and the number of
 // priorities in use, but not with the backlog. It can return the usual read

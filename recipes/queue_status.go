@@ -66,9 +66,10 @@ func (q *Queue[T]) onJob(ctx context.Context, op, id string, fn func(s *zk.Sessi
 // [EnqueueOptions.Keep], and fills in only ID, Status, Attempts, Error and
 // Result.
 //
-// Called on a dead-letter queue, Job finds the newest dead letter that had this
-// ID in its original queue. You can pass the dead letter's Name to Redrive or
-// Delete. This lookup reads the stored errors of all dead letters.
+// If you call Job on a dead-letter queue, it finds the newest dead letter that
+// had the given ID in its original queue. You can pass the result's Name to
+// Redrive or Delete. To find the dead letter, Job reads the stored errors of
+// all dead letters.
 //
 // Job returns [zk.ErrNoNode] if there is no such job. If the job cannot be
 // decoded, it returns the job together with a [*DecodeError]. It can also

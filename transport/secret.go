@@ -32,25 +32,31 @@ var notBefore, notAfter = time.Unix(0, 0).UTC(), time.Date(9999, 12, 31, 23, 59,
 //	cfg.Secret = transport.Secret(os.Getenv("ZK_SECRET"))
 //
 // Generate the secret with [NewSecret], "zkctl secret" or "openssl rand -hex
-// 32". If a secret begins with a byte order mark, as text that was read from a
-// file may, it is valid both with and without the mark.
+// 32".
+//
+// Text that was read from a file may begin with a byte order mark. If a
+// member's secret begins with this mark, the member accepts peers that have the
+// same secret with or without the mark.
 //
 // # Rotating a secret
 //
 // A Secret may contain several secrets, separated by white space, and two
 // members can connect if they have at least one secret in common. To rotate a
 // secret, first give every member both the old and the new secret. Once all
-// members are running with both, give them only the new secret. Connections
-// that are already open stay open until a member restarts.
+// members are running with both, give them only the new secret. Rotation does
+// not affect connections that are already open. They stay open until a member
+// restarts.
 //
 // # Weak secrets
 //
-// An attacker who can reach a member's port can test guesses of the secret
-// offline, at a very high rate. A secret that is easy to guess is therefore
-// rejected with an error that matches [ErrConfig]. Each secret must be at least
-// 32 characters long, must not be repetitive, and must use at least two of
-// these classes: lowercase letters, uppercase letters and digits. A long phrase
-// can pass this check without being random, so always generate the secret.
+// An attacker who can reach a member's port learns enough to test guesses of
+// the secret offline, at a very high rate. For this reason, a secret that is
+// easy to guess is rejected with an error that matches [ErrConfig].
+//
+// Each secret must be at least 32 characters long, must not be repetitive, and
+// must use at least two of these classes: lowercase letters, uppercase letters
+// and digits. A long phrase can pass this check without being random, so always
+// generate the secret.
 type Secret string
 
 // LogValue redacts the secret when it is logged with log/slog. The secret is
@@ -77,9 +83,10 @@ func (secret Secret) Listen(id, addr string) (*Transport, error) {
 // the program already has, and runs TLS inside their connections. See the
 // function [Wrap] for the requirements on l and dial.
 //
-// id is the ID of this member, and must not be empty. If you let zk.Open
-// generate the ID, you cannot use Secret.Wrap. In that case, set both
-// zk.Config.Transport and zk.Config.Secret instead.
+// id is the ID of this member, and must not be empty. You therefore cannot use
+// Secret.Wrap if zk.Open generates the ID. With a generated ID, set
+// zk.Config.Transport to the result of the function [Wrap], and also set
+// zk.Config.Secret.
 func (secret Secret) Wrap(
 	id string, l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error),
 ) (*Transport, error) {
@@ -97,9 +104,10 @@ func (secret Secret) Wrap(
 	return Wrap(l, dial).secure(server, client), nil
 }
 
-// Config returns the TLS configuration that [Secret.Listen] uses. It derives a
-// CA key from the secret, and on each call uses that key to sign a new
-// certificate for the member with the given ID.
+// Config returns the TLS configuration that [Secret.Listen] uses. The
+// configuration contains a certificate for the member with the given ID. Each
+// call creates a new certificate, and signs it with a CA key that is derived
+// from the secret.
 func (secret Secret) Config(id string) (*tls.Config, error) {
 	if err := secret.Check(); err != nil {
 		return nil, err

@@ -21,8 +21,9 @@ var ErrConfig = errors.New("transport: TLS configuration")
 
 // TLS returns a transport that listens on addr as [TCP] does, and secures every
 // connection with mutually authenticated TLS 1.3. The transport's connections
-// are of type *tls.Conn, and have completed their handshake. An error from TLS
-// either matches [ErrConfig] or comes from opening the listener.
+// are of type *tls.Conn, and have completed their handshake. This function
+// fails if it cannot open the listener, or with an error that matches
+// [ErrConfig] if cfg is invalid.
 //
 // # Certificates
 //
@@ -35,10 +36,12 @@ var ErrConfig = errors.New("transport: TLS configuration")
 //
 // A member's certificate must contain the member's ID, either as a DNS name or
 // as the URI zk:///id. The URI form works for any ID, and can be built with
-// url.URL{Scheme: "zk", Path: "/" + id}. Host names are not checked, because
-// members are identified by ID and their addresses can change. The ID is
-// checked by the member that uses the transport, which finds it in the
-// PeerCertificates of the connection's ConnectionState.
+// url.URL{Scheme: "zk", Path: "/" + id}.
+//
+// The transport does not check host names, because members are identified by ID
+// and their addresses can change. It does not check the peer's ID either, but
+// leaves that check to package zk, which reads the ID from the PeerCertificates
+// of the connection's ConnectionState.
 //
 // # Callbacks
 //
@@ -78,14 +81,16 @@ func TLS(addr string, cfg *tls.Config) (*Transport, error) {
 // it if the configuration can change, for example because certificate and CA
 // files are renewed.
 //
-// TLSFunc calls config once immediately. After that, the transport calls config
-// when a handshake begins, but at most once a second and never concurrently. A
-// member's periodic call of [Transport.Certificates] counts as a handshake. A
-// new configuration does not affect connections that are already open.
+// TLSFunc calls the config function once immediately. After that, the transport
+// calls it when a handshake begins, and when [Transport.Certificates] is
+// called, which a member does periodically. These reloads happen at most once a
+// second, and never concurrently. A new configuration does not affect
+// connections that are already open.
 //
-// If a later call of config fails, or returns a configuration that TLS would
-// reject, new connections keep using the previous configuration. The transport
-// does not report this, so config must report such problems itself.
+// A reload fails if the config function returns an error, or a configuration
+// that [TLS] would reject. New connections then keep using the previous
+// configuration. The transport does not report a failed reload, so your
+// function must report such problems itself.
 func TLSFunc(addr string, config func() (*tls.Config, error)) (*Transport, error) {
 	cfg, err := config()
 	if err != nil {

@@ -83,16 +83,17 @@ type accepted struct {
 //
 // If addr has no host, the transport listens on loopback: 127.0.0.1, or ::1 on
 // a machine that lacks that address. To accept connections from other machines,
-// specify an address, or use 0.0.0.0 for all addresses, including IPv6
-// addresses. Port 0 selects a free port, which [Transport.Addr] reports. At
-// most 4096 accepted connections can be open at a time.
+// put one of this machine's IP addresses in addr. The host 0.0.0.0 listens on
+// all addresses, both IPv4 and IPv6. Port 0 selects a free port, which
+// [Transport.Addr] reports. At most 4096 accepted connections can be open at a
+// time.
 //
 // # Socket options
 //
 // Small writes are sent without delay, and the dialing end sends a keep-alive
-// probe on an idle connection every 2 seconds. On Linux, packets are limited to
-// 1,280 bytes, and a connection fails if the peer accepts none of the data that
-// is sent to it for 3.5 seconds.
+// probe on an idle connection every 2 seconds. On Linux, packets are also
+// limited to 1,280 bytes, and sending has a timeout: a connection fails if data
+// is waiting for the peer, and the peer accepts none of it for 3.5 seconds.
 func TCP(addr string) (*Transport, error) {
 	l, err := listen(addr)
 	if err != nil {
@@ -108,20 +109,23 @@ func TCP(addr string) (*Transport, error) {
 // closes l.
 //
 // Wrap does not authenticate peers. To admit only members, also set
-// zk.Config.Secret. If l or dial returns TLS connections, the transport's
-// connections still have their ConnectionState method. Prefer [TLS] where
-// possible, because it ensures that both ends are authenticated.
+// zk.Config.Secret. Alternatively, l and dial can provide TLS themselves, and
+// the transport's connections then expose the TLS ConnectionState method.
+// However, prefer the function [TLS] where possible, because it ensures that
+// both ends are authenticated.
 //
-// dial may be called from several goroutines at the same time. Its context is
-// canceled when the context of [Transport.Dial] is done or the transport is
-// closed, and dial should then return early. If it does not, Transport.Dial
-// returns without waiting for it. A connection that dial has returned must keep
-// working after the context is canceled.
+// The dial function may be called from several goroutines at the same time, and
+// should return early when its context is canceled. That happens when the
+// context of [Transport.Dial] is done or the transport is closed.
+// Transport.Dial returns at that point even if the dial function is still
+// running. A connection that dial has returned must keep working after the
+// context is canceled.
 //
-// The connections do not have to support deadlines, and their addresses may be
-// nil (see zk.Transport). The transport counts, limits and closes them as it
-// does for [TCP]. It leaves their socket options unchanged, except that
-// TCP_USER_TIMEOUT is turned off on a connection that carries a snapshot.
+// The connections from l and dial do not have to support deadlines, and their
+// addresses may be nil (see zk.Transport). As with [TCP], the transport limits
+// the number of accepted connections, and closes all connections when it is
+// closed. It changes only one socket option: it turns off TCP_USER_TIMEOUT on a
+// connection that carries a snapshot.
 func Wrap(l net.Listener, dial func(ctx context.Context, addr string) (net.Conn, error)) *Transport {
 	return wrap(l, dial, defaultLimits)
 }
@@ -164,8 +168,8 @@ func listenWith(
 }
 
 // Addr returns the listener's address as "host:port", or "" if the listener has
-// no address. The other members dial this address unless they are given a
-// different one.
+// no address. By default, the other members dial this address to reach this
+// member. To give them a different address, set zk.Config.Advertise.
 func (t *Transport) Addr() string {
 	if addr := t.listener.Addr(); addr != nil {
 		return addr.String()
@@ -173,9 +177,9 @@ func (t *Transport) Addr() string {
 	return ""
 }
 
-// Exposed reports whether the transport may admit any process on another
-// machine, because it listens with plain TCP on an address other than loopback.
-// Package zk logs a warning in that case.
+// Exposed reports whether the transport listens with plain TCP on an address
+// other than loopback. Processes on other machines may then be able to connect
+// without authenticating, so package zk logs a warning.
 func (t *Transport) Exposed() bool {
 	l, plain := t.listener.(*net.TCPListener)
 	return plain && t.handshakeDialled == nil && beyondLoopback(l.Addr())
@@ -198,9 +202,9 @@ func (t *Transport) OnFailedHandshake(fn func(addr string, err error)) {
 
 // StretchHandshakes sets a function that adjusts the timeout of TLS handshakes.
 // When a handshake begins, fn receives the default timeout of 5 seconds, and
-// returns the timeout to use. It may be called from several goroutines at the
-// same time. Package zk uses it to add up to 20 seconds while the members'
-// processes are short of CPU.
+// returns the timeout to use. fn may be called from several goroutines at the
+// same time. Package zk sets a function that extends the timeout by up to 20
+// seconds while the members' processes are short of CPU.
 func (t *Transport) StretchHandshakes(fn func(timeout time.Duration) time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -224,9 +228,11 @@ func (t *Transport) withHandshakeTimeout(ctx context.Context) (context.Context, 
 // transport is closed in the meantime. If nothing is listening at addr, the
 // error matches syscall.ECONNREFUSED on every operating system.
 //
-// With TLS, Dial also authenticates the peer before it returns, which must
-// finish within the handshake timeout. If the peer rejects this member's
-// certificate, the error only appears at the first Read from the connection.
+// If the transport uses TLS, Dial also performs the handshake, which
+// authenticates the peer and must finish within the handshake timeout. Dial
+// does not learn whether the peer has accepted this member's certificate. If
+// the peer rejects it, Dial succeeds, and the first Read from the connection
+// returns the error.
 func (t *Transport) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

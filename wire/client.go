@@ -34,19 +34,23 @@ type ClientConfig struct {
 	Servers []string
 
 	// Discover looks up the servers' addresses, as an alternative to listing
-	// them in Servers. Only Open supports it. The addresses must have the port
-	// on which the members serve clients, as in discover.Names("app:2181").
+	// them in Servers. Only Open supports it. Each address that it finds must
+	// include the members' client port. For example, use
+	// discover.Names("app:2181") if the members serve clients on port 2181.
 	//
 	// The client repeats the lookup whenever it has tried all of the addresses.
 	// While the lookup fails, the client keeps using the addresses that it
 	// found earlier.
 	Discover zk.Discovery
 
-	// ServersOnly restricts a client from Open to the addresses in Servers or
-	// from Discover. By default, if all of those addresses fail, the client
-	// also tries the addresses that the members have announced for themselves.
-	// Set ServersOnly if the client must connect through a proxy or a tunnel. A
-	// client from Dial never uses announced addresses.
+	// ServersOnly makes the client connect only to the addresses that Servers
+	// lists or Discover finds. Set it if the client must connect through a
+	// proxy or a tunnel.
+	//
+	// Members also announce their own addresses to clients. Without
+	// ServersOnly, a client created with [Open] falls back to the announced
+	// addresses if all of the configured ones fail. A client created with
+	// [Dial] never uses announced addresses.
 	ServersOnly bool
 
 	// Timeout is the session timeout that the client requests, at least a
@@ -74,8 +78,8 @@ type ClientConfig struct {
 	// GetAuth is an alternative to Auth for credentials that change over time.
 	// Only Open supports it. The client calls GetAuth before it makes each
 	// connection, possibly from several goroutines at the same time. GetAuth
-	// must return when ctx is canceled. If it fails, sessions that are already
-	// open use the credentials that it returned last.
+	// must return when ctx is canceled. If GetAuth fails, sessions that are
+	// already open use the credentials from its last successful call.
 	GetAuth func(ctx context.Context) ([]zk.Auth, error)
 
 	// ReadOnly allows the client to connect to a server that has lost its
@@ -98,29 +102,30 @@ type ClientConfig struct {
 	//     Reconfig.
 	Legacy bool
 
-	// If Session is not 0, Dial takes over that existing session instead of
-	// opening a new one. Set Session, Password and LastZxid to the values that
-	// the session's previous Client returned from its methods ID, Password and
-	// LastZxid (see [Client.Detach]). The new client skips servers that have
-	// not yet applied LastZxid.
+	// Session, Password and LastZxid let Dial take over an existing session
+	// from a previous Client (see [Client.Detach]). Set them to the results of
+	// that Client's methods ID, Password and LastZxid. The new client skips
+	// servers that have not yet applied the write with the zxid LastZxid. If
+	// Session is 0, Dial opens a new session.
 	Session  zk.SessionID
 	Password []byte
 	LastZxid zk.Zxid
 
 	// TLS, if not nil, makes the client connect over TLS.
 	//
-	// If TLS.ServerName is empty, a server's certificate must be valid for the
-	// host in the server's address, or for the name that the client resolved to
-	// get that address (see discover.Names). Members also announce their own
-	// addresses to clients. At an address that the client has learned in this
-	// way, it accepts a certificate for any name in Servers or discover.Names.
+	// If TLS.ServerName is empty, the client checks that a server's certificate
+	// is valid for the host in the address that it dialed. If the address came
+	// from resolving a name with discover.Names, a certificate for that name is
+	// accepted too. If the client dialed an address that a member had announced
+	// (see ServersOnly), it accepts a certificate for any name that you listed
+	// in Servers or passed to discover.Names.
 	TLS *tls.Config
 
 	// Dial opens a connection to a server. It must return early if ctx is done.
 	//
-	// If Dial is nil, the client uses TCP. This default dialer remembers the IP
-	// addresses of the servers' host names, and dials those IP addresses while
-	// DNS lookups fail.
+	// If Dial is nil, the client uses TCP. It then remembers the IP addresses
+	// to which each server's host name has resolved. If a later DNS lookup
+	// fails, the client dials the remembered addresses.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 
 	// MaxFrame is the maximum size of a request, in bytes. The client fails a
@@ -148,9 +153,9 @@ type ClientConfig struct {
 	// Logger receives a Debug record whenever a connection is made or lost, and
 	// a warning if the server has adjusted the session timeout.
 	//
-	// If Logger is nil, a client from Dial logs nothing. A client from Open
-	// sends its warnings to slog.Default instead, including the warnings of
-	// recipes that use the client.
+	// If Logger is nil, a client created with [Dial] logs nothing, whereas a
+	// client created with [Open] logs warnings to slog.Default. Recipes that
+	// use a client from Open log their warnings there too.
 	Logger *slog.Logger
 }
 
@@ -182,8 +187,8 @@ func (cfg ClientConfig) LogValue() slog.Value { return logging.Config(cfg, "Auth
 // # Losing the connection
 //
 // The connection can break at any time. The client then connects to another
-// server, sets its watches again and continues with the same session. The
-// effect on a call depends on whether its request had been sent:
+// server, sets its watches again and continues with the same session. A broken
+// connection affects calls as follows:
 //
 //   - A call that is made while there is no connection waits for the next
 //     connection.
@@ -248,9 +253,9 @@ const (
 // Dial can fail with:
 //
 //   - [zk.ErrBadArguments] if cfg is invalid or ctx is nil.
-//   - [zk.ErrUnavailable] if ctx is done first. Dial returns this error without
-//     waiting for ctx if TLS fails with every server for a permanent reason,
-//     such as an expired certificate.
+//   - [zk.ErrUnavailable] if ctx is done first. Dial also returns this error,
+//     without waiting for ctx, if every server's TLS handshake fails for a
+//     permanent reason such as an expired certificate.
 //   - [zk.ErrSessionExpired] if the session in cfg.Session has ended, or
 //     cfg.Password is wrong.
 //   - [zk.ErrAuthFailed] if the server rejects one of the credentials in
@@ -354,9 +359,10 @@ func orElse(v *int, def int) {
 	}
 }
 
-// ID returns the session's ID. The ID changes only if the session was opened on
-// a read-only server, and is later replaced by a regular session that the whole
-// ensemble knows.
+// ID returns the session's ID. The ID stays the same, with one exception. A
+// session that was opened on a read-only server (see ClientConfig.ReadOnly) is
+// unknown to the rest of the ensemble. When the client later replaces it with a
+// regular session, the ID changes.
 func (c *Client) ID() zk.SessionID {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -449,11 +455,12 @@ func (c *Client) Done() <-chan struct{} { return c.over }
 // has ended for this client, Err returns [zk.ErrSessionExpired],
 // [zk.ErrAuthFailed] or [zk.ErrClosed].
 //
-// The client also treats its session as expired if most of its servers report
-// that the session belongs to another ensemble, or has seen writes that the
-// ensemble has lost. The errors of the client's calls then match
-// [zk.ErrOtherHistory] too. A server makes this report only after it has
-// rejected the client's connections for the length of the session timeout.
+// A server rejects a client whose session belongs to another ensemble. It also
+// rejects a client that has seen writes that the ensemble has since lost, for
+// example in a rollback. After the server has rejected the client for a whole
+// session timeout, it tells the client the reason. Once most of the servers
+// have done so, the client treats its session as expired, and its calls fail
+// with errors that also match [zk.ErrOtherHistory].
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -467,10 +474,10 @@ func (c *Client) Err() error {
 // By the time Close returns, the session's ephemeral znodes have been deleted
 // and its watches have been closed.
 //
-// Close waits for the server for at most the session timeout, and does not wait
-// at all if the client is disconnected. If the server has not confirmed the
-// close, Close returns ErrUnavailable, and the session may stay alive until it
-// expires.
+// Close waits up to one session timeout for the server to confirm that the
+// session is closed. If the client is disconnected, Close does not wait.
+// Without a confirmation, Close returns ErrUnavailable, and the session may
+// stay alive until it expires.
 //
 // It is safe to call Close more than once. If the session has already ended for
 // this client, Close returns nil.
@@ -512,8 +519,9 @@ func (c *Client) Close() error {
 
 // Detach shuts the client down without closing its session. The session stays
 // alive until its timeout, and in the meantime another Client can take it over.
-// To do so, pass the results of ID, Password and LastZxid to [Dial] in the
-// ClientConfig.
+// To take it over, call [Dial] with the ClientConfig fields Session, Password
+// and LastZxid set to the results of this client's methods ID, Password and
+// LastZxid.
 //
 // Requests that are in flight when Detach is called fail with an unknown
 // outcome.

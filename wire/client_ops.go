@@ -298,13 +298,14 @@ func (c *Client) Ping(ctx context.Context) error {
 }
 
 // AddAuth adds credentials to the session. The client sends them on the current
-// connection, and again on every later connection. If the server rejects one of
-// them, the session ends for this client with [zk.ErrAuthFailed].
+// connection, and again on every later connection. If the server rejects a
+// credential, the client shuts down with [zk.ErrAuthFailed], and can no longer
+// use the session.
 //
-// A credential with the scheme sasl performs a SASL login, as described for
-// ClientConfig.Auth. If the server rejects that login, AddAuth fails with
-// ErrAuthFailed. Unlike with other schemes, the session then continues, without
-// the SASL identity.
+// If a credential has the scheme sasl, AddAuth performs a SASL login, as
+// described for ClientConfig.Auth. If the server rejects that login, AddAuth
+// fails with ErrAuthFailed, but the client does not shut down. The session
+// remains usable, without the SASL identity.
 func (c *Client) AddAuth(ctx context.Context, auth ...zk.Auth) error {
 	for _, a := range auth {
 		if a.Scheme == "sasl" {
@@ -361,9 +362,10 @@ func (c *Client) Identities(ctx context.Context) ([]zk.Identity, error) {
 // token. To log in with DIGEST-MD5, use ClientConfig.Auth or [Client.AddAuth],
 // which perform the whole exchange.
 //
-// A server that is not configured for SASL either returns a nil token or
-// rejects the request with [zk.ErrAuthFailed]. A [Server] that has no SASL
-// users rejects the request.
+// If the server is not configured for SASL, the result depends on its
+// implementation. This package's [Server] rejects the request with
+// [zk.ErrAuthFailed] if it has no SASL users. Other servers either do the same
+// or return a nil response token.
 func (c *Client) SASL(ctx context.Context, token []byte) ([]byte, error) {
 	token = append([]byte{}, token...) // Never send null, or ZooKeeper 3.8.0 closes the connection.
 	var answer []byte
@@ -397,10 +399,11 @@ func (c *Client) Config(ctx context.Context) (string, zk.Stat, error) {
 // configuration in the format of [Client.Config]. Describe the change in one of
 // two ways:
 //
-//   - Set the argument joining to one "server.ID=..." line for each new member,
-//     and the argument leaving to the IDs of the members to remove.
-//   - Set the argument members to the complete new list of "server.ID=..."
-//     lines.
+//   - To add or remove individual members, use the parameters joining and
+//     leaving. Pass one "server.ID=..." line for each new member in the first,
+//     and the IDs of the members to remove in the second.
+//   - To replace the whole membership, use the parameter members. Pass one
+//     "server.ID=..." line for each member of the new configuration.
 //
 // The change is made only if the current configuration has the version from.
 // Pass -1 to skip this check.

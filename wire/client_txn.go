@@ -30,10 +30,11 @@ type Op struct {
 	next    int64
 }
 
-// OpCreate returns an Op that creates a znode. It copies data, and nil data is
-// stored as null. The znode gets the ACL [zk.OpenACL] unless you call
-// [Op.WithACL]. The mode zk.Parents is not supported, because ZooKeeper's
-// protocol has no equivalent.
+// OpCreate returns an Op that creates a znode. It makes a copy of data. If data
+// is nil, the znode holds the protocol's null value, which Get returns as nil.
+// The znode gets the ACL [zk.OpenACL] unless you call [Op.WithACL]. mode must
+// not include zk.Parents, because ZooKeeper's protocol cannot create missing
+// parents.
 func OpCreate(path string, data []byte, mode zk.CreateMode) Op {
 	return Op{op: zkproto.OpCreate2, path: path, data: bytes.Clone(data), mode: mode, acl: zk.OpenACL()}
 }

@@ -417,8 +417,8 @@ func (w *Watch) Err() error {
 func (w *Watch) Close() { w.w.c.unwatch(w.w, zk.ErrClosed) }
 
 // All returns an iterator over the watch's events. When the watch ends, the
-// iterator yields the error that ended it. Breaking out of the loop closes the
-// watch.
+// iterator yields a final pair with a zero Event and the error from
+// [Watch.Err]. Breaking out of the loop closes the watch.
 func (w *Watch) All() iter.Seq2[zk.Event, error] {
 	return func(yield func(zk.Event, error) bool) {
 		defer w.Close()

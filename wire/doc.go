@@ -46,14 +46,15 @@
 //
 // # The source
 //
-// Each file name begins with the part of the package that the file belongs to:
-// server, monitor (ZooKeeper's four-letter commands and metrics), client (Dial)
-// or remote (Open). Good places to start reading are the type conn in
-// server_conn.go, and Client.exchange in client_call.go.
+// A file's name begins with the part of the package that it implements. The
+// prefixes are "server" for Server, "monitor" for ZooKeeper's four-letter
+// commands and metrics, "client" for Dial, and "remote" for Open. Good places
+// to start reading are the type conn in server_conn.go, and Client.exchange in
+// client_call.go.
 //
-// The package accesses a member only through the public API of package zk.
-// Comments in the source cite rules such as WP-40, which are defined in the
-// [specification].
+// This package calls only the exported methods of zk.Member, and does not
+// access a member's internals. Its comments cite rule IDs such as WP-40, which
+// you can look up in the [specification] of the protocol.
 //
 // [specification]: https://github.com/zk/zk/blob/main/docs/internals/spec/wire-protocol.md
 // [Compatibility]: https://github.com/zk/zk/blob/main/docs/zookeeper/compatibility.md

@@ -19,10 +19,10 @@ import (
 // program a member. The ensemble's members must run a [Server]. The returned
 // Remote is a [zk.SessionSource], so every recipe accepts it.
 //
-// Open blocks until the Remote's shared session is open. ctx applies only to
-// this call, and does not limit the lifetime of the Remote. If the addresses
-// lead to several ensembles, the client stays with the ensemble that answers
-// first (see [zk.Remote]).
+// Open blocks until it has opened the session that the Remote's Session method
+// returns. ctx applies only to this call, and does not limit the lifetime of
+// the Remote. If the configured servers belong to different ensembles, the
+// client uses only the ensemble that answers first (see [zk.Remote]).
 //
 // # Configuration
 //
@@ -41,10 +41,11 @@ import (
 //     [Dial] works in both cases.
 //   - [zk.ErrUnavailable] if ctx is done first. The error also matches
 //     [zk.ErrThrottled] if the server had too many connections.
-//   - [zk.ErrUnavailable], without waiting for ctx, if every server fails for a
-//     permanent reason. That is either a TLS problem, or an error from cfg.Dial
-//     that matches fs.ErrPermission or transport.ErrConfig, as happens with a
-//     wrong secret.
+//   - [zk.ErrUnavailable] if connecting to every server fails for a permanent
+//     reason. Open then returns without waiting for ctx. A reason is permanent
+//     if it is a TLS problem, or if cfg.Dial returns an error that matches
+//     fs.ErrPermission or transport.ErrConfig, for example because of a wrong
+//     secret.
 //   - [zk.ErrAuthFailed], [zk.ErrAuthRequired] or [zk.ErrBadArguments].
 func Open(ctx context.Context, cfg ClientConfig) (*zk.Remote, error) {
 	o, err := newOpener(cfg)

@@ -36,9 +36,10 @@ var ErrServerClosed = errors.New("wire: server closed")
 // different address to reach the server, set that address with
 // [zk.Member.SetClientAddr].
 type Server struct {
-	// Member is the member through which clients use the ensemble. The session
-	// timeouts that clients request are adjusted to lie between the member's
-	// MinTimeout and MaxTimeout. The server does not close the member.
+	// Member is the member through which clients use the ensemble. If a client
+	// requests a session timeout outside the range from the member's MinTimeout
+	// to its MaxTimeout, the timeout is adjusted to fit that range. The server
+	// does not close the member.
 	Member *zk.Member
 
 	// Limits bounds the resources that clients can use on this server.
@@ -49,10 +50,10 @@ type Server struct {
 	//
 	// If the configuration verifies a client's certificate, the client gets an
 	// identity with the scheme x509, which ACLs can refer to. The identity is
-	// the certificate's subject, formatted as ZooKeeper formats it. If earlier
-	// releases of zk or other Java versions format that subject differently,
-	// the client gets those spellings as identities too, so that existing ACLs
-	// still match.
+	// the certificate's subject, formatted as ZooKeeper formats it. Some
+	// subjects are formatted differently by earlier releases of zk, or by
+	// ZooKeeper on other Java versions. For such a subject, the client gets one
+	// identity for each format, so that existing ACLs still match.
 	TLS *tls.Config
 
 	// OnePort makes Serve accept both TLS and plain connections on the same
@@ -65,8 +66,8 @@ type Server struct {
 
 	// Words lists the four-letter words that the server answers. These are
 	// ZooKeeper's plain-text monitoring commands, such as ruok and mntr. The
-	// entry "*" enables all of them. If Words is nil, the server answers srvr,
-	// and also isro if ReadOnly is set.
+	// entry "*" enables all of them. If Words is nil, only "srvr" is enabled,
+	// or "srvr" and "isro" if the ReadOnly field is set.
 	Words []string
 
 	// Version is the version string that the commands srvr, stat, envi and mntr
@@ -100,13 +101,13 @@ type Server struct {
 	Hold <-chan struct{}
 
 	// LocalSessions makes every new session a local session, which only this
-	// member knows about. Opening, renewing, expiring and closing a local
-	// session causes no work for the rest of the ensemble, but the session
-	// cannot move to another member.
+	// member knows about. The rest of the ensemble then does no work when a
+	// session is opened, renewed, expired or closed. The drawback is that a
+	// client cannot resume a local session on another member.
 	//
 	// Use LocalSessions for large numbers of clients that create no ephemeral
-	// znodes. A local session's attempt to create an ephemeral znode is
-	// rejected, unless UpgradeLocalSessions is set too.
+	// znodes. The server rejects a request to create an ephemeral znode in a
+	// local session, unless you also set UpgradeLocalSessions.
 	LocalSessions bool
 
 	// UpgradeLocalSessions converts a local session (see LocalSessions) to a
@@ -295,14 +296,15 @@ func (s *Server) stopError() error {
 // ZooKeeper clients, and then closes the connections. If ctx is done first,
 // Shutdown closes the connections even though some requests are unanswered.
 //
-// Shutdown does not close the clients' sessions, so that the clients can resume
-// them on another member. It does not wait for the requests of Go clients (see
-// [Open]), which resend their unanswered writes after they have reconnected.
+// The clients' sessions stay open after Shutdown, and the clients can resume
+// them on another member. Shutdown does not wait for pending requests from Go
+// clients (see [Open]), because those clients resend their unanswered writes
+// after they have reconnected.
 //
-// If a barrier or a latch of package recipes has just opened, Go clients that
-// were waiting at it may not have passed it yet. To let them pass, Shutdown
-// keeps serving for up to a second before it stops the server. See
-// [zk.Member.AwaitClients].
+// Suppose that a barrier or a latch of package recipes released its waiters
+// just before the call to Shutdown. Some of the waiters may be Go clients that
+// have not noticed the release yet. In that case, Shutdown keeps serving for up
+// to a second, so that their waits can finish. See [zk.Member.AwaitClients].
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.start()
 	if s.Member != nil {

@@ -16,9 +16,10 @@ import (
 // those from [Dial], but not to the requests of clients from [Open].
 type Limits struct {
 	// Frame is the maximum size of a request, in bytes. The default is
-	// 1,048,575, as in ZooKeeper. If a client announces a larger request, the
-	// server closes its connection. The server allocates memory for a request
-	// only as its bytes arrive, rather than for the announced size.
+	// 1,048,575, as in ZooKeeper. Each request begins with its length, and the
+	// server closes the connection if that length exceeds Frame. The server
+	// does not allocate memory for the whole length in advance, but only as the
+	// request's bytes arrive.
 	Frame int
 
 	// PerAddress is the maximum number of connections from one IP address. The
@@ -37,19 +38,21 @@ type Limits struct {
 	Requests int
 
 	// InFlight limits the number of unanswered requests on all connections
-	// together. The default is 16,384. When the limit is reached, the server
-	// reads only from connections that have no unanswered requests.
+	// together. The default is 16,384. At this limit, the server stops reading
+	// from every connection that has an unanswered request. It still reads from
+	// the other connections.
 	InFlight int
 
 	// Queued limits the bytes that may be queued for one connection. The
 	// default is 4 MiB. The limit applies separately to requests and to watch
 	// events:
 	//
-	//   - If the unanswered requests exceed this byte limit, the server stops
-	//     reading from the connection. In a transaction (a multi), each step
-	//     after the first counts as 256 extra bytes.
-	//   - If the watch events that the client has not read exceed this byte
-	//     limit, the server closes the connection.
+	//   - If a connection's unanswered requests add up to more than Queued
+	//     bytes, the server stops reading from the connection. A transaction (a
+	//     multi) counts as its size plus 256 bytes for each step after the
+	//     first.
+	//   - If the watch events that a client has not yet read add up to more
+	//     than Queued bytes, the server closes the client's connection.
 	Queued int
 
 	// Handshake is the time that a client has to send its first request after
@@ -64,9 +67,9 @@ type Limits struct {
 	Handshakes int
 
 	// Watches is the maximum number of watches on one connection. The default
-	// is 250,000. A watch on a long path counts as one additional watch for
-	// every 512 bytes of the path. A request that would exceed the limit is
-	// rejected with zk.ErrLimitReached.
+	// is 250,000. Each watch counts once, plus once more for every 512 bytes of
+	// its path. A request that would exceed the limit is rejected with
+	// zk.ErrLimitReached.
 	Watches int
 }
 

@@ -15,10 +15,12 @@ import (
 // NamespaceStats holds the request statistics of one namespace. A namespace is
 // a child of the root, such as /app, together with all znodes below it.
 //
-// A transaction is attributed to the namespace of its first step or, if a quota
-// rejects it, to the namespace of the rejected step. A read is counted only if
-// it addresses a single znode. A server keeps statistics for the first 256
-// namespaces that it sees, and ignores any further ones.
+// A transaction can touch several namespaces, but is counted in only one. A
+// successful transaction counts in the namespace of its first step. If a quota
+// rejects a step, the transaction counts in that step's namespace. Reads of a
+// single znode are counted, but reads of several znodes are not. A server keeps
+// statistics for the first 256 namespaces that it sees, and ignores any further
+// ones.
 type NamespaceStats struct {
 	Read          zk.Summary[int64] // the sizes of the replies to reads, in bytes
 	Written       zk.Summary[int64] // the sizes of the writes that were applied, in bytes

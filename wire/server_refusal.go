@@ -13,23 +13,25 @@ import (
 // ErrorCodes selects the error codes that a [Server] sends to ZooKeeper clients
 // when it rejects a request.
 //
-// The choice of codes matters because some clients cannot handle ZooKeeper's
-// newer codes -120, -123, -124, -125 and -127. When they receive one, kazoo 2.8
-// hangs and node-zookeeper-client crashes. The Java client knows these codes,
-// but a server cannot tell the Java client from the other two.
+// Some clients cannot handle ZooKeeper's newer error codes -120, -123, -124,
+// -125 and -127. When they receive one, kazoo 2.8 hangs and
+// node-zookeeper-client crashes. The Java client does handle these codes. A
+// server cannot tell these three clients apart, so choose the setting that
+// suits the clients you use.
 //
-// If the server sends an older error code in place of a newer one, it logs the
-// real reason, subject to the rate limit of [Server.Logger]. Clients created
-// with [Dial] or [Open] always get the exact error. For clients from Dial, the
-// server appends the exact error to the reply, in a place that other ZooKeeper
-// clients ignore.
+// Depending on the setting, the server may replace a newer error code with an
+// older, less precise one. It then logs the real reason, subject to the rate
+// limit of [Server.Logger]. Clients created with [Dial] or [Open] always get
+// the exact error. A client created with Dial reads it from extra bytes at the
+// end of the reply, which other ZooKeeper clients ignore.
 type ErrorCodes int
 
 const (
-	// ZooKeeperCodes, the default, sends the same code as ZooKeeper for any
-	// request that ZooKeeper would reject too, such as -125 (quota exceeded) at
-	// a hard quota. A request that exceeds a limit that only zk has gets -8
-	// (bad arguments), which every client knows.
+	// ZooKeeperCodes is the default. If ZooKeeper would also reject a request,
+	// the server sends the code that ZooKeeper would send, such as -125 (quota
+	// exceeded) for a hard quota. zk also has limits that ZooKeeper lacks, such
+	// as the size of the tree. If a request exceeds one of those, the server
+	// sends -8 (bad arguments), which every client knows.
 	ZooKeeperCodes ErrorCodes = iota
 
 	// OldCodes sends only codes that every client knows. This keeps kazoo from

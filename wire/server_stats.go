@@ -17,9 +17,10 @@ import (
 // metrics system. Latencies are measured from the arrival of a request until
 // its reply.
 //
-// The fields Requests, Namespaces, Throttled, Large and EventBytes do not
-// include Go clients created with [Open]. The watch events that are sent to
-// those clients are counted in BytesSent instead.
+// Traffic of Go clients (see [Open]) is not counted in the fields Requests,
+// Namespaces, Throttled, Large and EventBytes. The bytes of the watch events
+// that are sent to Go clients are counted in BytesSent rather than in
+// EventBytes.
 type Stats struct {
 	Connections    int   // currently open connections, including those without a session
 	Outstanding    int64 // requests that have not been answered yet
@@ -295,10 +296,10 @@ func (s *Server) Commands() (names []string) {
 	return names
 }
 
-// Command executes a command of the AdminServer, which is ZooKeeper's HTTP
-// interface for monitoring, and returns the fields of the command's JSON
-// response. name may be the command's name or any of its aliases. The result
-// always has the fields "command" and "error".
+// Command executes one of the monitoring commands that ZooKeeper offers through
+// its HTTP interface, the AdminServer. It returns the command's JSON response
+// as a map. The name argument may be the command's name or any of its aliases.
+// The result always has the fields "command" and "error".
 //
 // A command with side effects, such as resetting the statistics, is executed
 // only if change is true. Command can be used without calling Serve.

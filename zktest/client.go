@@ -13,10 +13,10 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// Client opens a client of the ensemble, like the one that wire.Open returns to
-// a process that is not a member. The client connects only to the members with
-// the given indexes, or to any member if none are given. name is the client's
-// host name on [Cluster.ClientNetwork].
+// Client opens a Go client, which uses the ensemble without being a member. In
+// production, you would get such a client from wire.Open. The client connects
+// only to the members with the given indexes, or to any member if none are
+// given. name is the client's host name on [Cluster.ClientNetwork].
 //
 // Like the members, the client has the identities in Config.Base.Auth.
 // [Cluster.Close] also closes the client.
@@ -57,15 +57,17 @@ func (c *Cluster) Client(ctx context.Context, name string, members ...int) (*zk.
 
 // ClientNetwork returns the network between clients and members, so that a test
 // can inject faults into it. It is separate from the network between the
-// members. For example, a member that [Cluster.Isolate] has cut off from the
-// other members keeps its clients until they move to another member.
-// [Cluster.Crash], [Cluster.Pause] and [Cluster.Heal] act on both networks.
+// members. For example, [Cluster.Isolate] cuts a member off from the other
+// members, but not from its clients. Those clients stay connected to it until
+// they move to another member by themselves. [Cluster.Crash], [Cluster.Pause]
+// and [Cluster.Heal] act on both networks.
 func (c *Cluster) ClientNetwork() *memnet.Network { return c.clients.net }
 
-// MoveClients(true) makes every connection that a client opens from now on
-// break after a few round trips, so that the clients' sessions have to reattach
-// again and again. An idle client keeps its connection. MoveClients(false)
-// turns this off, including for connections that are already open.
+// MoveClients forces clients to reconnect again and again. After
+// MoveClients(true), each new client connection breaks after a few round trips,
+// and the client has to resume its sessions on another connection. The
+// connection of an idle client does not break. MoveClients(false) turns this
+// off, including for connections that are already open.
 func (c *Cluster) MoveClients(on bool) { c.clients.moving.Store(on) }
 
 // clients holds the clients of a Cluster, and serves their connections on

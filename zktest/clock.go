@@ -33,16 +33,20 @@ func (c *Cluster) wallClock(now func() time.Time) func() time.Time {
 // # What Advance affects
 //
 // A recipes.Cron notices the new time within two simulated minutes, and treats
-// the skipped ticks as missed. Make sure that the Cron has started, by waiting
-// for the first successful call of its Status method, before you call Advance.
+// the skipped ticks as missed. The Cron must have started before you call
+// Advance. To make sure that it has, wait until a call of its Status method
+// succeeds.
 //
-// Delayed jobs, retries, a Rate, a TimedLease and the deadline of a TwoPhase
-// notice the new time within ten simulated seconds. On a client, they notice it
-// once the client has heard from its member.
+// In package recipes, a queue's delayed jobs and retries notice the new time
+// within ten simulated seconds. So do a Rate, a TimedLease and the deadline of
+// a TwoPhase. If such a recipe runs on a client (see [Cluster.Client]), it
+// notices the new time once the client has received a message from the member
+// that it is connected to.
 //
-// Advance affects nothing else. In particular, it does not affect time.Now,
-// timers, contexts, sessions, znodes with a TTL, or a wait for the Grace period
-// of a Lock.
+// Apart from zk.Session.Now and the recipes named above, Advance affects
+// nothing. In particular, it does not affect time.Now, timers or contexts. It
+// does not make sessions or znodes with a TTL expire sooner, and does not
+// shorten the Grace period of a recipes.Lock.
 func (c *Cluster) Advance(ctx context.Context, d time.Duration) error {
 	if d < 0 {
 		return fmt.Errorf("zktest: cannot advance by %v: %w", d, zk.ErrBadArguments)

@@ -12,9 +12,10 @@
 //
 // Run the ensemble inside a testing/synctest bubble, which [Run] sets up for
 // you. In a bubble, a session expiry or an election takes almost no real time,
-// and a leaked goroutine fails the test automatically. However, a single real
-// socket stops the bubble's clock. To test code that uses real sockets, call
-// [Open] outside a bubble.
+// and a leaked goroutine fails the test automatically. However, the bubble's
+// simulated clock stops advancing if the test uses a real network socket. If
+// your code needs real sockets, create the ensemble with [Open], outside a
+// bubble.
 //
 // If you implement zk.Transport or zk.Storage yourself, check your
 // implementation with [TestTransport] or [TestStorage].

@@ -31,9 +31,10 @@ import (
 // receives times out after one simulated hour, not counting the time that
 // Advance skips.
 //
-// A single real socket, such as that of an httptest server or a database
-// connection, stops the simulated clock and makes the test hang. Test code that
-// uses real sockets with [Open], which runs in real time outside a bubble.
+// Do not use real sockets in fn, such as an httptest server or a database
+// connection. Even one socket stops the simulated clock, which makes the test
+// hang. If your code needs real sockets, call [Open] instead of Run. Outside a
+// bubble, the ensemble runs in real time.
 func Run(t *testing.T, members int, cfg Config, fn func(t *testing.T, ctx context.Context, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

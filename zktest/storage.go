@@ -19,9 +19,10 @@ import (
 // It returns an error that names the first requirement that is not met. Fields
 // of the Storage that are nil are not checked. Run it with the race detector.
 //
-// open must return the stores, and either a function that closes them or nil.
-// The stores must be empty the first time. After each change, TestStorage
-// closes the stores and calls open again, to simulate a restart. It leaves its
+// TestStorage calls your open function to get the stores, which must be empty
+// on the first call. open also returns closeAll, a function that closes the
+// stores, which may be nil. After each change to the stores, TestStorage
+// simulates a restart by closing them and calling open again. It leaves its
 // test data in the stores when it returns.
 //
 // TestStorage cannot tell whether a write would survive a power loss.

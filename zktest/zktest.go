@@ -272,8 +272,9 @@ func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 
 // Start opens a new member and returns its index. Unlike [Cluster.Add], it lets
 // the test decide how the member bootstraps or joins an ensemble, even in a way
-// that is wrong. begin receives a configuration that is otherwise complete, and
-// sets Peers or Join in it. begin is called again whenever the member restarts.
+// that is wrong. Start calls the begin function with the member's
+// configuration, in which everything else is already filled in, and begin sets
+// Peers or Join. The function is called again whenever the member restarts.
 //
 // If the member cannot be opened, it remains in the Cluster as a member that is
 // down, and [Cluster.Restart] tries to open it again.
@@ -345,9 +346,10 @@ func (c *Cluster) Heal() {
 // freeze a member completely, run it in a real process and send that process
 // SIGSTOP.
 //
-// A member survives a pause of any length, unless Config.Configure has wrapped
-// its Storage.Log. In that case, the member treats a log call that the pause
-// blocks as a stalled disk, as described at [Cluster.StallDisk].
+// Normally a member survives a pause of any length. The exception is a member
+// whose Storage.Log you have wrapped in Config.Configure. If such a member
+// calls its log during the pause, it treats the blocked call as a stalled disk,
+// and may stop (see [Cluster.StallDisk]).
 func (c *Cluster) Pause(i int) {
 	c.slot(i).disk.pause()
 	c.net.Hold(Name(i))
@@ -369,10 +371,10 @@ func (c *Cluster) Resume(i int) {
 func (c *Cluster) SlowDisk(i int, each time.Duration) { c.slot(i).disk.slowDown(each) }
 
 // StallDisk blocks all writes to member i's disk for the given time, starting
-// now, as can happen with a cloud volume. A length of 0 ends the stall. The
-// member stops being ready once a write has been blocked for 5 s, and stops
-// altogether after zk.Config.DiskTimeout. StallDisk does nothing if
-// Config.OnDisk is set.
+// now, as can happen with a cloud volume. A length of 0 ends the stall. Once a
+// write has been blocked for 5 s, the member is no longer ready. If the write
+// stays blocked for zk.Config.DiskTimeout, the member stops running. StallDisk
+// does nothing if Config.OnDisk is set.
 func (c *Cluster) StallDisk(i int, length time.Duration) { c.slot(i).disk.stall(length) }
 
 // ResizeDisk sets the capacity of member i's disk in bytes. The default is 0,
@@ -416,14 +418,15 @@ func (c *Cluster) slot(i int) *slot {
 	return c.slots[i]
 }
 
-// DropForwards discards the next n responses that other members send to member
-// i. Each of those requests has been carried out, but member i sees a broken
-// connection instead of the response.
+// DropForwards simulates lost responses. It affects the next n responses to
+// requests that member i sends to other members, such as writes that it
+// forwards to the leader. The other member carries out the request, but member
+// i sees a broken connection instead of the response.
 func (c *Cluster) DropForwards(i, n int) { c.slot(i).host.drop.Store(int64(n)) }
 
 // Expire makes a session expire as if its owner had stopped renewing it, and
-// waits until it has expired. This takes the session's timeout, or twice that
-// time.
+// waits until it has expired. Expect the call to block for one or two session
+// timeouts.
 func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 	m := s.Member()
 	if m == nil { // the session belongs to a client
@@ -447,10 +450,11 @@ func (c *Cluster) Expire(ctx context.Context, s *zk.Session) error {
 // Quiesce waits until all running members have applied the same writes, which
 // it checks by comparing the digests of their states.
 //
-// If any member of the ensemble is down once the running members agree, Quiesce
-// returns an error that names the member, so restart crashed members first. For
-// a member that stopped by itself, the error includes the reason. Members that
-// were removed or have left the ensemble are ignored.
+// Restart crashed members before you call Quiesce. After the running members
+// have reached the same state, Quiesce checks whether any member is down, and
+// if so returns an error that names that member. For a member that stopped by
+// itself, the error includes the reason. Members that were removed or have left
+// the ensemble are ignored.
 func (c *Cluster) Quiesce(ctx context.Context) error {
 	for {
 		digests := map[uint64][]string{}

@@ -121,10 +121,11 @@ func (h *Host) connectLocked(out *flow, addr string) *connection {
 	return mine
 }
 
-// Close shuts the host down cleanly, whatever faults are in effect. Calls on
-// this host's ends of its connections then return net.ErrClosed. The other ends
-// read the remaining data, and then get io.EOF. Close does nothing if the host
-// is already closed or has crashed, and it always returns nil.
+// Close shuts the host down cleanly, whatever faults are in effect. Afterwards,
+// using one of the host's connections returns net.ErrClosed. The peer of each
+// connection can read the data that was already sent, and then gets io.EOF.
+// Close does nothing if the host is already closed or has crashed, and it
+// always returns nil.
 func (h *Host) Close() error {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()

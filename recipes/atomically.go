@@ -46,25 +46,27 @@ import (
 //
 // # Stale snapshots
 //
-// The first run of fn sees the state of the session's member, which may lag
-// behind the ensemble. For a transaction that writes, a stale snapshot can
-// cause a conflict. If fn only reads, or returns an error, its result may
-// reflect that older state. Pass [zk.Linearizable] to make the first snapshot
-// current.
+// The first run of fn reads from the member that serves the session, and that
+// member may lag behind the ensemble. If fn writes, a stale snapshot can cause
+// a conflict, after which fn runs again. If fn only reads, or returns an error,
+// its result may be based on the stale data. Pass [zk.Linearizable] to make the
+// first snapshot current.
 //
 // # Cost
 //
-// Reads are local on a member. The commit is one write, which may have at most
-// [zk.Config.MaxTxnOps] operations. Besides fn's own writes, the commit
-// contains guards, which are operations that check for changes: one or two for
-// each znode that fn read, and one for each child that it listed. If fn wrote
-// nothing, there is no write.
+// If src is a member, fn reads from that member's own copy of the tree. The
+// commit costs one write, and is skipped if fn wrote nothing.
 //
-// Each conflict costs one more write. To limit conflicts, transactions that
-// compete for a znode take turns through a wait queue. A transaction joins that
-// queue, at the cost of one more write, after two conflicts or if other members
-// are already queued. Several transactions of the same member share one place
-// in the queue.
+// The commit may have at most [zk.Config.MaxTxnOps] operations. This limit
+// covers fn's own writes, and also the operations that Atomically adds to
+// detect conflicts. It adds one or two for each znode that fn read, and one for
+// each child that fn listed.
+//
+// Each attempt that ends in a conflict costs a write too. To limit conflicts,
+// transactions that compete for a znode wait in a queue and run in turn. A
+// transaction joins the queue after two conflicts, or if transactions of other
+// members are already waiting in it. Joining costs one write. Several
+// transactions of the same member share one place in the queue.
 //
 // # Znodes
 //
@@ -252,10 +254,11 @@ func (tx *Tx) listChildren(op string, n *txNode) error {
 	return tx.noteViewError(err)
 }
 
-// Get returns the data and the Stat of a znode. The data reflects the
-// transaction's own writes, but the Stat is the one from the snapshot, except
-// for DataLength. For a znode that the transaction has created, the Stat has
-// only DataLength and EphemeralOwner, because the other fields are not known
+// Get returns the data and the Stat of a znode. The data includes the
+// transaction's own writes, and Stat.DataLength is the length of that data. The
+// other fields of the Stat describe the znode as it was in the snapshot, before
+// those writes. If the transaction itself has created the znode, only
+// DataLength and EphemeralOwner are set, because the other fields are not known
 // before the commit.
 //
 // Get returns [zk.ErrNoNode] if the znode does not exist. That result counts as
@@ -433,10 +436,10 @@ func (tx *Tx) Delete(path string) error {
 	return nil
 }
 
-// Guard makes the transaction conditional on a lock or lease. The transaction
-// is applied only while h is held. Otherwise [Atomically] returns [ErrLost] or
-// [ErrReleased]. Checking h takes a write, even if the transaction changes
-// nothing.
+// Guard makes the transaction conditional on the lock or lease h. The
+// transaction is applied only while h is held. Otherwise [Atomically] returns
+// [ErrLost] or [ErrReleased]. Because h is checked in the commit, a guarded
+// transaction costs one write even if it changes nothing.
 //
 // h must have been acquired on the transaction's session, or on a session that
 // has the same path prefix (see [zk.Session.Sub]).

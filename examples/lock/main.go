@@ -7,10 +7,10 @@
 //	go run ./examples/lock -port 7002
 //	go run ./examples/lock -port 7003
 //
-// If you stop the instance that runs the job, another instance takes over. Each
-// instance exits within 2 s of being stopped, even the last one. However, if
-// the other two were killed, the last instance waits about 12 s for a quorum,
-// which it needs to release the lock.
+// If you stop the instance that runs the job, another instance takes over. If
+// you stop the instances cleanly, each of the three exits within 2 s. If you
+// kill two of them instead, the third has no quorum, which it needs to release
+// the lock. When you stop it, it waits about 12 s for a quorum before it exits.
 //
 // Each instance keeps its data in ./data-PORT.
 package main

@@ -22,9 +22,10 @@ const issuing = "issue_cert_"
 // holder dies, the lock becomes available when the holder's session expires.
 //
 // An instance can lose a lock while holding it, for example during a network
-// partition. If it loses the lock of a certificate, its writes to that
-// certificate fail with [recipes.ErrLost]. Its private key therefore cannot end
-// up stored with the certificate of the next holder.
+// partition. Once it has lost the lock of a certificate, its writes of that
+// certificate and of the private key fail with [recipes.ErrLost]. This keeps
+// the former holder from storing a private key that does not match the next
+// holder's certificate.
 func (s *Storage) Lock(ctx context.Context, name string) error {
 	return s.locks.Lock(ctx, lockKey(name))
 }
@@ -35,10 +36,11 @@ func (s *Storage) TryLock(ctx context.Context, name string) (bool, error) {
 	return s.locks.TryLock(ctx, lockKey(name))
 }
 
-// RenewLockLease acquires the named lock again if this instance has lost it,
-// and blocks until it has done so. CertMagic calls RenewLockLease before each
-// background attempt to get a certificate, and then checks whether another
-// instance has already done the work.
+// RenewLockLease ensures that this instance still holds the named lock. If the
+// lock has been lost, RenewLockLease blocks until it has acquired the lock
+// again. CertMagic calls it before each background attempt to get a
+// certificate. After the call, CertMagic checks whether another instance has
+// obtained the certificate in the meantime.
 //
 // The duration is ignored, because a lock stays valid for as long as the lease
 // of its zk session.
@@ -47,9 +49,10 @@ func (s *Storage) RenewLockLease(ctx context.Context, name string, _ time.Durati
 	return err
 }
 
-// Unlock releases the named lock, even if ctx is canceled. It waits for at most
-// the session's timeout, after which the release continues in the background.
-// It returns [recipes.ErrReleased] if this Storage has not locked the name.
+// Unlock releases the named lock, even if ctx is canceled. If the release takes
+// longer than the zk session's timeout, Unlock returns, and the release
+// continues in the background. Unlock returns [recipes.ErrReleased] if the lock
+// was not acquired through this Storage.
 func (s *Storage) Unlock(_ context.Context, name string) error {
 	return s.locks.Unlock(lockKey(name))
 }

@@ -19,11 +19,12 @@
 //
 // # Protecting private keys
 //
-// An ACL keeps sessions with other identities from reading the private keys,
-// but the keys are not encrypted. They are in every member's memory and data
-// directory, and in every backup. Backups and exports made with zkctl contain
-// the keys if zkctl was given the identity. A deleted key remains in older
-// logs, snapshots and backups.
+// The private keys are protected by an ACL, so only sessions with the
+// instances' identity can read them. However, the keys are not encrypted. They
+// are in every member's memory and data directory, and in every backup. A
+// backup or export made with zkctl contains the keys if zkctl logged in with
+// the instances' identity. A deleted key remains in older logs, snapshots and
+// backups.
 //
 // To change the password, add the new identity to every instance, run "zkctl
 // setAcl -R" to update the stored ACLs, and then remove the old identity.
@@ -112,11 +113,12 @@ func (s *Storage) String() string { return "zk:" + s.path }
 
 // Store writes a value, which may have at most zk.Config.MaxValueSize bytes.
 //
-// During a renewal, CertMagic stores a site's new private key before the new
-// certificate. If a private key does not match the site's stored certificate,
-// Store therefore only keeps it in memory. When the site's next certificate is
-// stored, one transaction writes both, so an interrupted renewal leaves the old
-// key and certificate in place.
+// During a renewal, CertMagic stores a site's new private key first, and the
+// new certificate afterwards. To keep the stored pair consistent, Store delays
+// the write of a private key that does not match the site's stored certificate.
+// It keeps the key in memory until the site's next certificate is stored, and
+// then writes both in one transaction. An interrupted renewal therefore leaves
+// the old key and certificate in place.
 func (s *Storage) Store(ctx context.Context, key string, value []byte) error {
 	_, ofSite := siteOf(key)
 	if stem, ok := strings.CutSuffix(key, keySuffix); ok && ofSite {
@@ -209,9 +211,9 @@ func (s *Storage) deleteAll(ctx context.Context, key string) error {
 // Exists reports whether key exists, meaning that [Storage.Stat] succeeds for
 // it.
 //
-// During a TLS handshake, Exists also returns true if the ensemble does not
-// answer. CertMagic then serves the certificate that it already has, instead of
-// waiting for a new one.
+// If Exists is called during a TLS handshake and the ensemble does not answer,
+// Exists assumes that the key exists and returns true. CertMagic then serves
+// the certificate that it already has, instead of waiting for a new one.
 func (s *Storage) Exists(ctx context.Context, key string) bool {
 	err := s.outage.bound(ctx, func(ctx context.Context) error {
 		_, err := s.Stat(ctx, key)

@@ -16,10 +16,11 @@
 // the last run. For a job that must run once per scheduled time, use
 // [recipes.Cron] instead.
 //
-// Prefer gocron's CronJob, which is due at the same times on every instance. A
-// DurationJob or DurationRandomJob measures its interval from the start of each
-// scheduler, so a rollout may repeat the job, and frequent restarts keep it
-// from running at all.
+// Prefer gocron's CronJob, which is due at the same times on every instance.
+// With a DurationJob or DurationRandomJob, each instance counts the interval
+// from the moment at which its own scheduler started. A rollout may therefore
+// repeat the job. If the instances restart more often than the interval, the
+// job never runs.
 //
 // The package does not implement gocron.Locker, because with a Locker every run
 // can be repeated if the instances' clocks differ.
@@ -53,11 +54,10 @@ type Elector struct {
 // The instance remains a candidate until Close is called, and rejoins the
 // election after its session has expired. ctx limits only the call to Start.
 //
-// Start blocks until either this instance is the leader, or it is a candidate
-// and another instance is the leader. If Start returned sooner, a job that is
-// due immediately could be skipped by every instance. Start also keeps waiting
-// while a limit, such as a quota, prevents the instance from becoming a
-// candidate.
+// Start blocks until this instance has joined the election and some instance,
+// possibly this one, is the leader. Without this wait, every instance could
+// skip a job that is due immediately. If a limit such as a quota prevents this
+// instance from joining, Start keeps waiting.
 //
 // Start can return the errors of [recipes.Election.Run]. Errors that occur
 // after Start has returned are logged, and the Elector tries again.

@@ -24,10 +24,10 @@ import (
 // default service config, it replaces the config that NewClient sets, so it
 // should select round_robin or another balancer.
 //
-// While the ensemble has no quorum, the connection keeps using the last known
-// addresses. If r uses a client of the ensemble instead of a member, the
-// connection learns of addresses only while it is in use. A connection that was
-// idle may then have outdated addresses, or none.
+// While the ensemble has no quorum, the gRPC connection keeps using the last
+// addresses that it knows. If r uses a client of the ensemble instead of a
+// member, an idle connection receives no address updates. A connection that was
+// idle when the quorum was lost may therefore have outdated addresses, or none.
 //
 // NewClient returns [zk.ErrBadArguments] if service is not a valid name, and
 // otherwise the errors of grpc.NewClient.

@@ -55,32 +55,34 @@ var errNotListening = status.Error(codes.Unavailable, "zk: not listening")
 //
 // # Security
 //
-// To open a stream, a caller must present a token that is derived from the
-// secret. Inside the stream, members use TLS 1.3, as they do on a port of their
-// own. As a result, neither the server's other callers nor a proxy can read the
-// members' traffic, join the ensemble or vote.
+// To open a stream of /zk.Members/Connect, a gRPC client must present a token
+// that is derived from the secret given to [NewPort]. Inside the stream, the
+// members encrypt their traffic with TLS 1.3, as they do without a Port. As a
+// result, neither the server's other clients nor a proxy can read that traffic,
+// join the ensemble or vote.
 //
 // # Stopping the server
 //
-// The server's GracefulStop waits for the member's streams to end. The Port
-// keeps them open for at least 2 s, so that gRPC calls in progress can still
-// write to zk. It also keeps them open until the member has completed these
-// steps:
+// The gRPC server's GracefulStop waits for all streams to end, including the
+// streams that connect this member to other members. The Port keeps those
+// streams open for at least 2 s, so that gRPC calls in progress can still write
+// to zk. It also keeps them open until these steps are complete:
 //
 //  1. The member hands over its vote, as Member.Shutdown would. This takes at
 //     most 30 s.
-//  2. It waits for the queue workers and cron jobs that are stopping on this
-//     member, and for those that are stopping on other members and need this
-//     member for a quorum.
+//  2. The member waits for its own queue workers and cron jobs that are
+//     shutting down. It also waits for those that are shutting down on other
+//     members, if those members need this member for a quorum.
 //
-// Once the stopping server has ended its streams, other members can no longer
-// dial this member. This member therefore dials them, and they use those
-// connections to reach it. Until the connections are open, this member's
+// The member keeps running after its gRPC server has stopped, but other members
+// can no longer dial it. It therefore dials them, and they use those
+// connections to reach it. Until the new connections are open, the member's
 // requests can be delayed by a few seconds.
 //
-// Two members whose servers have both stopped cannot reach each other. If all
-// instances stop together, the ensemble therefore loses its quorum when the
-// members' streams end, even if gRPC calls are still running. Give such calls
+// Two members cannot reach each other once both of their gRPC servers have
+// stopped. If all instances stop together, the ensemble therefore loses its
+// quorum as soon as the streams between members are closed. Your gRPC handlers
+// may still be running then, and may be waiting for zk. Give their calls
 // deadlines, or call Member.Shutdown or Server.Stop after a while.
 type Port struct {
 	secret  transport.Secret

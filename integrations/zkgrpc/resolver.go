@@ -34,15 +34,19 @@ const resumePatience = time.Second
 //
 //   - gRPC's default balancer sends all calls of a connection to one random
 //     instance.
-//   - When the service loses its last instance, the connection's dialer is
-//     given a dummy "unix:" address, whose text names the service and the
-//     cause. The resulting dial error is the only way to report the cause to
-//     callers through the round_robin balancer.
+//   - When the service loses its last instance, a custom dialer is asked to
+//     dial a dummy "unix:" address. The text of that address names the service
+//     and explains why it has no instance. The resolver does this so that the
+//     explanation appears in the dial error, which is the only way to pass it
+//     to callers through the round_robin balancer.
 //
-// The resolver keeps following the service after a session has expired, unless
-// r was created with a *zk.Session. When a connection leaves gRPC's idle mode
-// and the registry does not answer within a second, the connection uses the
-// last known addresses.
+// If the zk session expires, the resolver continues with a new session. It
+// cannot do so if r was created with a *zk.Session instead of a member or a
+// client.
+//
+// When an idle gRPC connection becomes active again, the resolver asks the
+// registry for the current addresses. If it gets no answer within a second, the
+// connection uses the last known addresses.
 //
 // Each connection costs one watch and two goroutines until it is closed or
 // becomes idle.

@@ -32,16 +32,17 @@ const drainTime = 2 * time.Second
 // # Stopping
 //
 // When ctx is done, Serve deregisters the instance, keeps serving for another
-// 2 s, and then stops the server gracefully. This gives clients time to move to
-// other instances without a failed call. If a client takes longer than that to
-// learn of the change, its calls fail only if all the servers that it knows are
-// gone.
+// 2 s, and then stops the server gracefully. The delay gives clients time to
+// move to other instances without a failed call. A client may need more than
+// 2 s to learn of the deregistration. Even then, its calls fail only if all the
+// servers that it knows are gone.
 //
-// When it stops the server, Serve waits for the calls in progress to finish.
-// Calling server.Stop ends those calls, and also cuts short the 2 s for which
-// Serve keeps serving after the deregistration. If the server stops for any
-// other reason, Serve also deregisters the instance and returns. Serve always
-// closes ln.
+// A graceful stop waits for the gRPC calls in progress to finish. To stop
+// sooner, call server.Stop, which ends those calls and skips the rest of the
+// delay after the deregistration.
+//
+// If the server stops before ctx is done, Serve deregisters the instance and
+// returns. Serve always closes ln.
 //
 // # Errors
 //

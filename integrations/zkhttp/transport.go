@@ -33,16 +33,18 @@ var errHung = errors.New("no response")
 // have processed it. The request is then sent to another instance only if that
 // is safe, which requires both of these:
 //
-//   - The method is GET, HEAD, OPTIONS or TRACE, or the request has an
-//     Idempotency-Key header. Such a key helps only if your instances share the
-//     keys that they have seen.
+//   - The request is idempotent: its method is GET, HEAD, OPTIONS or TRACE, or
+//     it has an Idempotency-Key header. That header prevents duplicate
+//     processing only if each instance knows which keys the other instances
+//     have seen.
 //   - The whole body can still be sent: the request has no body, or it has a
 //     GetBody function, or no attempt has begun to read its body.
 //
-// A request is sent to at most three instances. In addition, net/http itself
-// repeats the request if a keep-alive connection breaks. If a request has no
-// body, each instance might therefore receive it three times. If it has a body,
-// each instance might receive it once on each idle connection.
+// The Transport sends a request to at most three instances. Each of them may
+// receive the request more than once, because net/http does its own retries
+// when a keep-alive connection breaks. An instance might receive a request
+// without a body three times. It might receive a request with a body once for
+// each idle connection to that instance.
 //
 // # Failing instances
 //
@@ -53,8 +55,9 @@ var errHung = errors.New("no response")
 //   - Every response is a success, whatever its status code.
 //   - A failed dial or a broken connection is a failure.
 //   - A request that times out or is canceled is a failure only if the instance
-//     has kept its callers waiting for 250 ms without sending any response.
-//     This includes time spent waiting for "100 Continue".
+//     is unresponsive. An instance is unresponsive once requests have waited
+//     for it for a total of 250 ms since its last response. Time spent waiting
+//     for "100 Continue" is included.
 //   - A request with a streamed body is a failure if the instance stops reading
 //     the body for 1 s without sending any response. The request itself
 //     continues.
@@ -65,8 +68,9 @@ var errHung = errors.New("no response")
 //
 // While the ensemble has no quorum, the Transport keeps using the last known
 // instances, even after the session has expired. If the registry uses a client
-// of the ensemble, a Transport that has never been used does not know any
-// instances yet.
+// of the ensemble instead of a member, the Transport knows no instances before
+// its first request. If that request comes during the outage, there are no
+// known instances to fall back on.
 type Transport[T any] struct {
 	// Provider picks the instance for each request. Replace it to use a
 	// strategy other than recipes.RoundRobin.
@@ -102,10 +106,13 @@ func NewTransport[T any](r *recipes.Registry[T], service string) *Transport[T] {
 // an instance's address, but keeps the request's Host header. The Request field
 // of the response has the instance's URL.
 //
-// For https, RoundTrip uses an instance's TLS port if the instance has one. If
-// an instance lacks an address or a usable port, RoundTrip skips it, and the
-// Transport tries it last in later requests. If some instances have only a TLS
-// port, you should therefore use separate Transports for http and https.
+// For https, RoundTrip uses an instance's TLS port if the instance has one.
+// RoundTrip skips an instance that lacks an address or a usable port, and the
+// Transport tries that instance last in later requests.
+//
+// If some instances have only a TLS port, use separate Transports for http and
+// https. Otherwise an http request, which has to skip those instances, makes
+// the Transport try them last for https requests too.
 //
 // If the request fails, RoundTrip returns the error from the last instance that
 // it tried, or an error of [recipes.Provider.Picks], such as

@@ -36,10 +36,12 @@ import (
 // # Access control
 //
 // Reads fail with [zk.ErrNoAuth] for as long as an ACL keeps the session from
-// reading the Provider's root znode. They also fail if ACLs hide znodes below
-// the root and no readable value remains. If the session loses access to a
-// znode below the root, the Provider might not notice, and can keep returning
-// that znode's value until its next session.
+// reading the znode at the Provider's path. For a subtree, they also fail if
+// ACLs hide some of its znodes and no readable value remains.
+//
+// If an ACL change revokes access to a znode below the Provider's path, the
+// Provider might not notice. It can keep returning that znode's value until its
+// zk session ends and it gets a new one.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger
@@ -81,8 +83,8 @@ func Znode(ctx context.Context, src zk.SessionSource, path string) (*Provider, e
 //     data is set.
 //   - If path does not exist, the configuration is empty.
 //   - If the session may not read a znode, that znode and everything below it
-//     are left out and a warning is logged, provided that at least one key is
-//     readable.
+//     are left out, and a warning is logged. If that leaves no key at all,
+//     reads fail with [zk.ErrNoAuth] instead.
 //   - If a value is a number, a bool or a duration, its trailing newline and
 //     byte order mark are removed, so that "8080\n" is read as 8080. All other
 //     values are left unchanged.
@@ -196,9 +198,10 @@ func (p *Provider) Read() (map[string]any, error) {
 // changes, and returns immediately. A change between the last read and the call
 // to Watch is reported too.
 //
-// A transaction counts as one change, and a write that leaves the data as it
-// was does not count. Changes that happen while fn is running, or between two
-// sessions, are combined into one call. Calls to fn never overlap. If fn
+// A zk transaction counts as one change, and a write that leaves the data as it
+// was is not reported. Calls to fn never overlap, so all changes that happen
+// while fn is running are reported by one later call. The same is true of
+// changes that happen while the Provider is replacing an expired session. If fn
 // panics, the panic is recovered and logged.
 //
 // fn is called with an error in two cases:

@@ -18,9 +18,9 @@ type Backlog struct {
 	Age time.Duration
 
 	// Held is the number of jobs that the relay has set aside to retry later.
-	// It counts the jobs that the ensemble has rejected, and the jobs that must
-	// wait behind a rejected job, either because they have the same order key
-	// or because their queue has reached its MaxItems.
+	// It counts the jobs that the ensemble has rejected, and the jobs that wait
+	// behind them. A job waits behind a rejected job of its queue if both have
+	// the same order key, or if the queue has reached its MaxItems.
 	Held    int
 	Refused []RefusedJob // the rejected jobs, limited to the oldest 100
 }

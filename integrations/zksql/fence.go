@@ -40,10 +40,11 @@ const maxFenceName = 2048
 // stored since the backup. Until the current holders have called Check again,
 // it can therefore accept the token of a former holder.
 //
-// If the clocks were set back before the ensemble was restored or replaced by a
-// new one, the ensemble's fencing tokens are lower than the tokens in the
-// table, and all calls to Check fail. In that case, stop the old lock holders
-// and then delete the table's rows.
+// An ensemble that is new, or restored from a backup, derives its fencing
+// tokens from the current time. If the machines' clocks had been set back, its
+// tokens are lower than the tokens in the Fence's table, and all calls to Check
+// fail. In that case, stop the old lock holders and then delete the table's
+// rows.
 type Fence struct {
 	table  table
 	upsert string

@@ -73,21 +73,25 @@ func (o *Outbox) Schema() string {
 }
 
 // EnsureSchema creates the outbox table and its indexes if they are missing.
-// Any number of instances can call it each time they start. It also creates the
-// table for the relay's lease, if that is possible and the database role owns
-// the outbox table.
+// Any number of instances can call it each time they start.
 //
-// If everything exists already, EnsureSchema only reads the catalog, and needs
-// no privilege or lock on the table. If the name refers to a view or a foreign
-// table, EnsureSchema considers it complete, and you are responsible for the
-// indexes of the underlying table.
+// If the database role owns the outbox table, EnsureSchema also tries to create
+// the table in which [Outbox.Relay] keeps its lease. A failure to create the
+// lease table is not an error, because Relay can run without it.
 //
-// An existing table can lack its indexes, for example if the script from
-// [Outbox.Schema] ran while a renamed table still had indexes with the same
-// names. To add an index to a table that is in use, EnsureSchema waits for a
-// moment when no long transaction is using the table. Only ctx limits this
-// wait, regardless of lock_timeout, statement_timeout or SQLite's busy timeout.
-// Calls to Enqueue block while the index is being built.
+// If the tables and indexes exist already, EnsureSchema only reads the
+// database's catalog, and needs no privilege or lock on the outbox table. If
+// the outbox table is a view or a foreign table, EnsureSchema adds no indexes,
+// and you must create them on the underlying table yourself.
+//
+// EnsureSchema also adds missing indexes to an existing table. To do so, it
+// waits for a moment when no long transaction is using the table. Only ctx
+// limits this wait, regardless of lock_timeout, statement_timeout or SQLite's
+// busy timeout. Calls to Enqueue block while an index is being built.
+//
+// Indexes can be missing if, for example, you renamed an old outbox table and
+// then ran the script from [Outbox.Schema]. The old table's indexes keep their
+// names, so the script skips the indexes of the new table.
 //
 // EnsureSchema can return [zk.ErrBadArguments], the context's error and the
 // driver's errors.
@@ -135,9 +139,10 @@ const curatorFrame = 10
 // would. Enqueue itself does not contact the ensemble, so it works without a
 // quorum.
 //
-// Enqueue uses q's Path, Codec, Layout and MaxItems, and q does not need a
-// Session. The job is written to zk by the relay's session, so that session's
-// path prefix and ACL apply.
+// Enqueue uses only the settings of q: its Path, Codec, Layout and MaxItems. q
+// does not need a Session, because [Outbox.Relay] writes the job to zk with its
+// own session. The path prefix and the ACL of that session therefore apply to
+// the job.
 //
 // Enqueue can return [zk.ErrBadArguments], [zk.ErrTooLarge] or an error from
 // the codec, all of which leave tx untouched. It can also return the driver's
@@ -148,29 +153,34 @@ const curatorFrame = 10
 // The Delay option is measured from the call to Enqueue, using the database's
 // clock.
 //
-// The Key and ID options may contain any bytes. Duplicates are detected when a
-// job is relayed, and not when it is committed. A job whose Key or ID is a
-// duplicate is dropped at that point, and a Key's Window also starts only then.
-// After an outage, waiting jobs with the same Key therefore count as duplicates
-// even if they were committed more than Window apart.
+// The options Key and ID, which deduplicate jobs, may contain any bytes. A
+// duplicate is detected and dropped when the relay moves it to the queue, and
+// not when tx commits. The Window during which a Key suppresses duplicates also
+// starts when the job is moved. Suppose that two jobs with the same Key wait in
+// the outbox during an outage. The second job is then dropped, even if the two
+// were committed more than Window apart.
 //
 // # Queue limits
 //
-// The relay enforces MaxItems exactly, and holds jobs in the outbox while their
-// queue is full. A hard quota is less exact: a batch of jobs can exceed it, as
-// any zk transaction can.
+// The relay never exceeds a queue's MaxItems. While the queue is full, its jobs
+// are held, which means that they stay in the outbox to be retried. If you
+// limit the queue with a hard quota on its znode instead, a batch of jobs can
+// exceed the quota, as any zk transaction can.
 //
-// Each job records the MaxItems with which it was enqueued. If the jobs of one
-// queue have different values, these rules apply:
+// Each job records its own limit, which is the value that q.MaxItems had when
+// Enqueue was called. If you change MaxItems, the outbox can contain jobs with
+// different limits for one queue. The relay then chooses a limit as follows:
 //
-//   - All held jobs of the queue use the limit of the newest held job.
-//   - A new job is held behind the held jobs if it has a limit, or if they have
-//     one. The new job is then the newest held job, so it can raise or remove
-//     their limit. A duplicate cannot do so, because it is dropped immediately.
-//   - A job that is not held uses the limit of the queue's newest job among
-//     those that the relay has read from the table together with it. One read
-//     covers at most 4,096 jobs or 4 MiB, so lowering the limit may not affect
-//     the older jobs of a large backlog.
+//   - For all jobs that are held in the outbox, it uses the MaxItems of the
+//     newest held job.
+//   - If jobs are already held, a new job is held behind them, unless neither
+//     it nor they have a MaxItems. The new job is then the newest held job, so
+//     it can raise or remove the limit for all of them. A duplicate job does
+//     not change the limit, because it is dropped immediately.
+//   - For jobs that are not held, the limit is chosen each time the relay reads
+//     from the table. It is the MaxItems of the queue's newest job in that
+//     read. One read covers at most 4,096 jobs or 4 MiB, so lowering MaxItems
+//     may not affect the older jobs of a large backlog.
 func Enqueue[T any](
 	ctx context.Context, tx Tx, o *Outbox, q *recipes.Queue[T], item T, opt recipes.EnqueueOptions,
 ) error {

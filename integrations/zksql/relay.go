@@ -30,12 +30,13 @@ const minMarker = 96
 // src. The relays hold an election at the znode path dir. Only the elected
 // relay queries the database.
 //
-// Give each outbox table its own dir, and use that dir on every instance.
-// Relays that use different paths for one table enqueue jobs twice. If two
-// tables share a path, the relays of one table wait while the other table is
-// relayed. Avoid a hard quota above dir: once the quota is used up, it can keep
-// a relay from starting or taking over, in which case the relay logs the
-// problem and waits.
+// Give each outbox table its own dir, and use that dir on every instance. If
+// the relays of one table use different dirs, they enqueue jobs twice. If two
+// tables share a dir, only one of the tables is relayed at a time.
+//
+// Avoid setting a hard quota on an ancestor of dir. Once the quota is used up,
+// a relay may be unable to start, or to take over from another relay. It then
+// logs the problem and waits.
 //
 // db must connect to the primary. If Relay gets a connection to a standby or a
 // read-only server, it closes that connection.
@@ -49,13 +50,15 @@ const minMarker = 96
 //   - The context's error.
 //   - [zk.ErrBadArguments] for an invalid argument.
 //   - [zk.ErrNoAuth] if an ACL keeps it from joining the election.
-//   - The error from src, if src can provide no more sessions, or
-//     [zk.ErrRolledBack] if src is fenced by a lock that has been lost.
+//   - The error from src, if src can provide no more sessions.
+//   - [zk.ErrRolledBack] if src is a fenced session, whose writes depend on a
+//     lock, and that lock has been lost.
 //
-// Some drivers ignore a canceled context, as lib/pq does when the server stops
-// responding. Relay stops waiting for such a call, and leaves up to 16 of them
-// running in the background. Their connections remain in use until TCP ends
-// them.
+// Some database drivers do not return from a call when its context is canceled.
+// For example, lib/pq hangs if the server stops responding. Relay stops waiting
+// for a call that hangs, and leaves up to 16 such calls running in the
+// background. Each of them occupies a database connection until its TCP
+// connection fails.
 //
 // In SQLite, a process that is paused in the middle of a write blocks all other
 // writers, including the next relay.
@@ -72,26 +75,30 @@ const minMarker = 96
 //
 // # Crashes and failovers
 //
-// Relay enqueues jobs in batches of up to 256. The zk transaction that enqueues
-// a batch also records the batch's rows in the znode dir/batch. A newly elected
-// relay first deletes those rows from the table, so a crash does not cause a
-// job to be enqueued twice. This guarantee does not hold if the database or the
-// ensemble loses a commit, or if the znode is deleted. If the table is
-// recreated or restored, an outdated record in the znode does not cause any job
-// to be lost.
+// A crash of a relay does not cause a job to be enqueued twice. Relay enqueues
+// jobs in batches of up to 256. In the same zk transaction, it records in the
+// znode dir/batch which rows of the table it has enqueued. A newly elected
+// relay deletes the recorded rows before it enqueues anything.
 //
-// If PostgreSQL has synchronous standbys, Relay waits for them to confirm the
-// deletion of each batch before it continues, unless synchronous_commit is
-// local or off on its connection. While the standbys are unreachable, Relay
-// logs a timeout for "deleting from table".
+// A job can still be enqueued twice if the database or the ensemble loses a
+// commit, or if the znode dir/batch is deleted. Recreating or restoring the
+// table makes the record in that znode outdated, but the outdated record does
+// not cause any job to be lost.
 //
-// To see the standbys' progress, Relay's database role needs pg_read_all_stats,
-// and the default privilege to call pg_stat_get_wal_senders and
-// pg_current_wal_flush_lsn. If the role lacks one of these, Relay logs a
-// warning, and assumes that a successful commit has reached the standbys. A
-// database failover can then cause batches of jobs to be enqueued twice, if
-// someone has canceled one of Relay's commits or has revoked the privilege to
-// call lo_create or lo_unlink.
+// After Relay has enqueued a batch of jobs, it deletes their rows. If
+// PostgreSQL has synchronous standbys, Relay continues only after they have
+// confirmed the deletion. While they are unreachable, Relay logs a timeout for
+// "deleting from table". Relay does not wait for standbys if synchronous_commit
+// is local or off on its connection.
+//
+// To check what the standbys have received, Relay's database role needs
+// pg_read_all_stats. It must also be allowed to call pg_stat_get_wal_senders
+// and pg_current_wal_flush_lsn, as roles are by default. If the role lacks one
+// of these privileges, Relay logs a warning, and assumes that every successful
+// commit has reached the standbys. This assumption can be wrong if someone has
+// canceled one of Relay's commits, or has revoked the privilege to call
+// lo_create or lo_unlink. A database failover can then cause batches of jobs to
+// be enqueued twice.
 //
 // # One ensemble for each table
 //
@@ -99,34 +106,40 @@ const minMarker = 96
 // relay holds a lease in the table NAME_zk_relay, where NAME is the name of the
 // outbox table.
 //
-// If a relay finds that another ensemble is actively relaying, it logs an
-// error, and takes no jobs until the other ensemble has had no relay for two
-// session timeouts plus 3 s. If no other ensemble is relaying, the relay starts
-// immediately, or after 3 s if the other ensemble's last relay has crashed.
+// Suppose that ensemble A has been relaying a table, and you start a relay for
+// the same table on ensemble B. If A's relay has stopped cleanly, B's relay
+// starts immediately. If A's relay has crashed, B's relay starts after 3 s. If
+// A is still relaying, B's relay logs an error and waits. It takes jobs only
+// once A has had no relay for two session timeouts plus 3 s.
 //
-// The lease does not protect you in two cases:
+// In two cases, the lease does not keep two ensembles from relaying one table:
 //
 //   - If the lease table is missing, or the database role lacks SELECT, INSERT
 //     or UPDATE on it, Relay logs a warning and runs without a lease.
-//   - An ensemble that was started from copies of your volumes has the same
-//     ClusterID as the original. The relays of both ensembles then take jobs,
-//     and log an error once a minute.
+//   - If you start a second ensemble from copies of the first one's data
+//     volumes, both have the same ClusterID, so the lease cannot tell them
+//     apart. The relays of both ensembles then take jobs, and log an error once
+//     a minute.
 //
 // # Row-level security
 //
-// If PostgreSQL's row-level security could hide a job from Relay, Relay logs
-// the cause and lets the next instance try, as it does after a failed query. To
-// find out whether a job could be hidden, Relay evaluates the policies'
-// conditions itself before each read. Its database role therefore needs the
-// privileges to evaluate those conditions, and their results must not change at
-// random. Under row-level security, Relay also makes the server replan the
-// prepared statements of the connection that it uses.
+// Relay must be able to see every job in the table. If the table uses
+// PostgreSQL's row-level security, Relay therefore evaluates the conditions of
+// the policies before each read. If a policy could hide a job, Relay logs the
+// cause and lets the relay of another instance try.
 //
-// If the outbox is a view without security_invoker, Relay checks the row-level
-// security policies that apply to the view's owner, and those policies must not
-// contain a subquery. Relay cannot check a view's own WHERE condition, or the
-// remote policies of a foreign table, so you must ensure that these hide no
-// rows.
+// Relay's database role needs the privileges to evaluate the conditions of the
+// row-level security policies, and the conditions must not give random results.
+// Under row-level security, Relay also makes PostgreSQL replan the prepared
+// statements of the connection that Relay uses.
+//
+// The outbox table may be a PostgreSQL view. Unless the view has the option
+// security_invoker, Relay checks the row-level security policies that apply to
+// the view's owner. Those policies must not contain a subquery.
+//
+// Relay cannot detect that rows are hidden by a view's WHERE clause, or by the
+// policies on the remote server of a foreign table. You must ensure that
+// neither hides any job.
 func (o *Outbox) Relay(ctx context.Context, db *sql.DB, src zk.SessionSource, dir string) error {
 	if o == nil {
 		return badArgument("relay", "nil outbox")

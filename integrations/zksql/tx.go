@@ -14,15 +14,17 @@ import (
 // ExecContext method that calls Exec and returns the result as a
 // driver.RowsAffected.
 //
-// The value must really be a transaction. Passing a pool or a connection of
-// database/sql, sqlx, bun or GORM fails with [zk.ErrBadArguments]. The
-// exception is a connection on which you have run BEGIN. It is accepted, but
-// detecting its transaction costs up to two extra statements in each call.
+// A Tx must really be a transaction, although pools and connections also have
+// an ExecContext method. Enqueue and Check fail with [zk.ErrBadArguments] if
+// you pass a pool or a connection of database/sql, sqlx, bun or GORM. They do
+// accept a connection on which you have run BEGIN. Each call then runs up to
+// two extra statements to verify that a transaction is open.
 //
-// A type that is not one of those libraries' pools or connections is assumed to
-// be a transaction, and each call to Enqueue or Check runs exactly one
-// statement on it. If your type runs that statement on a pool, a job is
-// enqueued even if you roll back, and a fence gives no protection.
+// Enqueue and Check recognize only the pools and connections of database/sql,
+// sqlx, bun and GORM. They assume that any other type is a transaction, and run
+// exactly one statement on it per call. If you pass your own wrapper around a
+// pool, that statement runs outside your transaction. A job is then enqueued
+// even if you roll back, and a fence gives no protection.
 type Tx interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }

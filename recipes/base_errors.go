@@ -18,8 +18,11 @@ var (
 	//
 	// An error that matches ErrLost also wraps the cause of the loss. If
 	// another client has deleted the holder's znode, the cause is zk.ErrNoNode.
-	// Otherwise it is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed. A
-	// TimedLease can also be lost with the cause zk.ErrNoAuth, if an ACL
+	// Otherwise it is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed.
+	//
+	// A TimedLease can also be lost with other causes. The cause is
+	// context.DeadlineExceeded if the lease's time is up, ErrMismatch if
+	// someone has overwritten the lease's data, and zk.ErrNoAuth if an ACL
 	// prevents the holder from checking who holds the lease now.
 	ErrLost = errors.New("recipes: lock or leadership lost")
 

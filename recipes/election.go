@@ -48,8 +48,9 @@ import (
 //
 // Becoming a candidate, resigning and [Leadership.Proclaim] cost one write
 // each. On a member, all reads are local. A candidate sets two local watches.
-// While it waits, it is woken only once, when its turn comes, rather than at
-// every change of leader. A call to Observe sets one watch.
+// While it waits, it is woken when the candidate directly ahead of it leaves,
+// rather than at every change of leader, so it is normally woken only once. A
+// call to Observe sets one watch.
 //
 // # Sharing an election with Curator or kazoo
 //

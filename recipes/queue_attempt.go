@@ -184,9 +184,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 }
 
 // forgives reports whether a failed job can be retried without using up an
-// attempt. That is the case if the job timed out after the throttle had allowed
-// too many jobs to run. forgives also notifies the throttle whenever the job
-// might have missed its Timeout, or a deadline that the handler set itself.
+// attempt. That is the case if the job failed with context.DeadlineExceeded
+// after the throttle had allowed too many jobs to run. forgives also notifies
+// the throttle whenever the job might have missed its Timeout, or a deadline
+// that the handler set itself.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
 	if errors.Is(failure, context.DeadlineExceeded) {
 		return a.throttle.timedOut(began)

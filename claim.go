@@ -51,8 +51,8 @@ func OpClaim(dir string, data []byte) Op {
 //   - The names of the claimed jobs add up to 64 KiB.
 //   - Claiming the next job would bring the total size of the claimed jobs'
 //     data above maxBytes. The first job is exempt from this limit.
-//   - The next job has already used up one of its attempts in an earlier run.
-//     The job's Stat shows this as Cversion/2 > Version.
+//   - The next job has already used up one of its attempts. The job's Stat
+//     shows this as Cversion/2 > Version.
 //   - The session owns three quarters of the ephemeral znodes that its
 //     MaxEphemerals setting allows.
 //   - The queue has reached its limit on claimed jobs.

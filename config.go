@@ -87,11 +87,11 @@ type Config struct {
 	// Kubernetes emptyDir or on the disk of a spot instance, for example. It
 	// requires Voters or Discover.
 	//
-	// With EphemeralDir, Shutdown passes this member's Raft vote to another
-	// member, so that the quorum does not depend on a disk that may never
-	// return. A member without a Dir does the same. In case its process is only
-	// being restarted, the stopped member stays in the ensemble for an hour as
-	// an observer, which is a member without a vote.
+	// With EphemeralDir, the member gives up its Raft vote during Shutdown, so
+	// that the quorum does not depend on a disk that may never return. A member
+	// without a Dir does the same. In case its process is only being restarted,
+	// the member with EphemeralDir stays in the ensemble for an hour as an
+	// observer, which is a member without a vote.
 	EphemeralDir bool
 
 	// Addr is the address on which this member listens for the other members,
@@ -139,14 +139,16 @@ type Config struct {
 	// because the port is forwarded. The default is the listen address
 	// (Transport.Addr).
 	//
-	// An incomplete address is filled in:
+	// The member completes the address to be advertised, whether that address
+	// is the default or one that you have set:
 	//
-	//   - If Advertise has no port, the member advertises the port on which it
-	//     listens.
-	//   - If Advertise has no host, or a wildcard host such as 0.0.0.0, the
-	//     member advertises the machine's IPv4 address. On a machine without an
-	//     IPv4 address, it advertises the IPv6 address.
-	//   - If Advertise has another form, such as a URL or a path, the member
+	//   - If the address has no port, the member advertises the port on which
+	//     it listens.
+	//   - If the address has no host, or a wildcard host such as 0.0.0.0, the
+	//     member advertises its own address from Peers, or else the machine's
+	//     IPv4 address. On a machine without an IPv4 address, it advertises the
+	//     IPv6 address.
+	//   - If the address has another form, such as a URL or a path, the member
 	//     advertises it unchanged.
 	//
 	// With Discover, an instance neither bootstraps nor joins an ensemble while

@@ -432,7 +432,7 @@ func (s *Session) local(path string) string { return state.TrimPrefix(s.prefix, 
 // watches are closed before Close returns. It is safe to call Close more than
 // once.
 //
-// Close blocks for at most the session's timeout. It returns an error if no
+// Close blocks for at most the session's timeout. It can return an error if no
 // leader could be reached, if the member has stopped, or if the session was
 // detached with [Listener.Detach]. After an error, the session and its
 // ephemeral znodes may remain until the session times out, at which point the

@@ -57,8 +57,8 @@ type Event struct {
 
 	// Zxid identifies the transaction that made the change. If the member
 	// learned of the change by catching up from a snapshot, Zxid is the zxid of
-	// that snapshot. Zxid is -1 if [Listener.SetWatches] reports a change that
-	// a client missed while it was disconnected.
+	// that snapshot. Zxid is -1 if Listener.SetWatches reports a change that a
+	// client missed while it was disconnected.
 	Zxid Zxid
 
 	State State // the session's final state; only for EventSession

@@ -48,9 +48,9 @@ import (
 //
 // A Latch writes a plus sign before the count, as in "+3", unless another
 // program stored the first count without one. The sign means that the znode's
-// version equals the number of CountDown calls so far. Each Latch then compares
-// that version with its own Count field, so a new release of your program can
-// use a different Count.
+// version equals the number of times that CountDown has decremented the count.
+// Each Latch then compares that version with its own Count field, so a new
+// release of your program can use a different Count.
 //
 // PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
 // other times.

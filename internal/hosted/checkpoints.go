@@ -42,11 +42,11 @@ type checkpoints struct {
 
 // add records the digest after a batch that used a zxid.
 //
-// add must not be called for a batch without requests. Such a batch can contain
-// a configuration change, which alters the digest without using a zxid.
-// Recording it would give one zxid two digests, from before and after the
-// change. A member that started from a snapshot taken after the change would
-// know only the second digest.
+// add must not be called for a batch without requests, which uses no zxid. Such
+// a batch can follow a configuration change, which alters the digest without
+// using a zxid either. Recording the batch would then give one zxid two
+// digests, from before and after the change. A member that started from a
+// snapshot taken after the change would know only the second digest.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
 	c.recent[c.last] = now

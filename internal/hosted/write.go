@@ -102,9 +102,9 @@ func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []
 }
 
 // maxStepsOfJob limits a search in fillInACLs. When a transaction deletes a job
-// and recreates it, the new znode gets the ACL of the deleted one. The delete
-// step comes shortly before the create step, so fillInACLs looks back at most
-// this many steps to find it.
+// and recreates it, the create step can ask for the deleted znode's ACL with
+// layout.ACLOfDeleted. The delete step comes shortly before the create step, so
+// fillInACLs looks back at most this many steps to find it.
 const maxStepsOfJob = 64
 
 func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {

@@ -27,10 +27,10 @@ type storedRun struct {
 // verifying it. All calls to the log go through the function via.
 //
 // As long as entries are requested in order, each read from the log fetches
-// twice as many entries as the previous one. Any other access resets that
-// number to one. The read-ahead thus grows only as its entries are used, so
-// concurrent readers that keep replacing each other's read-ahead waste no more
-// entries than they use.
+// twice as many entries as the previous one, up to maxRunEntries. Any other
+// read from the log resets that number to one. The read-ahead thus grows only
+// as its entries are used, so concurrent readers that keep replacing each
+// other's read-ahead waste no more entries than they use.
 //
 // The arguments last and deletes are the store's last index and the value of
 // s.deletes, which the caller must have read together. readStored does not read

@@ -29,7 +29,7 @@ type Dialer struct {
 // servers, meaning the addresses that Dialer.Servers has returned, one after
 // another.
 //
-// When all of the configured servers have failed, the rotation tries one
+// When all addresses from Dialer.Servers have failed, the rotation tries one
 // learned address, meaning an address that the members have announced. It then
 // starts a new round with the servers. It tries only one learned address per
 // round, because a client behind a proxy may be unable to reach any of them

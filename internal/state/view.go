@@ -67,9 +67,9 @@ type versions struct {
 }
 
 // OpenView returns a view of the tree as it is now. The tree saves the old
-// contents of znodes for its open views. If those contents exceed ViewBytesMax,
-// the oldest unpinned view expires. A view that is opened with pinned set to
-// true never expires.
+// contents of znodes for its open views. If the contents that are saved for
+// unpinned views exceed ViewBytesMax, the oldest unpinned view expires. A view
+// that is opened with pinned set to true never expires.
 func (t *tree) OpenView(zxid Zxid, now int64, pinned bool) *View {
 	v := &View{Zxid: zxid, now: now, pinned: pinned}
 	t.openView(v)

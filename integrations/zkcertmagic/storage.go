@@ -19,12 +19,12 @@
 //
 // # Protecting private keys
 //
-// The private keys are protected by an ACL, so only sessions with the
-// instances' identity can read them. However, the keys are not encrypted. They
-// are in every member's memory and data directory, and in every backup. A
-// backup or export made with zkctl contains the keys if zkctl logged in with
-// the instances' identity. A deleted key remains in older logs, snapshots and
-// backups.
+// The private keys are protected by an ACL, so only a super user and sessions
+// with the instances' identity can read them. However, the keys are not
+// encrypted. They are in every member's memory and data directory, and in every
+// backup. A backup or export made with zkctl contains the keys if zkctl logged
+// in with the instances' identity. A deleted key remains in older logs,
+// snapshots and backups.
 //
 // To change the password, add the new identity to every instance, run "zkctl
 // setAcl -R" to update the stored ACLs, and then remove the old identity.

@@ -55,9 +55,9 @@ var errHung = errors.New("no response")
 //   - Every response is a success, whatever its status code.
 //   - A failed dial or a broken connection is a failure.
 //   - A request that times out or is canceled is a failure only if the instance
-//     is unresponsive. An instance is unresponsive once requests have waited
-//     for it for a total of 250 ms since its last response. Time spent waiting
-//     for "100 Continue" is included.
+//     is unresponsive. An instance is unresponsive once such requests have
+//     waited for it for a total of 250 ms since its last response. Overlapping
+//     waits count only once. Time spent waiting for "100 Continue" is included.
 //   - A request with a streamed body is a failure if the instance stops reading
 //     the body for 1 s without sending any response. The request itself
 //     continues.

@@ -32,7 +32,7 @@ const minMarker = 96
 //
 // Give each outbox table its own dir, and use that dir on every instance. If
 // the relays of one table use different dirs, they enqueue jobs twice. If two
-// tables share a dir, only one of the tables is relayed at a time.
+// tables share a dir, only one table is relayed, and the other's relays wait.
 //
 // Avoid setting a hard quota on an ancestor of dir. Once the quota is used up,
 // a relay may be unable to start, or to take over from another relay. It then

@@ -10,11 +10,11 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapRound limits how many expired znodes the leader deletes in one round, as
-// long as no new expiring znodes are being written. It is a number of znodes if
-// they are small, and a total size in KiB if they are larger. The limit matters
-// because other writes may have to wait for one round, and a change feed must
-// be able to buffer a whole round.
+// reapRound limits how many expired TTL znodes or empty containers the leader
+// deletes in one round, as long as no new expiring znodes are being written. It
+// is a number of znodes if they are small, and a total size in KiB if they are
+// larger. The limit matters because other writes may have to wait for one
+// round, and a change feed must be able to buffer a whole round.
 const reapRound = 4096
 
 // reapWhileLeading deletes expired TTL znodes and empty containers until the

@@ -44,16 +44,16 @@ import (
 // (Per divided by Events), and the Rate stores when the last slice ends.
 // Raising the limit on a path does not shorten the slices that are already
 // reserved. For example, suppose that callers use up a limit of 100 events a
-// day, and you then raise the limit. They still have to wait for nearly a day.
-// If users can move between plans with different limits, give each plan its own
-// path.
+// day, and you then raise the limit to 100 events a minute. They still have to
+// wait for nearly a day. If users can move between plans with different limits,
+// give each plan its own path.
 //
 // # Cost
 //
 // Each call that the Rate allows costs one write, however many events it asks
 // for. Concurrent calls on the same Rate are combined into one write, so share
 // one Rate among the goroutines of a process. While Wait is blocked, it only
-// sleeps, and does not poll.
+// sleeps, and does not poll the ensemble.
 //
 // Instances write one after another, and each waits for its write to commit. If
 // that is too slow for you, ask for several events in each call.

@@ -455,12 +455,13 @@ func (c *Client) Done() <-chan struct{} { return c.over }
 // has ended for this client, Err returns [zk.ErrSessionExpired],
 // [zk.ErrAuthFailed] or [zk.ErrClosed].
 //
-// A server rejects a client whose session belongs to another ensemble. It also
-// rejects a client that has seen writes that the ensemble has since lost, for
-// example in a rollback. After the server has rejected the client for a whole
-// session timeout, it tells the client the reason. Once most of the servers
-// have done so, the client treats its session as expired, and its calls fail
-// with errors that also match [zk.ErrOtherHistory].
+// A server rejects a client that has seen writes that the server's ensemble
+// does not have. Either the client's session belongs to another ensemble, or
+// the writes were lost, for example in a rollback. After the server has
+// rejected the client for a whole session timeout, it reports the mismatch to
+// the client. Once most of the servers have done so, the client treats its
+// session as expired, and its calls fail with errors that also match
+// [zk.ErrOtherHistory].
 func (c *Client) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

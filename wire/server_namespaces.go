@@ -15,7 +15,7 @@ import (
 // NamespaceStats holds the request statistics of one namespace. A namespace is
 // a child of the root, such as /app, together with all znodes below it.
 //
-// A transaction can touch several namespaces, but is counted in only one. A
+// A transaction can touch several namespaces, but is counted in at most one. A
 // successful transaction counts in the namespace of its first step. If a quota
 // rejects a step, the transaction counts in that step's namespace. Reads of a
 // single znode are counted, but reads of several znodes are not. A server keeps

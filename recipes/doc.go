@@ -236,6 +236,8 @@
 //     match zk.ErrUnavailable. The error does match if the context is done
 //     within the first few round trips, or if the outcome of a write is
 //     unknown.
+//   - [Queue.Take] and [Queue.TryTake] may return up to a second after their
+//     context is done, so that they do not lose the job that they are removing.
 //   - You can repeat a wait that has timed out, but you do not keep your place
 //     in a queue or at a barrier between the two calls. [Rate.Wait] reserves
 //     nothing beyond its deadline.

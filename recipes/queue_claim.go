@@ -257,6 +257,13 @@ func (m *Message[T]) returnUndecodable(ctx context.Context) {
 	if !m.queue.claimer.mayRace() {
 		delay, _ = m.postpone()
 	}
+	m.requeue(ctx, delay)
+}
+
+// requeue releases the claim on a job that will not reach the caller, without
+// using up an attempt. It waits for the write for up to cleanupTimeout after
+// ctx is done, and the write continues in the background after that.
+func (m *Message[T]) requeue(ctx context.Context, delay time.Duration) {
 	ctx, cancel := outlastContext(ctx, cleanupTimeout)
 	defer cancel()
 	m.nack(ctx, delay, true)

@@ -8,6 +8,7 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/wait"
 )
 
 // consumerKind identifies which method of Queue is asking for a job.
@@ -58,6 +59,11 @@ func loneConsumer(kind consumerKind) consumer { return consumer{kind: kind, idle
 // cannot skip entries, so there Receive postpones the bad entry instead. It
 // then returns the error again each time that the entry reaches the front of
 // the queue.
+//
+// When all instances stop together, [zk.Member.Shutdown] keeps the quorum for
+// the jobs of [Queue.Work], but not for a message from Receive. The message's
+// Ack may then fail, in which case the message is delivered again although you
+// have handled it.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
 	return q.receive(ctx, loneConsumer(forReceive))
 }
@@ -87,6 +93,10 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 //
 // If a claim is rejected because the tree is full, or because of a quota or a
 // session's limit, Messages logs the error, waits and tries again.
+//
+// As with Receive, [zk.Member.Shutdown] does not keep the quorum for a message
+// that you are handling. If all instances stop together, that message may be
+// delivered again.
 func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
@@ -104,7 +114,14 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 }
 
 // Take waits until a job is available, removes it from the queue and returns
-// it. Delivery is at most once: if Take fails with an error for which
+// it.
+//
+// If ctx is done while Take is removing a job, Take waits up to one second
+// longer for the outcome, so that the job is not lost. It starts no removal
+// after ctx is done. Take can therefore return a job although ctx is done, so
+// check the returned error rather than ctx.Err.
+//
+// Delivery is at most once: if Take fails with an error for which
 // [zk.MaybeApplied] is true, a job may have been removed without reaching any
 // consumer. Its other errors are the same as those of [Queue.Receive].
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
@@ -163,14 +180,37 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 }
 
 // take acknowledges m on behalf of Take, and returns its value. ok is false if
-// the claim was lost.
+// the claim was lost. If ctx is already done, take requeues the job instead.
 func (m *Message[T]) take(ctx context.Context) (item T, ok bool, err error) {
 	defer m.grant.free()
-	switch err = m.Ack(ctx); {
+	if err := checkContext(ctx, "take", m.queue.Path); err != nil {
+		m.requeue(ctx, 0)
+		return item, false, err
+	}
+	switch err = m.queue.finishRemoval(ctx, m.Ack); {
 	case err == nil:
 		return m.Value, true, nil
 	case errors.Is(err, ErrLost), errors.Is(err, ErrBroken):
 		return item, false, nil
 	}
 	return item, false, err
+}
+
+// finishRemoval calls remove, which makes the write that removes a job for
+// Take. The write may continue for cleanupTimeout after ctx is done. Otherwise
+// the job would be lost whenever ctx expired during the write, even on a
+// healthy ensemble. The caller must have checked that ctx is not done yet.
+func (q *Queue[T]) finishRemoval(ctx context.Context, remove func(context.Context) error) error {
+	writing, cancel := outlastContext(ctx, cleanupTimeout)
+	defer cancel()
+	err := remove(writing)
+	if writing.Err() == nil || !errors.Is(err, context.Canceled) {
+		return err
+	}
+	// The context of the write is always canceled, even if ctx has reached its
+	// deadline. Report the error of ctx, so that a timeout does not look like a
+	// shutdown.
+	return &zk.Error{
+		Op: "take", Path: q.Path, Code: zk.ErrUnavailable, MaybeApplied: zk.MaybeApplied(err), Err: wait.Cause(ctx),
+	}
 }

@@ -130,8 +130,15 @@ func (q *Queue[T]) raceToTake(ctx context.Context, s *zk.Session, e entry) (item
 	if err != nil {
 		return item, false, err
 	}
+	if err := checkContext(ctx, "take", q.Path); err != nil {
+		return *new(T), false, err
+	}
 	steps := append(guards, zk.OpCheckAbsent(q.store().claimPath(e)))
-	_, err = s.Txn(ctx, append(steps, z.endOps(z.Stat.Version, outcome{Status: JobDone})...)...)
+	steps = append(steps, z.endOps(z.Stat.Version, outcome{Status: JobDone})...)
+	err = q.finishRemoval(ctx, func(ctx context.Context) error {
+		_, err := s.Txn(ctx, steps...)
+		return err
+	})
 	switch {
 	case failedAt(err, len(guards)):
 		return item, false, errControlled

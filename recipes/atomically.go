@@ -112,6 +112,7 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 			conflicts++
+			t.failedBytes = tx.writtenBytes()
 			if _, err := t.await(ctx, s, conflictQueuePath(tx.conflictPath), conflicts); err != nil {
 				return err
 			}
@@ -120,6 +121,14 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 		// already applied the conflicting write.
 		opt = nil
 	}
+}
+
+// writtenBytes returns the total size of the data that the transaction writes.
+func (tx *Tx) writtenBytes() (n int) {
+	for _, op := range tx.writes {
+		n += len(op.Data())
+	}
+	return n
 }
 
 // atomicallyLockDir holds the wait queues of conflicting transactions.

@@ -100,6 +100,7 @@ func changeWith(
 		}
 		current, fresh = true, nil // this member has applied the conflicting write, so its copy is current
 		conflicts++
+		t.failedBytes = len(data)
 	}
 }
 

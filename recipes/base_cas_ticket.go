@@ -26,6 +26,8 @@ type casTicket struct {
 	readAt   time.Time    // when the call last read the data
 	leaves   bool         // the next write also removes the group from the wait queue
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
+
+	failedBytes int // the size of the call's last write that had a conflict
 }
 
 // writerGroup coordinates the calls that change the same data through one
@@ -100,6 +102,9 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 		}
 		if t.group == nil {
 			if conflicts > 0 && err == nil {
+				if pause := t.largePause(ctx, s, dir); pause > 0 && !wait.Sleep(ctx, pause) {
+					return waited, wait.Cause(ctx)
+				}
 				err = conflictBackoff.Wait(ctx, conflicts-1)
 			}
 			return waited, err
@@ -107,6 +112,11 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 	}
 	m := t.group
 	if m.place != nil {
+		if m.cutIn && conflicts > 0 {
+			if pause := t.largePause(ctx, s, dir); pause > 0 {
+				return waited, m.awaitFront(ctx, pause)
+			}
+		}
 		// If a writer's turn does not come within writerTimeout, many writers
 		// have stopped waiting in the queue and are competing at once. Back
 		// off, because otherwise each successful write would make the attempts

@@ -177,9 +177,15 @@ func clientSessions(t *testing.T, ctx context.Context, c *zktest.Cluster, n int,
 // queueCrashedWriters puts n writers that never write into the wait queue of path.
 func queueCrashedWriters(t *testing.T, ctx context.Context, c *zktest.Cluster, path string, n int) {
 	t.Helper()
+	queueCrashedWritersIn(t, ctx, c, path+"-lock", n)
+}
+
+// queueCrashedWritersIn is queueCrashedWriters for the wait queue in dir.
+func queueCrashedWritersIn(t *testing.T, ctx context.Context, c *zktest.Cluster, dir string, n int) {
+	t.Helper()
 	dead := session(t, ctx, c.Member(0))
 	for range n {
-		_, err := dead.Create(ctx, path+"-lock/_c_00000000-0000-4000-8000-000000000000-lock-", nil, zk.Ephemeral|zk.Sequential|zk.Parents)
+		_, err := dead.Create(ctx, dir+"/_c_00000000-0000-4000-8000-000000000000-lock-", nil, zk.Ephemeral|zk.Sequential|zk.Parents)
 		must(t, err)
 	}
 }

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"context"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/wait"
+)
+
+// A write that fails with a conflict still carries all of its data through the
+// log. If many writers of a large value compete, their failed attempts fill the
+// network and the disks. That slows down the wait queue, so that still more
+// writers stop waiting and compete, and the writers never recover. Writers of
+// large values therefore pause for longer after a conflict than other writers.
+
+const (
+	// largeWrite is the size from which a write needs the longer pause.
+	largeWrite = 1 << 10
+
+	// pausePerByte is the longest pause for each byte of the failed write and
+	// each writer in the wait queue. With it, all writers together repeat about
+	// 4 MB per second, which a link of 100 Mbit/s can carry.
+	pausePerByte = 500 * time.Nanosecond
+)
+
+// largePause returns how long the call should pause after a conflict. It
+// returns 0 if the writes of all queued writers are so small that
+// conflictBackoff spreads them out enough.
+func (t *casTicket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
+	if t.failedBytes < largeWrite {
+		return 0
+	}
+	queue, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
+	bound := time.Duration(queue.NumChildren) * time.Duration(t.failedBytes) * pausePerByte
+	if bound <= conflictBackoff.Max {
+		return 0
+	}
+	return jitter(bound)
+}
+
+// awaitFront waits until the group is first in the wait queue. It waits no
+// longer than limit, because the writers ahead may have crashed, and their
+// znodes stay until their sessions expire.
+func (m *writerGroup) awaitFront(ctx context.Context, limit time.Duration) error {
+	pausing, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err := m.place.awaitCondition(pausing, func(watching context.Context) (bool, wakeup, error) {
+		blocked, w, err := waitQueue{blocks: layout.Lock.Contends}.watchPredecessor(watching, m.place)
+		return !blocked, w, err
+	})
+	m.cutIn = err != nil
+	if ctx.Err() != nil {
+		return wait.Cause(ctx)
+	}
+	return nil
+}

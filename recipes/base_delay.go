@@ -29,6 +29,18 @@ func delayStart(s *zk.Session) time.Time {
 	return now
 }
 
+// callStart converts began, which is the local time at which a call started, to
+// the ensemble's time as s knows it. The delay of a new job counts from the
+// result.
+//
+// A call must convert the time again whenever it moves to a new session. The
+// monotonic clock stands still while a machine sleeps, so the time of a session
+// that expired during the sleep is behind by the length of the sleep.
+func callStart(s *zk.Session, began time.Time) time.Time {
+	passed := time.Since(began) // measured first, so that the result is never early
+	return delayStart(s).Add(-passed)
+}
+
 // ceilMillis is like t.UnixMilli, but rounds up, so that a due time stored in
 // milliseconds is never earlier than t.
 func ceilMillis(t time.Time) int64 { return t.Add(time.Millisecond - 1).UnixMilli() }

@@ -193,3 +193,11 @@ func overLimit(err error) bool { return noRoom(err) || errors.Is(err, zk.ErrTooL
 func noRoom(err error) bool {
 	return errors.Is(err, zk.ErrNoSpace) || errors.Is(err, zk.ErrQuotaExceeded)
 }
+
+// uncertain returns the error for a call that has failed with err after one of
+// its writes was applied. zk.MaybeApplied is true for the result.
+func uncertain(op, path string, err error) error {
+	code := zk.ErrUnavailable
+	errors.As(err, &code)
+	return &zk.Error{Op: op, Path: path, Code: code, MaybeApplied: true, Err: err}
+}

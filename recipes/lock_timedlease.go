@@ -189,7 +189,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		case zk.MaybeApplied(err):
 			return err
 		case late:
-			return uncertain(t.Path, err)
+			return uncertain("try lease", t.Path, err)
 		}
 		return preferContextError(ctx, err)
 	}

@@ -77,7 +77,7 @@ func (t *TimedLease) newTimedGrant(
 		return g, nil
 	}
 	r.free() // this releases the lease in the background
-	return nil, uncertain(c.path, err)
+	return nil, uncertain("try lease", c.path, err)
 }
 
 // removeLease deletes a lease's znode, together with its leaseExtension.
@@ -91,14 +91,6 @@ func removeLease(ctx context.Context, c *contender) error {
 		return c.remove(ctx)
 	}
 	return err
-}
-
-// uncertain returns the error for a Try that has written the lease, but cannot
-// tell who holds it now. zk.MaybeApplied is true for this error.
-func uncertain(path string, err error) error {
-	code := zk.ErrUnavailable
-	errors.As(err, &code)
-	return &zk.Error{Op: "try lease", Path: path, Code: code, MaybeApplied: true, Err: err}
 }
 
 // watch monitors the lease's znode, and ends the grant if another client

@@ -134,19 +134,16 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 // the job is dropped because of a duplicate Key, Enqueue makes no write. Each
 // Key is stored in a TTL znode until its Window has passed.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
-	s, err := q.session(ctx, "enqueue")
-	if err != nil {
-		return false, err
-	}
-	prefix, err := q.entryPrefix(opt, delayStart(s))
-	if err != nil {
-		return false, err
-	}
-	ops, err := q.steps(s.Logger(), prefix, q.names().missing(), []T{item})
-	if err != nil {
-		return false, err
-	}
-	err = onSession(ctx, q.Session, "enqueue", q.Path, func(s *zk.Session) error {
+	began := time.Now()
+	err = q.onSession(ctx, "enqueue", func(s *zk.Session) error {
+		prefix, err := q.entryPrefix(opt, callStart(s, began))
+		if err != nil {
+			return err
+		}
+		ops, err := q.steps(s.Logger(), prefix, q.names().missing(), []T{item})
+		if err != nil {
+			return err
+		}
 		if opt.OrderKey != "" {
 			if err := q.claimer.require(ctx, s, "enqueue", q.Path); err != nil {
 				return err

@@ -4,7 +4,6 @@ package recipes
 
 import (
 	"context"
-	"log/slog"
 	"time"
 
 	"github.com/zk/zk"
@@ -19,7 +18,9 @@ import (
 //
 // Commit the operations with a session that has the same path prefix as
 // [Queue.Session]. A Delay counts from the call of EnqueueOps, not from the
-// commit.
+// commit, by the time that the queue's current session knows. If that session
+// expires before the commit, call EnqueueOps again, because the session's time
+// may have been far behind, for example after the machine has slept.
 //
 // EnqueueOps can return the codec's error, the context's error,
 // [zk.ErrBadArguments] for invalid options, and [zk.ErrUnimplemented] if you
@@ -48,7 +49,13 @@ import (
 // EnqueueOps returns one operation for the job itself. A Key adds one more
 // operation, MaxItems adds one, and an ID adds four.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
-	prefix, create, err := q.entryOps(ctx, item, opt)
+	began := time.Now()
+	var prefix string
+	var create []zk.Op
+	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
+		prefix, create, err = q.entryOps(ctx, s, item, opt, began)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -84,36 +91,34 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 // queue's znode if that is missing. Occasionally, it also deletes the IDs left
 // behind by jobs that a kazoo consumer has finished.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
-	prefix, create, err := q.entryOps(ctx, item, opt)
-	if err != nil {
-		return nil, err
-	}
-	var reserve []zk.Op
-	var duplicate bool
-	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
-		reserve, duplicate, err = q.store().prepareEntry(ctx, s, opt, prefix)
+	began := time.Now()
+	var ops []zk.Op
+	err := q.onSession(ctx, "enqueue", func(s *zk.Session) error {
+		prefix, create, err := q.entryOps(ctx, s, item, opt, began)
+		if err != nil {
+			return err
+		}
+		reserve, duplicate, err := q.store().prepareEntry(ctx, s, opt, prefix)
+		if err == nil && !duplicate {
+			ops = append(reserve, create...)
+		}
 		return err
 	})
-	if duplicate || err != nil {
-		return nil, err
-	}
-	return append(reserve, create...), nil
+	return ops, err
 }
 
 // entryOps returns the operations that create a job's entry, and the entry's
 // name up to its sequence number.
-func (q *Queue[T]) entryOps(ctx context.Context, item T, opt EnqueueOptions) (prefix string, ops []zk.Op, err error) {
-	var log *slog.Logger
-	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
-		log = s.Logger()
-		prefix, err = q.entryPrefix(opt, delayStart(s))
-		if err == nil && opt.OrderKey != "" {
-			err = q.claimer.require(ctx, s, "enqueue", q.Path)
-		}
-		return err
-	})
+// The job's delay counts from began.
+func (q *Queue[T]) entryOps(
+	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, began time.Time,
+) (prefix string, ops []zk.Op, err error) {
+	prefix, err = q.entryPrefix(opt, callStart(s, began))
+	if err == nil && opt.OrderKey != "" {
+		err = q.claimer.require(ctx, s, "enqueue", q.Path)
+	}
 	if err == nil {
-		ops, err = q.steps(log, prefix, zk.Parents, []T{item})
+		ops, err = q.steps(s.Logger(), prefix, zk.Parents, []T{item})
 	}
 	return prefix, ops, err
 }

@@ -62,14 +62,14 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of d.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
-	s, err := q.session(ctx, "put")
-	if err != nil {
-		return err
-	}
-	if d <= 0 {
-		return q.PutAt(ctx, item, s.Now().Add(d))
-	}
-	return q.PutAt(ctx, item, delayStart(s).Add(d))
+	began := time.Now()
+	return q.onSession(ctx, "put", func(s *zk.Session) error {
+		due := callStart(s, began).Add(d)
+		if now := s.Now(); d <= 0 && due.After(now) { // the local clock must not make the job wait
+			due = now.Add(d)
+		}
+		return q.putOn(ctx, s, placement{prio: noPriority, due: due}, item)
+	})
 }
 
 // PutID adds a job with an ID, so that [Queue.Remove] can delete the job later.
@@ -171,9 +171,13 @@ func (q *Queue[T]) encode(log *slog.Logger, item T) ([]byte, error) {
 }
 
 func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
-	s, err := q.session(ctx, "put")
-	if err != nil || len(items) == 0 {
-		return err
+	return q.onSession(ctx, "put", func(s *zk.Session) error { return q.putOn(ctx, s, p, items...) })
+}
+
+// putOn is put on a given session.
+func (q *Queue[T]) putOn(ctx context.Context, s *zk.Session, p placement, items ...T) error {
+	if len(items) == 0 {
+		return nil
 	}
 	if q.MaxItems > 0 && len(items) > q.MaxItems {
 		return badArgument("put", q.Path, fmt.Sprintf("%d items never fit into a queue of %d", len(items), q.MaxItems))
@@ -182,9 +186,7 @@ func (q *Queue[T]) put(ctx context.Context, p placement, items ...T) error {
 	if err != nil {
 		return err
 	}
-	return onSession(ctx, q.Session, "put", q.Path, func(s *zk.Session) error {
-		return q.insert(ctx, s, nil, ops, len(items))
-	})
+	return q.insert(ctx, s, nil, ops, len(items))
 }
 
 // placeOps encodes items, and returns the operations that add them as jobs with

@@ -195,6 +195,15 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got r
 	}
 	var zeros int
 	err = r.calls.with(r.store).change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
+		// If the session has ended, the update has moved to a new one. The time
+		// of the old session may be far behind, for example after a sleep.
+		if s.Err() != nil {
+			next, err := r.Session.Session(ctx)
+			if err != nil {
+				return nil, false, err
+			}
+			s = next
+		}
 		now := s.Now()
 		got, zeros = reservation{now: now, until: now}, r.zerosFor(z)
 		if !unwritten(z.Stat) && z.Data != "" {
@@ -223,7 +232,9 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got r
 	switch {
 	case err != nil:
 	case got.granted:
-		err = r.keepUntil(ctx, s, op, got.until, zeros)
+		if err = r.keepUntil(ctx, s, op, got.until, zeros); overLimit(err) {
+			err = uncertain(op, r.Path, err) // the events stay reserved
+		}
 	case later:
 		err = context.DeadlineExceeded
 	}

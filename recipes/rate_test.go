@@ -255,3 +255,17 @@ func TestRateOfANewPlanNeedsItsOwnPath(t *testing.T) {
 		}
 	})
 }
+
+// A long reservation takes a second write. If a limit rejects that write, the
+// events are reserved all the same (RATE-S2).
+func TestRateDoesNotHideAReservationBehindARejection(t *testing.T) {
+	bubble(t, 1, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		r := recipes.NewRate(s, "/rate", 1, time.Second)
+		must(t, r.Wait(ctx, 1))
+		hardQuota(t, ctx, s, "/rate", "countHardLimit=1")
+		if err := r.Wait(ctx, 600); !errors.Is(err, zk.ErrQuotaExceeded) || !zk.MaybeApplied(err) {
+			t.Errorf("got %v, want ErrQuotaExceeded with MaybeApplied", err)
+		}
+	})
+}

@@ -13,9 +13,27 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// limitWarningInterval is the minimum time between the warnings that one call
-// logs while it is blocked by a limit.
+// limitWarningInterval is the minimum time between two warnings about the same
+// lasting problem, such as a limit that blocks a call.
 const limitWarningInterval = time.Minute
+
+// warningLimit limits a recurring warning to once per limitWarningInterval. The
+// zero value is ready to use.
+type warningLimit struct {
+	mu   sync.Mutex // guards last
+	last time.Time
+}
+
+// allow reports whether the caller should log the warning now.
+func (l *warningLimit) allow() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	due := time.Since(l.last) >= limitWarningInterval
+	if due {
+		l.last = time.Now()
+	}
+	return due
+}
 
 // atLimit reports whether a call was rejected because of a limit that may be
 // temporary: a full tree, a quota, or a per-session limit.
@@ -35,8 +53,7 @@ type limitWaiter struct {
 	warning string
 	about   slog.Attr // identifies the recipe in the warning
 
-	mu     sync.Mutex // guards warned
-	warned time.Time
+	warnings warningLimit
 }
 
 // outlast calls fn, and retries it with backoff for as long as it fails because
@@ -63,13 +80,7 @@ func (w *limitWaiter) warn(ctx context.Context, refusal error) {
 	if err != nil || ctx.Err() != nil { // the next attempt will run into the same error
 		return
 	}
-	w.mu.Lock()
-	due := time.Since(w.warned) >= limitWarningInterval
-	if due {
-		w.warned = time.Now()
-	}
-	w.mu.Unlock()
-	if due {
+	if w.warnings.allow() {
 		s.Logger().Warn(w.warning, w.about, "err", refusal)
 	}
 }

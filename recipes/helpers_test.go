@@ -264,6 +264,18 @@ func (l *logged) has(part string) bool {
 	return strings.Contains(l.text.String(), part)
 }
 
+// linesWith returns the lines of the log that contain part.
+func (l *logged) linesWith(part string) (lines []string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for line := range strings.Lines(l.text.String()) {
+		if strings.Contains(line, part) {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
 // logTo configures members that write their warnings and errors to w.
 func logTo(w io.Writer) zktest.Config {
 	return zktest.Config{Base: zk.Config{Logger: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))}}

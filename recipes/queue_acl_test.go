@@ -4,8 +4,10 @@ package recipes_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -141,5 +143,44 @@ func TestAnonymousWorkerRetriesAJobWithAHiddenIdentity(t *testing.T) {
 		wantValues(t, ctx, q, recipes.JobRetrying, "retried")
 		must(t, closed.Put(ctx, "dead"))
 		failAll(t, ctx, q, recipes.NewQueue[string](s, "/dead"), 1, 1)
+	})
+}
+
+// Workers that may not create entries cannot delay a job. They say so, but they
+// neither pause nor let a job that always snoozes run in a tight loop (Q-S18).
+func TestDelayThatAnACLDeniesIsLogged(t *testing.T) {
+	var log logged
+	bubble(t, 1, logTo(&log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		s := session(t, ctx, c.Member(0))
+		jobs, dead := recipes.NewQueue[string](s, "/jobs"), recipes.NewQueue[string](s, "/dead")
+		var runs atomic.Int64
+		for round := 1; round <= 2; round++ {
+			must(t, jobs.PutAll(ctx, "fail", "snooze"))
+			_, err := s.SetACL(ctx, "/jobs/entries", []zk.ACL{{Perm: zk.PermAll &^ zk.PermCreate, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
+			must(t, err)
+			working, stop := context.WithTimeout(ctx, time.Second)
+			jobs.Work(working, 1, recipes.Retry[string]{Times: 3, Failed: dead, After: time.Hour}, func(ctx context.Context, m *textMessage) error {
+				if runs.Add(1) > 100 {
+					stop()
+				}
+				if m.Value == "snooze" {
+					return m.Nack(ctx, time.Hour)
+				}
+				return errors.New("the mail server is down")
+			})
+			stop()
+			var warnings []string
+			eventually(t, "no warning names the ACL", func() bool {
+				warnings = log.linesWith("without its delay, because an ACL")
+				return len(warnings) >= round
+			})
+			if n := runs.Swap(0); n != 6 || len(warnings) != round || !strings.Contains(warnings[0], "create") {
+				t.Fatalf("%d runs, and the warnings %q; want 6 runs, and %d warnings that name the permission", n, warnings, round)
+			}
+			_, err = s.SetACL(ctx, "/jobs/entries", zk.OpenACL(), zk.AnyVersion)
+			must(t, err)
+			time.Sleep(time.Minute)
+		}
 	})
 }

@@ -24,7 +24,9 @@ import (
 //
 // If ctx is already done, Nack still tries for one second, as Ack does. If the
 // delay cannot be stored because of a limit, such as a full tree or a quota,
-// the job is requeued without the delay.
+// the job is requeued without the delay. The same happens if an ACL forbids
+// creating the job's new entry. In that case a warning is logged, and a Nack in
+// a handler does use up an attempt.
 //
 // The Curator layout does not support delays. There, Nack with a delay fails
 // with [zk.ErrBadArguments], and the job stays claimed.
@@ -97,6 +99,10 @@ func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk
 	err := m.delay(ctx, prefix, all)
 	if err == nil {
 		return nil
+	}
+	if noAuth(err) && m.queue.delayWarnings.allow() {
+		m.Session().Logger().Warn("job is requeued without its delay, because an ACL lacks a permission",
+			m.logArgs("queue", m.queue.Path, "err", err)...)
 	}
 	if !overLimit(err) {
 		return m.grant.removeDetached()

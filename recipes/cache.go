@@ -57,6 +57,9 @@ import (
 //   - The Cache runs on a client that has reconnected, and either the client
 //     has missed a change or there are more than 1,024 znodes below Root. With
 //     Depth 1, the number of znodes below Root does not matter.
+//   - Depth is 0 or 2, and a burst of hundreds of changes has changed so much
+//     of the copy that reading everything is cheaper. The cache has missed
+//     nothing in this case, so Changes yields no Reset.
 //
 // # Znodes
 //

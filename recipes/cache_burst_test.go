@@ -187,6 +187,73 @@ func TestCacheReadsEverythingAfterAnOverflow(t *testing.T) {
 	})
 }
 
+// A distant client reads everything again only if that takes fewer round trips
+// than reading the changed paths (CACHE-L7).
+func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
+	const roundTrip = 80 * time.Millisecond
+	ops := func(n int, format string, op func(path string) zk.Op) (list []zk.Op) {
+		for i := range n {
+			list = append(list, op(fmt.Sprintf(format, i)))
+		}
+		return list
+	}
+	create := func(path string) zk.Op { return zk.OpCreate(path, nil, zk.Parents) }
+	large := func(path string) zk.Op { return zk.OpCreate(path, make([]byte, 16<<10), zk.Parents) }
+	set := func(path string) zk.Op { return zk.OpSet(path, []byte("new"), zk.AnyVersion) }
+	remove := func(path string) zk.Op { return zk.OpDelete(path, zk.AnyVersion) }
+	for name, row := range map[string]struct {
+		depth         int
+		before, burst []zk.Op
+		roundTrips    int
+	}{
+		"all are replaced": {
+			before: ops(1500, "/d/old-%d", create), roundTrips: 9,
+			burst: slices.Concat(ops(1500, "/d/old-%d", remove), ops(1500, "/d/new-%d", create)),
+		},
+		"all children are replaced": {
+			depth: 2, before: ops(1500, "/d/old-%d", create), roundTrips: 15,
+			burst: slices.Concat(ops(1500, "/d/old-%d", remove), ops(1500, "/d/new-%d", create)),
+		},
+		"children are replaced many times": {
+			depth: 2, before: ops(300, "/d/old-%d", create), roundTrips: 7,
+			burst: slices.Concat(ops(300, "/d/old-%d", remove), ops(1500, "/d/brief-%d", create), ops(1500, "/d/brief-%d", remove), ops(200, "/d/new-%d", create)),
+		},
+		"a shallow copy of many directories": {
+			depth: 3, before: slices.Concat(ops(300, "/d/%d/plan", create), ops(300, "/d/%d/log/a/b/c/d/e/f/g/h/i/j/k/l/m/n/o/p", create)),
+			burst: slices.Concat(ops(300, "/d/%d", set), ops(300, "/d/%d/plan", set)), roundTrips: 8,
+		},
+		"large znodes are imported": {before: ops(1, "/d/index-%d", create), burst: ops(600, "/d/%d", large), roundTrips: 15},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := zktest.Config{Base: zk.Config{MaxTxnOps: 4000, MaxValueSize: 16 << 20}}
+			bubble(t, 1, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				s, err := c.Member(0).Session(ctx)
+				must(t, err)
+				_, err = s.Txn(ctx, row.before...)
+				must(t, err)
+				k, mir := cached(t, ctx, clientSessions(t, ctx, c, 1, 0)[0], "/d", row.depth), &mirrorOf{view: map[string]zk.Znode{}}
+				var consumer sync.WaitGroup
+				defer consumer.Wait()
+				defer k.Close()
+				consumer.Go(func() { mir.follow(t, ctx, k, 0) })
+				synctest.Wait()
+				c.ClientNetwork().Latency(roundTrip/2, roundTrip/2)
+				_, err = s.Txn(ctx, row.burst...)
+				must(t, err)
+				began, zxid := time.Now(), s.LastZxid()
+				eventually(t, "the cache stays behind", func() bool { return k.Zxid() >= zxid })
+				n := int(time.Since(began) / roundTrip)
+				settled(t, ctx, c.Member(0), k)
+				mir.agrees(t, content(k))
+				t.Logf("%d round trips", n)
+				if n > row.roundTrips || mir.resets != 0 {
+					t.Errorf("%d round trips and %d resets, want at most %d and none", n, mir.resets, row.roundTrips)
+				}
+			})
+		})
+	}
+}
+
 // GRP-L2.
 func TestGroupHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {

@@ -17,6 +17,10 @@ import (
 // fetch them.
 const readsAtOnce = 256
 
+// listedAtOnce is how many znodes a client gets in one round trip when it lists
+// a directory in a View.
+const listedAtOnce = 64
+
 // Reader updates a copy of a subtree to the state that a zk.View shows.
 type Reader struct {
 	Root   string
@@ -29,7 +33,7 @@ type Reader struct {
 // Refresh reads the paths in todo again, and returns a new version of tree with
 // the results. It fails if the session may not read Root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
-	if todo.Whole {
+	if todo.Whole || r.mostlyChanged(tree, todo) {
 		list, err := r.all()
 		if err != nil && !r.leavesOut(r.Root, err) {
 			return nil, err
@@ -73,6 +77,38 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 		}
 	}
 	return tree, nil
+}
+
+// mostlyChanged reports whether so much of tree has changed that it is cheaper
+// to read everything again than to read each changed path.
+//
+// Only the changed paths that are already in tree count. The other paths may be
+// too deep for the copy, or may be new and large, and a client loads large
+// znodes faster by path than with a walk. For the same reason, each 256 bytes
+// of data in tree count as much as one more znode.
+func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
+	// With a depth above 2, reading everything can cost a client two round
+	// trips for each directory.
+	if r.Depth > 2 || len(todo.paths) <= 2*readsAtOnce || len(todo.access) > 0 {
+		return false
+	}
+	covered, changed := 0, 0
+	for path := range todo.paths {
+		if r.covers(path) {
+			covered++
+		}
+		if _, ok := tree.Get(path); ok {
+			changed++
+		}
+	}
+	budget := 2 * changed
+	if r.Remote && r.Depth == 2 { // the client would list the children, which is slower than a walk
+		budget = min(budget, covered/(readsAtOnce/listedAtOnce))
+	}
+	return changed > readsAtOnce && tree.Ascend(func(z zk.Znode) bool {
+		budget -= 1 + len(z.Data)/256
+		return budget >= 0
+	})
 }
 
 // maxOpened is the maximum number of newly readable subtrees that Refresh reads

@@ -292,7 +292,7 @@ func stepText(o zk.Op, path string) string {
 	if data := string(o.Data()); strings.HasPrefix(rest, ` "`) {
 		rest = strings.TrimPrefix(rest, " "+strconv.QuoteToASCII(data))
 		if n := shownData; len(data) > n {
-			for !utf8.RuneStart(data[n]) {
+			for n > shownData-utf8.UTFMax && !utf8.RuneStart(data[n]) { // the data may be binary
 				n--
 			}
 			text += fmt.Sprintf(" %s... (%d bytes)", strconv.Quote(data[:n]), len(data))

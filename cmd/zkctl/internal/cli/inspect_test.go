@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 )
 
@@ -73,5 +74,12 @@ func TestInspectShowsDirectoryAndLog(t *testing.T) {
 	must(t, os.WriteFile(segment, b, 0o600))
 	if r := zkctl(t, "", "inspect", data); r.code != exit.Internal || !strings.Contains(r.out, "do not hold") || !strings.Contains(r.err, "1.segment is damaged") {
 		t.Errorf("got %+v, want an error that names the damaged segment", r)
+	}
+}
+
+func TestInspectShortensDataInWhichNoRuneStarts(t *testing.T) {
+	got := stepText(zk.OpSet("/a", []byte(strings.Repeat("\x80", 100)), zk.AnyVersion), "")
+	if want := `\x80\x80"... (100 bytes)`; !strings.HasSuffix(got, want) {
+		t.Errorf("got %s, want it to end with %s", got, want)
 	}
 }

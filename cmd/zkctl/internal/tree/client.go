@@ -49,11 +49,17 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 
 // IsMember reports whether the server is a zk member. It returns false for
 // Apache ZooKeeper, and for members that are too old to be told apart from it.
+// With Legacy, it always returns false.
 //
 // The first call probes the server with an operation that only members can
 // decode, on a znode that does not exist. Later calls return the cached result.
 // IsMember is not safe for concurrent use.
 func (c *Client) IsMember(ctx context.Context) (bool, error) {
+	// A legacy client rejects the operation itself, with the same code that a
+	// member would send.
+	if c.Legacy {
+		return false, nil
+	}
 	if c.Member == nil {
 		err := c.WithTimeout(ctx, func(ctx context.Context) error {
 			_, err := c.Do(ctx, wire.OpAdvanceSequence("/zkctl-"+UUID(), 0))

@@ -193,6 +193,7 @@ func (s *Store) Close() error {
 	}
 	defer close(s.ended)
 	done := spawn(func() error {
+		defer s.released.Store(true)
 		<-s.idle
 		if s.release == nil {
 			return nil
@@ -206,3 +207,7 @@ func (s *Store) Close() error {
 	}
 	return s.closeErr
 }
+
+// Released reports whether the underlying stores have been released. That
+// happens after Close has returned if Close has given up on a stalled call.
+func (s *Store) Released() bool { return s.released.Load() }

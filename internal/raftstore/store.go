@@ -100,6 +100,8 @@ type Store struct {
 	appends chan struct{}              // capacity 1; signaled when the log has grown
 	grown   chan struct{}              // likewise, but only once per growthStep bytes
 
+	released atomic.Bool // see Released
+
 	snapshots *snapshots // set by GuardSnapshots
 	keepsLog  bool       // set by KeepLog
 	closeErr  error

@@ -96,6 +96,21 @@ func TestCloseDoesNotWaitForDiskTimeout(t *testing.T) {
 	}
 }
 
+// Close must not return nil while a call that had stalled earlier keeps the store open.
+func TestCloseReportsADiskThatHadStalled(t *testing.T) {
+	runGray(t, grayShape{}, func(g *grayRun) {
+		g.stallDisks(20 * time.Second)
+		sleep(g.ctx, 2*time.Second)
+		if err := g.Member(0).Close(); !errors.Is(err, zk.ErrStalled) {
+			g.t.Errorf("during the stall, Close returned %v, want ErrStalled", err)
+		}
+		sleep(g.ctx, 20*time.Second)
+		if err := g.Member(0).Close(); err != nil {
+			g.t.Errorf("after the stall, Close returned %v, want nil", err)
+		}
+	})
+}
+
 // slowSnapshots takes long to complete a snapshot.
 type slowSnapshots struct {
 	raft.SnapshotStore

@@ -92,7 +92,9 @@ type Recovered struct {
 // # Errors
 //
 // If Recover returns nil, Dir contains the new member. If it fails, it leaves
-// no new member in Dir. Besides the errors of Open and Restore, it can return:
+// no new member in Dir, unless the disk fails while Recover syncs and tidies
+// the finished directory. Besides the errors of Open and Restore, it can
+// return:
 //
 //   - [ErrNoNode] if the "from" path is neither a member's directory nor a
 //     file.

@@ -274,7 +274,8 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // Txn does, and the transaction continues in the background. When it finishes,
 // the session calls the function that you passed as late, with the values that
 // Txn would have returned. It makes this call once, on a separate goroutine.
-// This is the only situation in which that function is called.
+// This is the only situation in which that function is called. If you pass nil,
+// the outcome is dropped.
 //
 // If the connection of a [Remote] breaks, the Remote may learn that the
 // transaction was rejected, but not why. The callback then gets
@@ -286,6 +287,9 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // [Remote.Close] does not wait for the callback. If the callback writes while
 // the member is stopping, the write fails with [ErrClosed].
 func (s *Session) TxnLate(ctx context.Context, late func([]Result, error), ops ...Op) ([]Result, error) {
+	if late == nil {
+		late = func([]Result, error) {}
+	}
 	w := session.Write{Op: "txn"}
 	w.Late = func(out state.Outcome, err error) {
 		if err != nil {

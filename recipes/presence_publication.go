@@ -129,7 +129,7 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	case p.stop.Err() != nil:
 		return false, wait.Cause(p.stop)
 	case sessionOver(err):
-		p.setPublished(false)
+		p.setUnpublished(err)
 		return false, err
 	case err != nil:
 		if !p.recordFailure(s, err) {
@@ -196,7 +196,7 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	if st.EphemeralOwner == 0 {
 		return false, w, &zk.Error{Op: p.op, Path: path, Code: zk.ErrNodeExists, Err: errStays}
 	}
-	p.setPublished(false) // another session owns the znode, and may delete it at any time
+	p.setUnpublished(nil) // another session owns the znode, and may delete it at any time
 	if p.blockedSince.IsZero() {
 		p.blockedSince = time.Now()
 	}
@@ -349,6 +349,15 @@ func (p *publication) setPublished(there bool) {
 	p.states <- there
 }
 
+// setUnpublished records that our znode does not exist, and the error that Err
+// returns for that.
+func (p *publication) setUnpublished(why error) {
+	p.mu.Lock()
+	p.err = why
+	p.mu.Unlock()
+	p.setPublished(false)
+}
+
 // recordFailure records the error that keeps the znode from being published,
 // and reports whether to retry. It returns false if the znode has never been
 // published, so that Start returns the error.
@@ -356,7 +365,7 @@ func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	p.setPublished(false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.everPublished && p.err == nil {
+	if p.everPublished && (p.err == nil || sessionOver(p.err)) {
 		s.Logger().Warn("znode is no longer published", "path", p.path, "err", err)
 	}
 	p.err = err

@@ -5,8 +5,10 @@ package recipes_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -490,5 +492,40 @@ func TestClosedPresencesLeakNothing(t *testing.T) {
 		if n := c.Member(0).Stats().Watches; n != watches {
 			t.Errorf("%d watches, want %d as before", n, watches)
 		}
+	})
+}
+
+// stalledSource gives out its sessions, and then waits while it has none.
+type stalledSource struct {
+	current atomic.Pointer[zk.Session]
+	next    chan *zk.Session
+}
+
+func (src *stalledSource) Session(ctx context.Context) (*zk.Session, error) {
+	if src.current.Load().Err() != nil {
+		select {
+		case s := <-src.next:
+			src.current.Store(s)
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return src.current.Load(), nil
+}
+
+func TestPresenceErrSaysWhyTheZnodeIsMissing(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		first, second, other := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+		src := &stalledSource{next: make(chan *zk.Session)}
+		src.current.Store(first)
+		p := recipes.NewPresence(src, "/here", nil)
+		must(t, p.Start(ctx))
+		defer p.Stop(ctx)
+		must(t, c.Expire(ctx, first))
+		eventually(t, "Err does not report the expiry", func() bool { return errors.Is(p.Err(), zk.ErrSessionExpired) })
+		_, err := other.Create(ctx, "/here", nil, zk.Ephemeral)
+		must(t, err)
+		src.next <- second
+		eventually(t, "Err is not nil while another session has the path", func() bool { return p.Err() == nil })
 	})
 }

@@ -1267,3 +1267,27 @@ func TestSlowConsumerBlocksNoOne(t *testing.T) {
 		}
 	})
 }
+
+func TestTxnLateWithoutACallback(t *testing.T) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := rig.Session(t, ctx, c.Member(0))
+		c.StallDisk(0, time.Second)
+		short, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+		defer cancel()
+		if _, err := s.TxnLate(short, nil, rig.OpCreate("/late")); !zk.MaybeApplied(err) {
+			t.Fatalf("got %v, want an unknown outcome", err)
+		}
+		time.Sleep(2 * time.Second)
+		_, _, err := s.Get(ctx, "/late")
+		must(t, err)
+	})
+}
+
+func TestLagReportsAContextThatIsDone(t *testing.T) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		done, cancel := context.WithCancel(ctx)
+		cancel()
+		_, err := c.Member(0).Lag(done)
+		rig.Wants(t, err, context.Canceled)
+	})
+}

@@ -20,6 +20,11 @@ import (
 // been compacted, it then yields a snapshot of the whole subtree instead. You
 // therefore need not handle [zk.ErrCompacted].
 //
+// If an ACL hides a directory from the snapshot, the directory's children are
+// left out too. When the directory becomes readable later, Follow delivers the
+// directory, but not those children. To get them, call Follow again without a
+// cursor, or use a [Cache].
+//
 // The sequence ends when ctx is done, when Feed fails, or when src cannot
 // provide another session. That last case arises when a [*zk.Member] or
 // [*zk.Remote] is closed, or when src is a [*zk.Session] that has ended. Follow

@@ -15,6 +15,7 @@ import (
 	"github.com/zk/zk/internal/hosted"
 	"github.com/zk/zk/internal/remote"
 	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/watch"
@@ -699,7 +700,7 @@ func (m *Member) AwaitClients(ctx context.Context) {
 	if ctx == nil {
 		return
 	}
-	passing, cancel := m.sessions.Barriers.WhilePassing(ctx)
+	passing, cancel := m.ensemble.Needs.WhilePassing(ctx)
 	defer cancel()
 	m.awaitHangUps(passing)
 }
@@ -712,8 +713,8 @@ func (m *Member) AwaitClients(ctx context.Context) {
 // still has a quorum. The member's clients need the quorum, and the member also
 // needs it to close its own sessions.
 func (m *Member) awaitHangUps(ctx context.Context) {
-	finishing := func() wait.JobState { return wait.FinishingJobs }
-	defer wait.AddWorker(wait.WithWorkers(ctx, m.ensemble.Workers), finishing)()
+	finishing := func() shutdown.JobState { return shutdown.FinishingJobs }
+	defer m.ensemble.Needs.AddWorker(finishing)()
 	for attempt := 0; m.clients.Load() > 0; attempt++ {
 		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
 			return

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
 )
@@ -158,7 +159,7 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 		b.abandon(path)
 		return nil, endOfWait(ctx, s, err)
 	}
-	wait.BarrierOpened(s.Context())
+	shutdown.Of(s.Context()).BarrierOpened()
 	return m, nil
 }
 
@@ -450,7 +451,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 	err := endOfWait(ctx, s, m.leaveAndWait(ctx))
 	if err == nil {
 		m.away, m.failed = false, false
-		wait.BarrierOpened(s.Context())
+		shutdown.Of(s.Context()).BarrierOpened()
 		return nil
 	}
 	m.grant.free() // free deletes the znode in the background, because ctx may be done

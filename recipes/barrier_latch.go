@@ -8,7 +8,7 @@ import (
 	"strconv"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/shutdown"
 )
 
 // Latch is a distributed count-down latch. [Latch.Wait] blocks until
@@ -142,7 +142,7 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	// of the member gives them time to do so. Record this even if the latch is
 	// still closed, because it might open before this process calls Wait.
 	if counted {
-		wait.BarrierOpened(s.Context())
+		shutdown.Of(s.Context()).BarrierOpened()
 	}
 	return remaining, nil
 }
@@ -199,7 +199,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 		}
 	}
 	if atFirst > 0 {
-		wait.BarrierOpened(s.Context())
+		shutdown.Of(s.Context()).BarrierOpened()
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/wait"
 )
 
@@ -31,7 +32,7 @@ func finishContext(ctx context.Context, s *zk.Session, d time.Duration) (context
 	slow := time.AfterFunc(slowCleanup, func() {
 		select {
 		case <-ctx.Done():
-			if s != nil && wait.QuorumLeft(rest, s.Context()) {
+			if s != nil && shutdown.Of(s.Context()).AwaitNoQuorum(rest) {
 				cancel()
 			}
 		case <-rest.Done():
@@ -127,14 +128,14 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 // waits for a stuck job.
 func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
 	patience, cancel := outlastContext(running, stuckAfter)
-	remove := wait.AddWorker(s.Context(), func() wait.JobState {
+	remove := shutdown.Of(s.Context()).AddWorker(func() shutdown.JobState {
 		switch {
 		case ctx.Err() != nil && patience.Err() == nil:
-			return wait.FinishingJobs
+			return shutdown.FinishingJobs
 		case ctx.Err() == nil && busy():
-			return wait.RunningJobs
+			return shutdown.RunningJobs
 		}
-		return wait.NoJobs
+		return shutdown.NoJobs
 	})
 	return func() {
 		remove()

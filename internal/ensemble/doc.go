@@ -51,6 +51,8 @@
 //	transfer      transfers leadership to another voter
 //	membership    handles requests to change the members, and changes raft's
 //	              configuration on the leader
+//	shutdown      hands over this member's vote, and keeps the quorum for others while
+//	              it stops (the type Stopper, with package shutdown)
 //	pilot         on the leader, assigns votes, raises the format, checks clocks, and
 //	              looks for diverged histories and slow members (with package autopilot)
 //	recovery      forms a new quorum from the surviving members

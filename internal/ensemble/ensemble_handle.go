@@ -60,7 +60,7 @@ func (e *Ensemble) handle(ctx context.Context, from raftnet.Identity, kind byte,
 	case kindCheckDisk:
 		return e.health.handleCheckDisk(ctx, e.hasLedLast(from))
 	case kindJobs:
-		answer := jobsAnswer{e.health.stopping.Load(), e.Workers.State(), e.Membership.windingDown.Load()}
+		answer := jobsAnswer{e.health.stopping.Load(), e.Needs.Jobs(), e.Stopper.windingDown.Load()}
 		return response(nil, appendJobsAnswer(nil, answer))
 	case kindGoodbye:
 		e.peers.noteGoodbye(from)

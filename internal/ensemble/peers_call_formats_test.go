@@ -14,10 +14,10 @@ import (
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/ensemble/rank"
 	"github.com/zk/zk/internal/raftnet"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testkit/samples"
-	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )
@@ -173,9 +173,9 @@ func pinMembership(_ *testing.T, f *samples.File) {
 	admin.Pin("demote", adminRequest{kind: adminDemote, id: "i"})
 
 	jobs := samples.Of(f, appendJobsAnswer, readJobsAnswer)
-	jobs.Pin("jobs-running", jobsAnswer{jobs: wait.RunningJobs})
-	jobs.Pin("jobs-finishing", jobsAnswer{stopping: true, jobs: wait.FinishingJobs})
-	jobs.Pin("jobs-winding-down", jobsAnswer{stopping: true, jobs: wait.FinishingJobs, windingDown: true})
+	jobs.Pin("jobs-running", jobsAnswer{jobs: shutdown.RunningJobs})
+	jobs.Pin("jobs-finishing", jobsAnswer{stopping: true, jobs: shutdown.FinishingJobs})
+	jobs.Pin("jobs-winding-down", jobsAnswer{stopping: true, jobs: shutdown.FinishingJobs, windingDown: true})
 
 	samples.Of(f, appendMemberStatus, readMemberStatus).Pin("status", memberStatus{role: RoleLeader, term: 3, applied: 4})
 	samples.Of(f, appendLagRequest, readLagRequest).Pin("lag", lagRequest{newest: 3, applied: []state.Zxid{1, 2}})

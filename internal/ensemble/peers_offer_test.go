@@ -89,10 +89,10 @@ func TestStoppingVoterReachesALeaderThatItKnowsAsAnObserver(t *testing.T) {
 		network.Reset("a", "c") // or c would still get the promotion
 		network.Heal()
 
-		c.Membership.SetStopping(true)
+		c.Stopper.SetStopping(true)
 		ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
-		if err := c.Membership.Depart(ctx, true); err != nil || o.isVoter("c") || !o.leading() {
+		if err := c.Stopper.Depart(ctx, true); err != nil || o.isVoter("c") || !o.leading() {
 			t.Errorf("got %v, c votes: %v, o leads: %v; want o to take the vote", err, o.isVoter("c"), o.leading())
 		}
 	}, listeners.apply, func(p *plan) { p.Voters, p.EphemeralDir = 4, true })

@@ -16,8 +16,8 @@ import (
 	"github.com/zk/zk/internal/hostclock"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkerr"
 )
@@ -55,7 +55,6 @@ type Parts struct {
 // for concurrent use.
 type Manager struct {
 	Parts
-	Barriers wait.Barriers // recipes record here when a barrier or a latch opens
 
 	cfg         Config
 	clock       hostclock.Clock
@@ -72,11 +71,7 @@ type Manager struct {
 func NewManager(cfg Config, parts Parts) *Manager {
 	m := &Manager{Parts: parts, cfg: cfg}
 	m.clock.Start(cfg.Now)
-	m.leaseParent = wait.WithQuorum(context.Background(), func(ctx context.Context) bool {
-		return m.Ensemble.Roles.AwaitQuorumLeft(ctx) // Roles is nil until the ensemble has started
-	})
-	m.leaseParent = wait.WithWorkers(m.leaseParent, parts.Ensemble.Workers)
-	m.leaseParent = wait.WithBarriers(m.leaseParent, &m.Barriers)
+	m.leaseParent = shutdown.NewContext(context.Background(), parts.Ensemble.Needs)
 	m.heartbeater = heartbeater{
 		ensemble: parts.Ensemble, replica: parts.Replica, clock: &m.clock, log: parts.Log,
 		interval: cfg.SessionTimeout / 3, wake: make(chan struct{}, 1),
@@ -109,7 +104,7 @@ func (m *Manager) CheckOpen(op string) error {
 // that keeps a znode alive cannot open a new session to recreate the znode.
 func (m *Manager) SetLeaving(now bool) {
 	m.leaving.Store(now)
-	m.Ensemble.Membership.SetStopping(now)
+	m.Ensemble.Stopper.SetStopping(now)
 }
 
 // Open implements zk.Member.NewSession.

@@ -130,7 +130,7 @@ func TestImports(t *testing.T) {
 			return ours && dir != "transport" && dir != "internal/socket"
 		}},
 		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson", "internal/timings", "internal/subject", "internal/watchqueue")(p) // no state of a member
+			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/logging", "internal/jobjson", "internal/timings", "internal/subject", "internal/watchqueue", "internal/shutdown")(p)
 		}},
 		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
 			in("admin", "examples", "zktest"), local("internal/logging")},
@@ -139,6 +139,8 @@ func TestImports(t *testing.T) {
 		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/jobjson")},
 		{"ZooKeeper's messages see the public API alone", in("internal/zkproto"), local("internal")},
 		{"only the recipes and the console share timings", in("wire", "examples", "zktest", "cmd"), local("internal/timings")},
+		{"only the recipes take part in a graceful shutdown", in("wire", "admin", "examples", "zktest", "cmd"), local("internal/shutdown")},
+		{"recipes and members share it, so it knows neither", in("internal/shutdown"), local(".", "internal", "recipes")},
 		{"only a Cache needs more room than a watch's channel has", in("wire", "admin", "examples", "zktest", "cmd"), local("internal/watchqueue")},
 		{"they see the public API and the common packages alone", in("internal/jobjson", "internal/timings"), func(p string) bool {
 			return local("internal")(p) && !common(p)
@@ -160,9 +162,9 @@ func TestImports(t *testing.T) {
 		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
-		{"recipes know nothing but the root, the common packages, logging, timings and the watch queue", in("recipes"), func(p string) bool {
+		{"recipes know nothing but the root, the common packages, logging, timings, the watch queue and the shutdown's tracker", in("recipes"), func(p string) bool {
 			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/logging", "internal/timings", "internal/watchqueue")(p)
+			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/logging", "internal/timings", "internal/watchqueue", "internal/shutdown")(p)
 		}},
 		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
 			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")

@@ -32,7 +32,7 @@ func TestGoodbyeEndsWithARestartThatOnlyTheStateShows(t *testing.T) {
 func TestLeaderTellsOfAVoterThatLeftEarlier(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, b, _ *member) {
 		time.Sleep(time.Second)
-		b.Membership.SayGoodbye(ctx)
+		b.Stopper.SayGoodbye(ctx)
 		b.Close()
 		o := addObserver(t, ctx, network, a, "o")
 		time.Sleep(3 * pollEvery)
@@ -55,8 +55,8 @@ func TestStoppingVotersAreAQuorumUntilTheirLeaderStops(t *testing.T) {
 					defer cancel()
 					return o.Roles.AwaitQuorumLeft(ctx)
 				}
-				b.Membership.SetStopping(true)
-				c.Membership.SetStopping(true)
+				b.Stopper.SetStopping(true)
+				c.Stopper.SetStopping(true)
 				if leavesWithin(5 * pollEvery) {
 					t.Error("the quorum has left, want it to count while its voters are only stopping")
 				}
@@ -64,7 +64,7 @@ func TestStoppingVotersAreAQuorumUntilTheirLeaderStops(t *testing.T) {
 				c.Close()
 				within := 1500 * time.Millisecond
 				if goodbye {
-					a.Membership.SayGoodbye(ctx)
+					a.Stopper.SayGoodbye(ctx)
 					within = 0
 				}
 				a.Close()

@@ -25,32 +25,32 @@ const goodbyeTimeout = time.Second
 // be the next member to shut down. A voter tells all members. Before it does,
 // it waits for their jobs to finish if its stop would cost the ensemble its
 // quorum (see awaitJobs).
-func (m *Membership) SayGoodbye(ctx context.Context) {
-	n := m.node
+func (s *Stopper) SayGoodbye(ctx context.Context) {
+	n := s.node
 	if !n.isServer(n.cfg.ID) {
 		return
 	}
 	others := n.voters()
 	if n.isVoter(n.cfg.ID) {
-		others = m.peers.others()
+		others = s.peers.others()
 	}
 	// Say goodbye to all of these members except those that have said goodbye
 	// themselves. An observer that is still stopping needs our goodbye too,
 	// because it may not know that it has been demoted from voter.
-	others = slices.DeleteFunc(slices.Clone(others), m.isGone)
+	others = slices.DeleteFunc(slices.Clone(others), s.isGone)
 	// Members that time out in awaitJobs get no goodbye, so that they don't
 	// cost a second timeout.
-	silent := m.awaitJobs(ctx, others)
+	silent := s.awaitJobs(ctx, others)
 	ctx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
 	// Errors are ignored. A member that misses the goodbye treats this member
 	// as unreachable.
-	gather(slices.DeleteFunc(without(others, silent), m.isGone), func(id string) (codec.Reader, error) {
-		return m.peers.call(ctx, id, kindGoodbye, nil)
+	gather(slices.DeleteFunc(without(others, silent), s.isGone), func(id string) (codec.Reader, error) {
+		return s.peers.call(ctx, id, kindGoodbye, nil)
 	})
 }
 
-func (m *Membership) isGone(id string) bool { return m.health.hasLeft(id) && m.peers.saidGoodbye(id) }
+func (s *Stopper) isGone(id string) bool { return s.health.hasLeft(id) && s.peers.saidGoodbye(id) }
 
 func (p *peers) noteGoodbye(from raftnet.Identity) {
 	p.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/shutdown"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -22,7 +23,7 @@ const signalSpread = time.Second
 // another member whether it still has jobs to finish.
 type jobsAnswer struct {
 	stopping    bool
-	jobs        wait.JobState
+	jobs        shutdown.JobState
 	windingDown bool // the member is in WindDown; sent only if true, and ignored by earlier releases
 }
 
@@ -39,18 +40,18 @@ func appendJobsAnswer(b []byte, a jobsAnswer) []byte {
 }
 
 func readJobsAnswer(r *codec.Reader) jobsAnswer {
-	return jobsAnswer{r.Bool(), wait.JobState(r.Byte()), r.Len() > 0 && r.Bool()}
+	return jobsAnswer{r.Bool(), shutdown.JobState(r.Byte()), r.Len() > 0 && r.Bool()}
 }
 
 // WindDown prepares for a shutdown in which this member's connections to the
 // other members will be closed before the member itself stops. It hands over
 // the member's vote, and returns once no job that is still finishing, here or
 // on another member, needs those connections.
-func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Workers) {
-	n := m.node
-	m.windingDown.Store(true)
-	defer m.windingDown.Store(false)
-	m.SetStopping(true)
+func (s *Stopper) WindDown(ctx context.Context, hasDisk bool) {
+	n := s.node
+	s.windingDown.Store(true)
+	defer s.windingDown.Store(false)
+	s.SetStopping(true)
 	// Before moving any vote, give the other members that are being stopped
 	// together with this one time to report that they are stopping. Their
 	// listeners are closed too, so they can no longer dial each other, and if
@@ -62,38 +63,38 @@ func (m *Membership) WindDown(ctx context.Context, hasDisk bool, own *wait.Worke
 		handing, cancel := context.WithTimeout(ctx, adminTimeout)
 		defer cancel()
 		// The error is ignored, because Depart tries again and reports it.
-		m.handOverVote(handing, m.departure(hasDisk))
+		s.handOverVote(handing, s.departure(hasDisk))
 	}
-	for attempt := 0; own.State() == wait.FinishingJobs; attempt++ {
+	for attempt := 0; s.needs.Jobs() == shutdown.FinishingJobs; attempt++ {
 		if n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			return
 		}
 	}
-	m.awaitJobs(ctx, slices.DeleteFunc(slices.Clone(m.peers.others()), m.isGone))
+	s.awaitJobs(ctx, slices.DeleteFunc(slices.Clone(s.peers.others()), s.isGone))
 }
 
 // awaitJobs delays the shutdown of a voter whose stop would cost the ensemble
 // its quorum, for as long as one of the members in others is finishing jobs and
 // needs the quorum to record their results (D79). It returns the members that
 // did not answer in time.
-func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []string) {
-	n, began := m.node, time.Now()
+func (s *Stopper) awaitJobs(ctx context.Context, others []string) (silent []string) {
+	n, began := s.node, time.Now()
 	others = slices.Clone(others)
 	for attempt := 0; n.isVoter(n.cfg.ID); attempt++ {
-		answers, failures := gather(others, func(id string) (jobsAnswer, error) { return m.askForJobs(ctx, id) })
+		answers, failures := gather(others, func(id string) (jobsAnswer, error) { return s.askForJobs(ctx, id) })
 		for id, err := range failures {
 			if errors.Is(err, context.DeadlineExceeded) {
 				silent = append(silent, id)
 			}
 		}
-		jobs := wait.NoJobs
+		jobs := shutdown.NoJobs
 		for _, a := range answers {
 			if a.hasSessions() {
 				jobs = max(jobs, a.jobs)
 			}
 		}
-		now, afterStops := m.hasQuorum(answers)
-		busy := jobs == wait.FinishingJobs || jobs == wait.RunningJobs && time.Since(began) < signalSpread
+		now, afterStops := s.hasQuorum(answers)
+		busy := jobs == shutdown.FinishingJobs || jobs == shutdown.RunningJobs && time.Since(began) < signalSpread
 		// Also keep waiting while the leader is in WindDown. Once the listeners
 		// are closed, the leader may be the only member that can reach all
 		// others and so knows about their jobs.
@@ -102,8 +103,8 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 			break
 		}
 		others = slices.DeleteFunc(others, func(id string) bool {
-			left := m.health.hasLeft(id) && !answers[id].windingDown
-			return failures[id] != nil || left || !n.isVoter(id) && answers[id].jobs == wait.NoJobs
+			left := s.health.hasLeft(id) && !answers[id].windingDown
+			return failures[id] != nil || left || !n.isVoter(id) && answers[id].jobs == shutdown.NoJobs
 		})
 	}
 	return silent
@@ -113,12 +114,12 @@ func (m *Membership) awaitJobs(ctx context.Context, others []string) (silent []s
 // its quorum. It returns when ctx is done or all other members are stopping too
 // (D85). It also returns if it finds that the quorum does not depend on this
 // member, or is already lost.
-func (m *Membership) KeepQuorum(ctx context.Context) {
-	n := m.node
+func (s *Stopper) KeepQuorum(ctx context.Context) {
+	n := s.node
 	for attempt := 0; ctx.Err() == nil && n.isVoter(n.cfg.ID); attempt++ {
-		others := slices.DeleteFunc(slices.Clone(m.peers.others()), m.isGone)
-		answers, _ := gather(others, func(id string) (jobsAnswer, error) { return m.askForJobs(ctx, id) })
-		now, afterStops := m.hasQuorum(answers)
+		others := slices.DeleteFunc(slices.Clone(s.peers.others()), s.isGone)
+		answers, _ := gather(others, func(id string) (jobsAnswer, error) { return s.askForJobs(ctx, id) })
+		now, afterStops := s.hasQuorum(answers)
 		inUse := slices.ContainsFunc(slices.Collect(maps.Values(answers)), jobsAnswer.hasSessions)
 		if !inUse || !now || afterStops || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			return
@@ -130,24 +131,24 @@ func (m *Membership) KeepQuorum(ctx context.Context) {
 // voter and the voters that have answered form a quorum. afterStops reports
 // whether a quorum remains once this voter and all other stopping voters are
 // gone.
-func (m *Membership) hasQuorum(answers map[string]jobsAnswer) (now, afterStops bool) {
+func (s *Stopper) hasQuorum(answers map[string]jobsAnswer) (now, afterStops bool) {
 	up, staying := 1, 0
 	for id, a := range answers {
-		if m.node.isVoter(id) {
+		if s.node.isVoter(id) {
 			up++
 			if !a.stopping {
 				staying++
 			}
 		}
 	}
-	half := len(m.node.voters()) / 2
+	half := len(s.node.voters()) / 2
 	return up > half, staying > half
 }
 
-func (m *Membership) askForJobs(ctx context.Context, id string) (jobsAnswer, error) {
-	ctx, cancel := m.node.load.WithTimeout(ctx, m.health.timeoutFor(id))
+func (s *Stopper) askForJobs(ctx context.Context, id string) (jobsAnswer, error) {
+	ctx, cancel := s.node.load.WithTimeout(ctx, s.health.timeoutFor(id))
 	defer cancel()
-	r, err := m.peers.call(ctx, id, kindJobs, nil)
+	r, err := s.peers.call(ctx, id, kindJobs, nil)
 	switch {
 	case state.CodeOf(err) == state.ErrUnimplemented: // earlier releases don't know kindJobs
 		return jobsAnswer{}, nil

@@ -54,7 +54,8 @@
 //	shutdown      hands over this member's vote, and keeps the quorum for others while
 //	              it stops (the type Stopper, with package shutdown)
 //	pilot         on the leader, assigns votes, raises the format, checks clocks, and
-//	              looks for diverged histories and slow members (with package autopilot)
+//	              looks for slow members (with package autopilot)
+//	splitbrain    detects a second ensemble of the same installation
 //	recovery      forms a new quorum from the surviving members
 //	failover      starts an early election when the leader fails
 //	bootstrapper  bootstraps or joins an ensemble (with package bootstrap)

@@ -95,7 +95,7 @@ func (e *Ensemble) startLeading(term uint64, last *leadership) *leadership {
 	e.Life.run(func() {
 		defer close(l.ended)
 		defer l.cancel()
-		e.pilot.checkNotReplaced(l)
+		e.splitBrain.checkNotReplaced(l)
 		if !e.pilot.startClock(l) || !l.openEpoch(e.peers.firstMembers(), e.Writes.proposer.LeaderChanged) {
 			return
 		}

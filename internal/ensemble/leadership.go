@@ -49,7 +49,7 @@ type leadership struct {
 	changes   changeState   // owned by changer
 	joins     *joinQueue    // owned by Membership
 	transfer  transferState // owned by transferer
-	seeds     partialList   // owned by pilot.watchHistories
+	seeds     partialList   // owned by splitBrain.watchHistories
 }
 
 func newLeadership(n *node, c *clock, term uint64) *leadership {

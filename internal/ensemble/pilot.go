@@ -6,11 +6,9 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
-	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/wait"
 )
@@ -26,23 +24,18 @@ const (
 
 // pilot is the part of the leader that looks after the ensemble as a whole. It
 // promotes, demotes and removes members, raises the data format, follows the
-// voters' clocks, reports slow members and looks for a split brain. For
-// decisions about members, it collects facts in health polls, passes them to
-// package autopilot, and carries out the result.
+// voters' clocks, reports slow members and starts the search for a split brain.
+// For decisions about members, it collects facts in health polls, passes them
+// to package autopilot, and carries out the result.
 //
 // Invariant: the ensemble uses a data format only once all members support it
 // (D35).
 type pilot struct {
-	node    *node
-	peers   *peers
-	health  *health
-	changes *changer
-
-	found            *recent                  // IDs of other ensembles that are proven to be of this installation
-	rivals           *recent                  // ensembles in found that run where one of our members should be
-	withSeeds        *recent                  // other ensembles that contain our seeds; see callLostSeeds
-	list             atomic.Pointer[[]string] // the last non-empty list of addresses from Config or Discover
-	warnedSplitBrain logging.Limit
+	node       *node
+	peers      *peers
+	health     *health
+	changes    *changer
+	splitBrain *splitBrain
 }
 
 // startClock starts the clock from which a new leader stamps its log entries.
@@ -112,7 +105,7 @@ func (p *pilot) run(l *leadership) {
 		// Start the search for other ensembles only after the first poll, so
 		// that the search can skip the members that have answered.
 		if pause == pollSoon {
-			p.node.life.Spawn(func() { p.watchHistories(l) })
+			p.node.life.Spawn(func() { p.splitBrain.watchHistories(l) })
 		}
 		p.raiseFormat(l, answers)
 		p.steerClock(l, answers)

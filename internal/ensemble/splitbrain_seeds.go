@@ -29,26 +29,26 @@ import (
 // ensemble, and records the ensembles of the other seeds in p.withSeeds. seeds
 // has the discovered addresses, sorted. own has the addresses of the members
 // that answer, and sightings says what was found at the other addresses.
-func (p *pilot) callLostSeeds(ctx context.Context, seeds, own []string, sightings map[string]sighting) {
+func (b *splitBrain) callLostSeeds(ctx context.Context, seeds, own []string, sightings map[string]sighting) {
 	isMember := func(addr string) bool {
-		return slices.Contains(own, addr) || sightings[addr].who.Cluster == p.peers.cluster()
+		return slices.Contains(own, addr) || sightings[addr].who.Cluster == b.peers.cluster()
 	}
 	if slices.ContainsFunc(seeds, isMember) {
 		return
 	}
-	ctx, cancel := p.node.load.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := b.node.load.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
 	for _, addr := range seeds {
 		switch who := sightings[addr].who; {
 		case who.Cluster != "":
 			e := bootstrap.Evidence{Listed: true}
-			p.peers.observe(&e, who)
+			b.peers.observe(&e, who)
 			if e.Proves() {
-				p.withSeeds.add(who.Cluster)
+				b.withSeeds.add(who.Cluster)
 			}
 		case who.Storage != "":
-			p.peers.probe(ctx, addr, request)
+			b.peers.probe(ctx, addr, request)
 		}
 	}
 }
@@ -86,15 +86,15 @@ func (l *partialList) update(addrs, own []string, sightings map[string]sighting)
 //   - The claim is rejected if the discovered addresses include all members of
 //     this ensemble, because they are then not a list of a few seeds. The other
 //     ensemble may have been given these addresses by mistake.
-func (p *pilot) couldBeSeeds(l partialList, lost uint64) bool {
+func (b *splitBrain) couldBeSeeds(l partialList, lost uint64) bool {
 	// Discover may leave out the instance that calls it, so also try the list
 	// with our own address added.
-	if self := []string{p.node.cfg.Advertise}; lost != listDigest(l.addrs) {
+	if self := []string{b.node.cfg.Advertise}; lost != listDigest(l.addrs) {
 		l.addrs, l.leftOut = union(l.addrs, self), without(l.leftOut, self)
 	}
 	// A list counts as a list of seeds only once it has left out running
 	// members for a minute. If this ensemble already yields in a split brain, a
 	// new leader keeps yielding without waiting for that minute.
-	lasts := time.Since(l.since) >= staleFor || p.health.splitBrainReason() != ""
+	lasts := time.Since(l.since) >= staleFor || b.health.splitBrainReason() != ""
 	return lost == listDigest(l.addrs) && len(l.leftOut) > 0 && lasts
 }

@@ -56,25 +56,25 @@ const (
 // admit checks a peer's handshake with peers.admit. If the peer belongs to
 // another ensemble, admit also records its address, so that the leader can call
 // it back, and appends a description of this ensemble to the error (see rival).
-func (p *pilot) admit(remote raftnet.Identity) error {
-	n, err := p.node, p.peers.admit(remote)
+func (b *splitBrain) admit(remote raftnet.Identity) error {
+	n, err := b.node, b.peers.admit(remote)
 	if !errors.Is(err, state.ErrClusterMismatch) {
 		return err
 	}
 	if Reachable(remote.Addr) {
-		p.health.strangers.add(remote.Addr)
+		b.health.strangers.add(remote.Addr)
 	}
 	if n.life.booting() || n.leader() == "" {
 		return err
 	}
 	r := rival{
-		running:     p.running(),
-		listsCaller: p.peers.lists(remote) || slices.Contains(p.rivals.list(), remote.Cluster),
-		foundCaller: slices.Contains(p.found.list(), remote.Cluster),
-		twin:        n.isServer(remote.ID) && !p.health.roster.get(remote.ID).absent,
+		running:     b.running(),
+		listsCaller: b.peers.lists(remote) || slices.Contains(b.rivals.list(), remote.Cluster),
+		foundCaller: slices.Contains(b.found.list(), remote.Cluster),
+		twin:        n.isServer(remote.ID) && !b.health.roster.get(remote.ID).absent,
 	}
-	if slices.Contains(p.withSeeds.list(), remote.Cluster) {
-		r.lostSeeds = listDigest(*p.list.Load())
+	if slices.Contains(b.withSeeds.list(), remote.Cluster) {
+		r.lostSeeds = listDigest(*b.list.Load())
 	}
 	return fmt.Errorf("%w%v", err, r)
 }
@@ -82,8 +82,8 @@ func (p *pilot) admit(remote raftnet.Identity) error {
 // running returns the number of running members of this ensemble, which decides
 // who yields in a split brain. Each side counts only its own members and trusts
 // the count of the other side, so that both compare the same two numbers.
-func (p *pilot) running() int {
-	return max(len(p.node.servers())-len(p.health.roster.unreachable()), len(p.node.selfAndLeader()))
+func (b *splitBrain) running() int {
+	return max(len(b.node.servers())-len(b.health.roster.unreachable()), len(b.node.selfAndLeader()))
 }
 
 // String encodes r as the text that is appended to the rejection of a

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
@@ -27,6 +28,24 @@ import (
 // it reports that it is not ready, and gives no session a lease (see
 // Leases.Withheld). Because only the smaller ensemble yields, a single stray
 // instance never takes a healthy service out of rotation.
+
+// splitBrain is the part that looks for other ensembles while this member
+// leads, and that describes this ensemble to members of another one.
+type splitBrain struct {
+	node   *node
+	peers  *peers
+	health *health
+
+	found            *recent                  // IDs of other ensembles that are proven to be of this installation
+	rivals           *recent                  // ensembles in found that run where one of our members should be
+	withSeeds        *recent                  // other ensembles that contain our seeds; see callLostSeeds
+	list             atomic.Pointer[[]string] // the last non-empty list of addresses from Config or Discover
+	warnedSplitBrain logging.Limit
+}
+
+func newSplitBrain(n *node, p *peers, h *health) *splitBrain {
+	return &splitBrain{node: n, peers: p, health: h, found: newRecent(), rivals: newRecent(), withSeeds: newRecent()}
+}
 
 // splitBrainEvery is how often a leader looks for another ensemble.
 const splitBrainEvery = 10 * time.Second
@@ -58,30 +77,30 @@ const whichToKeep = "each has writes that the other lacks, and the smaller one m
 // and for a recovery of the quorum that this ensemble has missed. It makes this
 // ensemble yield while a larger one exists, and returns when the leadership
 // ends.
-func (p *pilot) watchHistories(l *leadership) {
+func (b *splitBrain) watchHistories(l *leadership) {
 	// Start as if a larger ensemble had been seen just now, because the
 	// previous leader may have seen one just before this leadership began.
 	outnumberedAt := time.Now()
 	for {
-		members, sizes := p.probeEnsembles(l)
+		members, sizes := b.probeEnsembles(l)
 		if l.ctx.Err() != nil {
 			return
 		}
 		text := ""
 		if len(members) > 1 {
-			logSplitBrain(p.node.log, &p.warnedSplitBrain, members)
-			if larger := bootstrap.Largest(members, sizes); larger != p.peers.cluster() {
+			logSplitBrain(b.node.log, &b.warnedSplitBrain, members)
+			if larger := bootstrap.Largest(members, sizes); larger != b.peers.cluster() {
 				text = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
 				outnumberedAt = time.Now()
 			}
 		}
 		if text != "" || len(members) == 1 || time.Since(outnumberedAt) > resumeAfter {
-			p.health.setSplitBrain(text)
+			b.health.setSplitBrain(text)
 		}
 		select {
 		case <-time.After(splitBrainEvery):
-		case <-p.found.arrived:
-		case <-p.health.strangers.arrived:
+		case <-b.found.arrived:
+		case <-b.health.strangers.arrived:
 			wait.Sleep(l.ctx, callBackAfter)
 		case <-l.ctx.Done():
 			return
@@ -94,17 +113,17 @@ func (p *pilot) watchHistories(l *leadership) {
 // by ensemble ID and include this ensemble: members has the addresses of the
 // running members that were found, and sizes has the size that each ensemble
 // reports for itself.
-func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
-	ctx, cancel := context.WithTimeout(l.ctx, p.node.load.Stretch(5*time.Second))
+func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
+	ctx, cancel := context.WithTimeout(l.ctx, b.node.load.Stretch(5*time.Second))
 	defer cancel()
-	cfg, at := p.node.cfg, p.peers.addresses(ctx)
-	listed, known := union(at.given), p.found.list()
+	cfg, at := b.node.cfg, b.peers.addresses(ctx)
+	listed, known := union(at.given), b.found.list()
 	if len(listed) > 0 {
-		p.list.Store(new(listed))
-	} else if last := p.list.Load(); last != nil && len(known) > 0 { // a failed lookup must not end a split brain
+		b.list.Store(new(listed))
+	} else if last := b.list.Load(); last != nil && len(known) > 0 { // a failed lookup must not end a split brain
 		listed, at.given = *last, slices.Clone(*last)
 	}
-	callers := p.health.strangers.list()
+	callers := b.health.strangers.list()
 	// With Discover, a member's old address may since have been given to
 	// another service, so look for rivals only at the discovered addresses.
 	// Also call back the members of other ensembles that have called us,
@@ -115,30 +134,30 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 	// keep calling each other back forever.
 	if cfg.Discover != nil {
 		at.members = nil
-		if len(known) == 0 && p.health.splitBrainReason() == "" {
-			callers = p.health.strangers.every(staleFor)
+		if len(known) == 0 && b.health.splitBrainReason() == "" {
+			callers = b.health.strangers.every(staleFor)
 		}
 	}
-	own, seen := []string{cfg.Advertise}, map[string]bool{p.node.store.StorageID: true}
-	for id := range p.health.roster.answers() {
-		own, seen[p.peers.storageOf(id)] = append(own, p.peers.lastAddr(id)), true
+	own, seen := []string{cfg.Advertise}, map[string]bool{b.node.store.StorageID: true}
+	for id := range b.health.roster.answers() {
+		own, seen[b.peers.storageOf(id)] = append(own, b.peers.lastAddr(id)), true
 	}
-	members, sizes = map[string][]string{p.peers.cluster(): slices.Clone(own)}, map[string]int{}
+	members, sizes = map[string][]string{b.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble ID, then by address
 	mutual := map[string]bool{}
-	sightings := p.peers.search(ctx, without(append(at.all(), callers...), own))
+	sightings := b.peers.search(ctx, without(append(at.all(), callers...), own))
 	if cfg.Discover != nil {
-		p.callLostSeeds(l.ctx, listed, own, sightings)
+		b.callLostSeeds(l.ctx, listed, own, sightings)
 		l.seeds.update(listed, own, sightings)
 	}
 	for addr, s := range sightings {
 		cluster := s.who.Cluster
-		if !slices.Contains(known, cluster) && !p.couldBeSeeds(l.seeds, s.rival.lostSeeds) {
+		if !slices.Contains(known, cluster) && !b.couldBeSeeds(l.seeds, s.rival.lostSeeds) {
 			s.rival.lostSeeds = 0
 		}
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
-		ours := cluster == "" || cluster == p.peers.cluster()
-		if ours || seen[s.who.Storage] || !p.related(s) && !slices.Contains(at.given, addr) {
+		ours := cluster == "" || cluster == b.peers.cluster()
+		if ours || seen[s.who.Storage] || !b.related(s) && !slices.Contains(at.given, addr) {
 			continue
 		}
 		if found[cluster] == nil {
@@ -147,11 +166,11 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 		found[cluster][addr], seen[s.who.Storage] = s, true
 	}
 	for cluster, at := range found {
-		if size, ok := p.weigh(cluster, at, mutual[cluster]); ok {
+		if size, ok := b.weigh(cluster, at, mutual[cluster]); ok {
 			members[cluster], sizes[cluster] = slices.Collect(maps.Keys(at)), size
 		}
 	}
-	sizes[p.peers.cluster()] = p.running()
+	sizes[b.peers.cluster()] = b.running()
 	return members, sizes
 }
 
@@ -164,9 +183,9 @@ func (p *pilot) probeEnsembles(l *leadership) (members map[string][]string, size
 // case, related returns true only if the other ensemble reports that its
 // discovered addresses lead to this ensemble instead of to its own members (see
 // rival.lostSeeds).
-func (p *pilot) related(s sighting) bool {
-	return s.rival.lostSeeds != 0 || p.node.cfg.Discover == nil && p.peers.trustsNames(s.rival) &&
-		(p.peers.lists(s.who) || s.rival.listsCaller || p.wasEmptied(s))
+func (b *splitBrain) related(s sighting) bool {
+	return s.rival.lostSeeds != 0 || b.node.cfg.Discover == nil && b.peers.trustsNames(s.rival) &&
+		(b.peers.lists(s.who) || s.rival.listsCaller || b.wasEmptied(s))
 }
 
 // wasEmptied reports whether the sighted instance looks like one of our members
@@ -178,10 +197,10 @@ func (p *pilot) related(s sighting) bool {
 // therefore returns true only while the instance runs alone and this ensemble
 // is larger. That way, a mistake can never make this ensemble stop serving in
 // favour of the instance.
-func (p *pilot) wasEmptied(s sighting) bool {
-	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && p.peers.lastAddr(id) == s.who.Addr }
-	return s.rival.running == 1 && p.running() > 1 &&
-		raftstore.IsGenerated(s.who.ID) && slices.ContainsFunc(p.peers.others(), hadAddr)
+func (b *splitBrain) wasEmptied(s sighting) bool {
+	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && b.peers.lastAddr(id) == s.who.Addr }
+	return s.rival.running == 1 && b.running() > 1 &&
+		raftstore.IsGenerated(s.who.ID) && slices.ContainsFunc(b.peers.others(), hadAddr)
 }
 
 // weigh decides whether another ensemble is a rival, meaning a second ensemble
@@ -193,25 +212,25 @@ func (p *pilot) wasEmptied(s sighting) bool {
 // used only if the rival has found this ensemble too or, without Discover, if
 // the two have members in common. Otherwise size is 0, because a large ensemble
 // that knows nothing of this one must not be able to stop it.
-func (p *pilot) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
-	n := p.node
+func (b *splitBrain) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
+	n := b.node
 	var members []raftnet.Identity
 	e, listed := bootstrap.Evidence{Listed: true}, false
 	for addr, s := range found {
 		size, members = max(size, s.rival.running), append(members, s.who)
-		e.Vouched = e.Vouched || p.related(s)
+		e.Vouched = e.Vouched || b.related(s)
 		listed = listed || n.isServer(s.who.ID) || n.cfg.inPeers(s.who.ID) || slices.Contains(n.cfg.Join, addr) ||
-			e.Vouched && p.wasEmptied(s)
-		e.Named = e.Named || p.peers.trustsNames(s.rival) && p.peers.names(addr, s.who)
+			e.Vouched && b.wasEmptied(s)
+		e.Named = e.Named || b.peers.trustsNames(s.rival) && b.peers.names(addr, s.who)
 		e.Only = e.Only || s.rival.running == 1 && !announcesOtherName(s.who, addr)
 	}
-	p.peers.observe(&e, members...)
+	b.peers.observe(&e, members...)
 	if !e.Proves() {
 		return 0, false
 	}
-	p.found.add(cluster)
+	b.found.add(cluster)
 	if listed {
-		p.rivals.add(cluster)
+		b.rivals.add(cluster)
 	}
 	if !mutual && (n.cfg.Discover != nil || !listed && !e.Vouched) {
 		size = 0
@@ -234,9 +253,9 @@ func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]
 // two gaps that checkNotReplaced closes. That other check runs too late if this
 // member is the only voter, and it does not ask the members that this
 // ensemble's own recovery has left out.
-func (p *pilot) checkNotReplaced(l *leadership) {
-	n := p.node
-	lone := len(n.voters()) == 1 && len(p.peers.others()) > 0
+func (b *splitBrain) checkNotReplaced(l *leadership) {
+	n := b.node
+	lone := len(n.voters()) == 1 && len(b.peers.others()) > 0
 	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
 		return
 	}
@@ -246,5 +265,5 @@ func (p *pilot) checkNotReplaced(l *leadership) {
 	n.hadLeader.Store(true)
 	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
 	defer cancel()
-	p.peers.search(ctx, p.peers.addresses(ctx).all())
+	b.peers.search(ctx, b.peers.addresses(ctx).all())
 }

@@ -179,7 +179,7 @@ func TestMemberWithAPartOfTheLogDoesNotSayThatItIsAlone(t *testing.T) {
 		if s := b.bootstrapper.status(); s.Alone() {
 			t.Errorf("its status names %q, want both members", s.Members)
 		}
-		if got := b.pilot.running(); got != 2 {
+		if got := b.splitBrain.running(); got != 2 {
 			t.Errorf("it counts %d running members, want 2", got)
 		}
 	})

@@ -171,7 +171,7 @@ func (c *contender) removeDetached(extra ...zk.Op) error {
 	if noAuth(err) {
 		own := *c // make a copy, because the caller may reuse c
 		own.s.Logger().Warn(refusedRemoval, "path", own.path, "err", err)
-		go outlastRefusal(context.Background(), own.s, func() error { return own.awaitRemoval(extra) })
+		go retryWhileDenied(context.Background(), own.s, func() error { return own.awaitRemoval(extra) })
 	}
 	return err
 }

@@ -100,9 +100,9 @@ func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool
 	}
 }
 
-// outlastContext returns a context that is canceled only when d has passed
+// withGrace returns a context that is canceled only when d has passed
 // since ctx was done.
-func outlastContext(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+func withGrace(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	later, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
 		select {
@@ -127,7 +127,7 @@ func outlastContext(ctx context.Context, d time.Duration) (context.Context, cont
 // stuckAfter of that cancellation are no longer reported, so that no voter
 // waits for a stuck job.
 func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
-	patience, cancel := outlastContext(running, stuckAfter)
+	patience, cancel := withGrace(running, stuckAfter)
 	remove := shutdown.Of(s.Context()).AddWorker(func() shutdown.JobState {
 		switch {
 		case ctx.Err() != nil && patience.Err() == nil:

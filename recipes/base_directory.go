@@ -118,7 +118,7 @@ func followDirectory(ctx context.Context, src zk.SessionSource, op, path string)
 	if _, err := session(ctx, src, op, path); err != nil {
 		return nil, err
 	}
-	err = outlastLimits(ctx, src, noRoomToFollow, path, func() (err error) {
+	err = retryAtLimit(ctx, src, noRoomToFollow, path, func() (err error) {
 		d, err = openDirectory(ctx, src, path)
 		return err
 	})

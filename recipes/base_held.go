@@ -406,7 +406,7 @@ func (c *contender) watchRevocation(ctx context.Context, onRevoke func()) {
 			<-changed // the channel is closed when ctx is done, so this cannot hang
 		}
 	}
-	outlastLimits(ctx, c.s, noRoomToFollow, c.path, func() error { return outlastRefusal(ctx, c.s, watch) })
+	retryAtLimit(ctx, c.s, noRoomToFollow, c.path, func() error { return retryWhileDenied(ctx, c.s, watch) })
 }
 
 // Retain returns another handle on the same lock or lease, which then stays

@@ -56,9 +56,9 @@ type limitWaiter struct {
 	warnings warningLimit
 }
 
-// outlast calls fn, and retries it with backoff for as long as it fails because
+// retry calls fn, and retries it with backoff for as long as it fails because
 // of a limit (see atLimit).
-func (w *limitWaiter) outlast(ctx context.Context, fn func() error) error {
+func (w *limitWaiter) retry(ctx context.Context, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		began := time.Now()
 		err := fn()
@@ -85,12 +85,12 @@ func (w *limitWaiter) warn(ctx context.Context, refusal error) {
 	}
 }
 
-// outlastLimits calls fn, and retries it for as long as it fails because of a
-// limit. It is a shorthand for limitWaiter.outlast, for calls that use only one
+// retryAtLimit calls fn, and retries it for as long as it fails because of a
+// limit. It is a shorthand for limitWaiter.retry, for calls that use only one
 // goroutine.
-func outlastLimits(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
+func retryAtLimit(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
 	w := limitWaiter{src: src, warning: warning, about: slog.String("path", path)}
-	return w.outlast(ctx, fn)
+	return w.retry(ctx, fn)
 }
 
 // noRoomToFollow is the warning that a call logs while a limit keeps it from
@@ -101,5 +101,5 @@ const noRoomToFollow = "no room to follow changes"
 // eachSession, it calls fn again with a new session when the old session ends.
 // It also calls fn again if fn fails because of a limit.
 func keepFollowing(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
-	return outlastLimits(ctx, src, noRoomToFollow, path, func() error { return eachSession(ctx, src, op, path, fn) })
+	return retryAtLimit(ctx, src, noRoomToFollow, path, func() error { return eachSession(ctx, src, op, path, fn) })
 }

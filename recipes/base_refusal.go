@@ -23,13 +23,13 @@ const refusedToFollow = "an ACL keeps this session from following changes"
 // noAuth reports whether err means that an ACL denied the call.
 func noAuth(err error) bool { return errors.Is(err, zk.ErrNoAuth) }
 
-// outlastLockout handles a waiting call that has lost its read access because
+// warnAndRetryWhileDenied handles a waiting call that has lost its read access because
 // an ACL was changed. It logs a warning, and retries read until access is
-// restored (see outlastRefusal). If such calls returned the error instead, one
+// restored (see retryWhileDenied). If such calls returned the error instead, one
 // wrong ACL would stop all idle instances at the same time.
-func outlastLockout(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
+func warnAndRetryWhileDenied(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
 	s.Logger().Warn(refusedToFollow, "path", path, "err", refusal)
-	return outlastRefusal(ctx, s, read)
+	return retryWhileDenied(ctx, s, read)
 }
 
 // logLockouts wraps an iterator that watches path. After the iterator's first
@@ -49,12 +49,12 @@ func logLockouts[T any](s *zk.Session, path string, watch iter.Seq2[T, error]) i
 	}
 }
 
-// outlastRefusal calls fn, and retries it with backoff for as long as it fails
+// retryWhileDenied calls fn, and retries it with backoff for as long as it fails
 // with zk.ErrNoAuth. s is the session that fn uses.
 //
 // It has to poll, because no watch event signals that a write, or a read of
 // several znodes, is allowed again.
-func outlastRefusal(ctx context.Context, s *zk.Session, fn func() error) error {
+func retryWhileDenied(ctx context.Context, s *zk.Session, fn func() error) error {
 	for attempt := 0; ; attempt++ {
 		if err := fn(); !noAuth(err) {
 			return err

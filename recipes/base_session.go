@@ -58,7 +58,7 @@ func writeDetached(src zk.SessionSource, op, path string, write func(context.Con
 	if noAuth(err) {
 		go awaitWrite(src, op, path, func(ctx context.Context, s *zk.Session) error {
 			s.Logger().Warn(refusedRemoval, "path", path, "err", err)
-			return outlastRefusal(ctx, s, func() error { return write(ctx, s) })
+			return retryWhileDenied(ctx, s, func() error { return write(ctx, s) })
 		})
 	}
 	return err

@@ -59,7 +59,7 @@ func (r *cronRunner) scheduleError() error {
 // lead runs the job's ticks for as long as leadership l lasts.
 func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	for ctx.Err() == nil {
-		err := r.outlastLimits(ctx, func() error { return r.obey(ctx, l.Held) })
+		err := r.retryAtLimit(ctx, func() error { return r.obey(ctx, l.Held) })
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
 			// A write may have an unknown outcome. Give up the leadership, so
@@ -75,11 +75,11 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 	return nil
 }
 
-// outlastLimits calls fn, and retries it for as long as it fails because of a
+// retryAtLimit calls fn, and retries it for as long as it fails because of a
 // limit. The instance remains the leader while it waits, because a quota could
 // prevent it from rejoining the election.
-func (r *cronRunner) outlastLimits(ctx context.Context, fn func() error) error {
-	return outlastLimits(ctx, r.cron.Session, "no room to run a cron job", r.cron.Path, fn)
+func (r *cronRunner) retryAtLimit(ctx context.Context, fn func() error) error {
+	return retryAtLimit(ctx, r.cron.Session, "no room to run a cron job", r.cron.Path, fn)
 }
 
 // obey reads the control znode, which holds the operators' requests, and runs
@@ -349,7 +349,7 @@ func (r *cronRunner) run(ctx context.Context, h *Held, z zk.Znode, rec *cronReco
 	// Store the outcome even during a shutdown, because the run would otherwise
 	// be repeated. For the same reason, if a limit rejects the write, retry
 	// just this write instead of returning to the leader's loop.
-	return r.outlastLimits(ctx, func() error {
+	return r.retryAtLimit(ctx, func() error {
 		return finishWithin(ctx, s, s.Timeout(), func(rest context.Context) error {
 			_, err := r.store(rest, h, z, rec)
 			return err

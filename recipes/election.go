@@ -235,7 +235,7 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 	}
 	for broken := 0; ; {
 		var l *Leadership
-		err := outlastLimits(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
+		err := retryAtLimit(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
 			l, err = e.Campaign(ctx, value)
 			return err
 		})
@@ -465,7 +465,7 @@ func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed
 	if err = read(); noAuth(err) && o.seen != seenNothing {
 		o.seen, o.stopped = seenRefusal, !o.yield(Leader{}, err)
 		if !o.stopped {
-			err = outlastRefusal(ctx, s, read)
+			err = retryWhileDenied(ctx, s, read)
 		}
 	}
 	return z, changed, err

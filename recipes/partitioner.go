@@ -300,7 +300,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	}
 	var membership *Presence
 	limits := &limitWaiter{src: p.Session, warning: "no room to own shards", about: slog.String("path", p.Path)}
-	err = limits.outlast(ctx, func() (err error) {
+	err = limits.retry(ctx, func() (err error) {
 		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 		return err
 	})

@@ -143,7 +143,7 @@ func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, 
 	})()
 	for broken := 0; ; {
 		var h *Held
-		err := f.limits.outlast(ctx, func() (err error) {
+		err := f.limits.retry(ctx, func() (err error) {
 			h, err = lock.Acquire(ctx)
 			return err
 		})

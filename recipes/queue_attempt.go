@@ -238,7 +238,7 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 		var free context.CancelFunc
 		// If a limit rejects the watch, wait here and try again, because a
 		// rejected watch must not use up the job's attempts.
-		err := a.limits.outlast(ctx, func() (err error) {
+		err := a.limits.retry(ctx, func() (err error) {
 			exists, free, err = m.watchEntry(ctx, m.Session())
 			return err
 		})

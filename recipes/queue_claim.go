@@ -264,7 +264,7 @@ func (m *Message[T]) returnUndecodable(ctx context.Context) {
 // using up an attempt. It waits for the write for up to cleanupTimeout after
 // ctx is done, and the write continues in the background after that.
 func (m *Message[T]) requeue(ctx context.Context, delay time.Duration) {
-	ctx, cancel := outlastContext(ctx, cleanupTimeout)
+	ctx, cancel := withGrace(ctx, cleanupTimeout)
 	defer cancel()
 	m.nack(ctx, delay, true)
 }

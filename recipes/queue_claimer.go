@@ -178,7 +178,7 @@ func (c *claimer) ask(
 	writing := ctx
 	if kind.inWork() && ctx.Err() == nil { // a stopping worker must see its claim, to refund the attempt
 		var cancel context.CancelFunc
-		writing, cancel = outlastContext(ctx, cleanupTimeout)
+		writing, cancel = withGrace(ctx, cleanupTimeout)
 		defer cancel()
 	}
 	results, err := s.TxnLate(writing, func(results []zk.Result, err error) {

@@ -101,7 +101,7 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
 			var m *Message[T]
-			err := outlastLimits(ctx, q.Session, noRoomToClaim, q.Path, func() (err error) {
+			err := retryAtLimit(ctx, q.Session, noRoomToClaim, q.Path, func() (err error) {
 				m, err = q.Receive(ctx)
 				return err
 			})
@@ -201,7 +201,7 @@ func (m *Message[T]) take(ctx context.Context) (item T, ok bool, err error) {
 // the job would be lost whenever ctx expired during the write, even on a
 // healthy ensemble. The caller must have checked that ctx is not done yet.
 func (q *Queue[T]) finishRemoval(ctx context.Context, remove func(context.Context) error) error {
-	writing, cancel := outlastContext(ctx, cleanupTimeout)
+	writing, cancel := withGrace(ctx, cleanupTimeout)
 	defer cancel()
 	err := remove(writing)
 	if writing.Err() == nil || !errors.Is(err, context.Canceled) {

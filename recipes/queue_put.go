@@ -253,7 +253,7 @@ func (q *Queue[T]) waitRoom(ctx context.Context, s *zk.Session, limit int) error
 			return preferContextError(ctx, w.Err())
 		}
 		if err = read(); noAuth(err) && ev.Type == zk.EventACL {
-			err = outlastLockout(ctx, s, q.Path, err, read)
+			err = warnAndRetryWhileDenied(ctx, s, q.Path, err, read)
 		}
 	}
 	return preferContextError(ctx, err)

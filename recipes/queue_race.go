@@ -55,7 +55,7 @@ func (q *Queue[T]) claimMarked(
 		// job does not run. Without the wait, the refund would be written in
 		// the background, and would be lost if the process exited first.
 		var cancel context.CancelFunc
-		ctx, cancel = outlastContext(ctx, cleanupTimeout)
+		ctx, cancel = withGrace(ctx, cleanupTimeout)
 		defer cancel()
 	}
 	t, item, err := q.raceToClaim(ctx, s, e, kind)

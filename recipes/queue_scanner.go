@@ -184,7 +184,7 @@ func (i *idleConsumers) awaitEntry(
 	for {
 		found, next, err := find()
 		if noAuth(err) && aclChanged.Load() {
-			err = outlastLockout(ctx, s, dirs[0], err, func() (err error) {
+			err = warnAndRetryWhileDenied(ctx, s, dirs[0], err, func() (err error) {
 				found, next, err = find()
 				return err
 			})

@@ -164,7 +164,7 @@ func (h *handover) tryLegacyVoters(l *leadership, v rank.View, ids []string) {
 			}
 			v.Own.Cut = v.Silent
 		}
-		return h.peers.outlastBreaks(ctx, id, func() error { return h.health.checkDisk(ctx, id, slowWrite) }) == nil
+		return h.peers.retryOnBrokenConn(ctx, id, func() error { return h.health.checkDisk(ctx, id, slowWrite) }) == nil
 	}
 	h.act(func() {
 		if i := slices.IndexFunc(ids, helps); i >= 0 {
@@ -177,7 +177,7 @@ func (h *handover) tryLegacyVoters(l *leadership, v rank.View, ids []string) {
 // this voter's round-trip times to the members that the leader asks about.
 func (h *health) handleReach(ctx context.Context, r *codec.Reader) []byte {
 	asked := union(state.ReadIDs(r))
-	answers, _ := h.probeAll(ctx, without(h.peers.others(), without(h.peers.others(), asked)))
+	answers, _ := h.pollAll(ctx, without(h.peers.others(), without(h.peers.others(), asked)))
 	body := codec.AppendUvarint(nil, uint64(len(answers)))
 	for id, stats := range answers {
 		body = codec.AppendVarint(codec.AppendString(body, id), int64(stats.roundTrip))

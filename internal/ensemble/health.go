@@ -276,17 +276,17 @@ func digestOf(encoded []byte) uint64 {
 // extends it for busy hosts and slow links.
 const pollTimeout = time.Second
 
-// probe sends a health poll to one member.
-func (h *health) probe(ctx context.Context, id string) (serverStats, error) {
-	return h.probeWithin(ctx, id, h.timeoutFor(id))
+// pollOne sends a health poll to one member.
+func (h *health) pollOne(ctx context.Context, id string) (serverStats, error) {
+	return h.pollWithin(ctx, id, h.timeoutFor(id))
 }
 
 func (h *health) timeoutFor(id string) time.Duration {
 	return max(pollTimeout+h.node.load.Beyond(h.roster.get(id).lastAnswer().delay), h.peers.linkAllowance(id))
 }
 
-// probeWithin is like probe, but uses the given timeout.
-func (h *health) probeWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
+// pollWithin is like pollOne, but uses the given timeout.
+func (h *health) pollWithin(ctx context.Context, id string, timeout time.Duration) (serverStats, error) {
 	return h.sendPoll(ctx, id, timeout, h.pollBodies())
 }
 
@@ -369,12 +369,12 @@ func (h *health) pollBodies() pollBody {
 
 // poll sends a health poll to all other members.
 func (h *health) poll(ctx context.Context) (answers map[string]serverStats, failures map[string]error) {
-	return h.probeAll(ctx, h.peers.others())
+	return h.pollAll(ctx, h.peers.others())
 }
 
-// probeAll polls the given members concurrently. It returns the stats of the
+// pollAll polls the given members concurrently. It returns the stats of the
 // members that have answered and the errors of the others, both by member ID.
-func (h *health) probeAll(
+func (h *health) pollAll(
 	ctx context.Context, ids []string,
 ) (answers map[string]serverStats, failures map[string]error) {
 	body := h.pollBodies()

@@ -50,7 +50,7 @@ func (h *health) askVoters(ctx context.Context, ahead bool) (answers map[string]
 			continue
 		}
 		h.node.life.run(func() {
-			stats, err := h.probe(ctx, id)
+			stats, err := h.pollOne(ctx, id)
 			results <- answer{id, stats, err}
 		})
 	}

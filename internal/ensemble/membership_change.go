@@ -250,7 +250,7 @@ func (c *changer) add(ctx context.Context, l *leadership, m state.Member, voter 
 			return fmt.Errorf("%w: %q is not catching up", state.ErrUnavailable, m.ID)
 		}
 	}
-	if stats, err := c.health.probe(ctx, m.ID); err != nil || stats.stopping || !stats.works() {
+	if stats, err := c.health.pollOne(ctx, m.ID); err != nil || stats.stopping || !stats.works() {
 		return fmt.Errorf("%w: %q is stalled, behind, stopping or unreachable", state.ErrUnavailable, m.ID)
 	}
 	return c.promote(ctx, l, m.ID)
@@ -347,7 +347,7 @@ func (c *changer) checkFormat(ctx context.Context, l *leadership, m state.Member
 // member has only recently stopped answering, because that member may be
 // restarting.
 func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m state.Member) error {
-	if _, err := c.health.probe(ctx, m.ID); err == nil {
+	if _, err := c.health.pollOne(ctx, m.ID); err == nil {
 		return errIDInUse(m.ID)
 	}
 	if c.mayRun(m.ID) {

@@ -24,10 +24,10 @@ func (p *peers) broke(id string, err error) bool {
 	return p.net.BrokeWithin(id, time.Second)
 }
 
-// outlastBreaks runs call, and retries it for as long as it fails because
+// retryOnBrokenConn runs call, and retries it for as long as it fails because
 // connections to the member break, or until ctx is done. It returns the result
 // of the last attempt.
-func (p *peers) outlastBreaks(ctx context.Context, id string, call func() error) error {
+func (p *peers) retryOnBrokenConn(ctx context.Context, id string, call func() error) error {
 	err := call()
 	for p.broke(id, err) && wait.Sleep(ctx, retryEvery) {
 		err = call()

@@ -286,7 +286,7 @@ func TestCallsToSilentPeerTimeOut(t *testing.T) {
 		}{
 			"poll":      {time.Second, func() bool { answers, _ := a.health.poll(ctx); return len(answers) > 0 }},
 			"consult":   {time.Second, func() bool { answers, _ := a.bootstrapper.probePeers(a.cfg.Peers); return len(answers) > 1 }}, // it asks itself as well
-			"reach":     {time.Second, func() bool { _, err := a.health.probe(ctx, "b"); return err == nil }},
+			"reach":     {time.Second, func() bool { _, err := a.health.pollOne(ctx, "b"); return err == nil }},
 			"spare":     {time.Second, func() bool { return a.pilot.changes.checkQuorumWithout(ctx, "c") == nil }},
 			"outnumber": {a.cfg.Election / 2, func() bool { return a.bootstrapper.checkNotOutnumbered(ctx) != nil }},
 			"witnessed": {leaderDownTimeout, func() bool { return a.failover.confirmLeaderDown(ctx, "x", 1, 1) }},

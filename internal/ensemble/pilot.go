@@ -185,7 +185,7 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 	var err error
 	switch a.Kind {
 	case autopilot.Promote:
-		if stats, err := p.health.probe(l.ctx, a.ID); err != nil || !stats.eligible {
+		if stats, err := p.health.pollOne(l.ctx, a.ID); err != nil || !stats.eligible {
 			return // the observer has become unreachable or has begun to stop since the poll
 		}
 		if err = p.changes.promote(l.ctx, l, a.ID); err == nil {

@@ -19,7 +19,7 @@ func TestPollFetchesOnlyAnUnexpectedList(t *testing.T) {
 		check := func(caller *member, want string) {
 			t.Helper()
 			for range 2 { // the first answer may change what the caller expects
-				stats, err := caller.health.probe(ctx, "c")
+				stats, err := caller.health.pollOne(ctx, "c")
 				if got := fmt.Sprint(stats.list.List); err != nil || got != want {
 					t.Errorf("%s has the list %s, %v; want %s", caller.cfg.ID, got, err, want)
 				}

@@ -291,7 +291,7 @@ func (r *ReadIndex) runRound(l *leadership) (zxid state.Zxid, err error) {
 		var term uint64
 		// Retry if the connection breaks. Otherwise the round could lose the
 		// answer of a live voter, and be left waiting for a dead one.
-		err := r.peers.outlastBreaks(ctx, id, func() (err error) {
+		err := r.peers.retryOnBrokenConn(ctx, id, func() (err error) {
 			term, err = r.callTerm(calling, id)
 			return err
 		})

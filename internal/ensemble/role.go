@@ -151,7 +151,7 @@ func (t *RoleTracker) WhileLeaderKnown(ctx context.Context) (_ context.Context, 
 		cancel()
 	})
 	watching.Go(func() {
-		t.AwaitQuorumLeft(ctx)
+		t.AwaitNoQuorum(ctx)
 		cancel()
 	})
 	return ctx, func() { cancel(); watching.Wait() }

@@ -89,7 +89,7 @@ func (t *RoleTracker) pollInOutage(length time.Duration) {
 func (t *RoleTracker) pollVoters() {
 	n, voters := t.node, t.node.voters()
 	others := without(voters, []string{n.cfg.ID})
-	answers, failures := t.health.probeAll(n.life.ctx, others)
+	answers, failures := t.health.pollAll(n.life.ctx, others)
 	poll := votersPoll{answered: len(voters) - len(others)}
 	for _, id := range others {
 		if displaced(failures[id], n.isServer) {

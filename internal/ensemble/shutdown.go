@@ -80,7 +80,7 @@ func (s *Stopper) handOverVote(ctx context.Context, d autopilot.Departure) error
 	var why error
 	for attempt := 0; n.lastIndex() > 0; attempt++ {
 		err := s.tryDepart(ctx, d)
-		left := s.roles.quorumLeft()
+		left := s.roles.quorumHasStopped()
 		if err == nil || n.life.wasRemoved() || (left || s.roles.Role().Leader == "") && s.mayKeepVote(ctx, d) {
 			return nil
 		}
@@ -118,7 +118,7 @@ func (s *Stopper) tryDepart(ctx context.Context, d autopilot.Departure) error {
 // later.
 func (s *Stopper) leaveThroughElections(ctx context.Context) {
 	n := s.node
-	for n.isServer(n.cfg.ID) && !n.life.wasRemoved() && ctx.Err() == nil && !s.roles.quorumLeft() {
+	for n.isServer(n.cfg.ID) && !n.life.wasRemoved() && ctx.Err() == nil && !s.roles.quorumHasStopped() {
 		if s.roles.Role().Leader == "" && !autopilot.CanElect(s.pollServers(ctx)) {
 			return
 		}

@@ -90,14 +90,14 @@ func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server 
 	return servers
 }
 
-// quorumLeft reports whether so many voters have shut down that the remaining
+// quorumHasStopped reports whether so many voters have shut down that the remaining
 // voters cannot form a quorum.
 //
 // The leader reports a voter as departed as soon as that voter begins to stop,
 // although the voter may keep running until this member's jobs have finished.
 // So while there is still a leader, a voter counts as shut down only if this
 // member has received its goodbye.
-func (t *RoleTracker) quorumLeft() bool {
+func (t *RoleTracker) quorumHasStopped() bool {
 	n, voters := t.node, t.node.voters()
 	led := time.Since(t.peers.net.LeaderHeard()) < n.load.Stretch(n.cfg.Heartbeat) && !t.health.hasLeft(n.leader())
 	rest := slices.DeleteFunc(slices.Clone(voters), func(id string) bool {
@@ -106,11 +106,11 @@ func (t *RoleTracker) quorumLeft() bool {
 	return len(voters) > 0 && len(rest) <= len(voters)/2
 }
 
-// AwaitQuorumLeft blocks until so many voters have shut down that the remaining
+// AwaitNoQuorum blocks until so many voters have shut down that the remaining
 // voters cannot form a quorum, and then returns true. It returns false if ctx
 // is done first. It works by polling, so use it only for short waits.
-func (t *RoleTracker) AwaitQuorumLeft(ctx context.Context) bool {
-	for attempt := 0; !t.quorumLeft(); attempt++ {
+func (t *RoleTracker) AwaitNoQuorum(ctx context.Context) bool {
+	for attempt := 0; !t.quorumHasStopped(); attempt++ {
 		if !wait.Sleep(ctx, wait.Backoff(attempt)) {
 			return false
 		}

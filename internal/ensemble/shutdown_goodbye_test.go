@@ -53,7 +53,7 @@ func TestStoppingVotersAreAQuorumUntilTheirLeaderStops(t *testing.T) {
 				leavesWithin := func(d time.Duration) bool {
 					ctx, cancel := context.WithTimeout(ctx, d)
 					defer cancel()
-					return o.Roles.AwaitQuorumLeft(ctx)
+					return o.Roles.AwaitNoQuorum(ctx)
 				}
 				b.Stopper.SetStopping(true)
 				c.Stopper.SetStopping(true)

@@ -116,7 +116,7 @@ func TestCallsReleaseTheirContexts(t *testing.T) {
 				"stand":     func() error { m.failover.campaign(ctx, 0, func() bool { return false }); return nil },
 				"suspect":   func() error { m.failover.replaceLeader("nobody", 0, 0); return nil },
 				"spare":     func() error { return m.pilot.changes.checkQuorumWithout(ctx, "c") },
-				"reach":     func() error { _, err := m.health.probe(ctx, "c"); return err },
+				"reach":     func() error { _, err := m.health.pollOne(ctx, "c"); return err },
 				"catch up":  func() error { m.leaderCommit.Store(1 << 60); m.Reads.CatchUp(ctx); return nil },
 				"poll":      func() error { m.health.poll(ctx); return nil },
 				"consult":   func() error { m.bootstrapper.probePeers(m.cfg.Peers); return nil },

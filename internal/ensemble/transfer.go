@@ -75,7 +75,7 @@ func (t *transferer) begin(l *leadership, id string) *transferee {
 func (t *transferer) campaign(ctx context.Context, id string, timeout time.Duration) error {
 	repeating, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return t.peers.outlastBreaks(repeating, id, func() error {
+	return t.peers.retryOnBrokenConn(repeating, id, func() error {
 		return t.peers.net.Campaign(ctx, id, t.node.raftAddress(id), timeout)
 	})
 }
@@ -264,7 +264,7 @@ func (t *transferer) checkReady(ctx context.Context, id string, index uint64) (s
 	if has < index || has+t.peers.allowedLag(id) < last {
 		return serverStats{}, fmt.Errorf("%q has not caught up: it has %d of %d entries", id, has, last)
 	}
-	stats, err := t.health.probe(ctx, id)
+	stats, err := t.health.pollOne(ctx, id)
 	if err != nil {
 		err = fmt.Errorf("%q is unreachable: %w", id, err)
 	} else if !stats.works() {

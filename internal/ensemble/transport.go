@@ -90,7 +90,7 @@ func (t *transport) repeats(id string, args *raft.AppendEntriesRequest, failures
 	case err == nil || !t.node.leads(id, args.Term):
 		return false
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		if stats, err := t.health.probe(t.node.life.ctx, id); err == nil && stats.stalled {
+		if stats, err := t.health.pollOne(t.node.life.ctx, id); err == nil && stats.stalled {
 			return true
 		}
 	case t.health.peers.broke(id, err):

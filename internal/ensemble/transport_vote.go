@@ -93,7 +93,7 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) 
 	for wait.Sleep(ctx, n.cfg.Election/4) && t.campaigns(term) {
 		// The probe does not use ctx, because canceling a call closes its
 		// connection.
-		stats, err := t.health.probe(n.life.ctx, id)
+		stats, err := t.health.pollOne(n.life.ctx, id)
 		// If a quorum has responded and the campaign is still running, the vote
 		// is split, and a new election could succeed without the slow voter
 		// that is being polled. In that case, the election timer is paused only

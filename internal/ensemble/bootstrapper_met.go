@@ -18,6 +18,8 @@ import (
 // only those member IDs that are also in Config.Peers. discovery_met.go has the
 // corresponding logic for Config.Discover.
 
+// ensembleExists begins the reasons that an instance gives for waiting for an
+// ensemble. Other instances parse this text, so it must not change.
 const ensembleExists = "an ensemble exists, and "
 
 // awaitsEnsemble is logged when an instance does not bootstrap because it has

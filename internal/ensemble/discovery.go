@@ -225,7 +225,7 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	}
 	why := v.Reason(cfg.Voters)
 	if callers := d.awaitedCallers(); len(callers) > 0 && d.endorsesSelf() {
-		why += "; " + callers[0] + ": calls, but is not discovered yet, or is of another installation"
+		why += "; " + callers[0] + ": calls, but is not discovered yet, or is " + bootstrap.InstallationText
 	}
 	if lookUpErr != nil {
 		why = "the other instances cannot be looked up: " + lookUpErr.Error()
@@ -236,7 +236,7 @@ func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr 
 	// run this instance alone, it would serve a second, separate tree.
 	if len(v.Established) == 0 && !strings.Contains(why, ensembleExists) {
 		advice := discoverAdvice
-		if strings.Contains(why, "of another installation") {
+		if strings.Contains(why, bootstrap.InstallationText) {
 			advice = unprovenAdvice
 		} else if onLoopback(append(slices.Clone(d.covers), cfg.Advertise)) {
 			advice = standaloneAdvice

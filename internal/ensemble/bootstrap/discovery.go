@@ -96,7 +96,13 @@ type Probe struct {
 	Misadvertised string // what is wrong with the address that it advertises; "" if nothing is
 }
 
-const withholdsText = "waits for an address that only it has found: see its log"
+// These strings are parts of the reason why an instance does not bootstrap,
+// which it passes on to other instances. They parse the reason, so the strings
+// must not change.
+const (
+	withholdsText    = "waits for an address that only it has found: see its log"
+	InstallationText = "of another installation"
+)
 
 // Obstacle returns a message that explains why the probed instance keeps the
 // others from bootstrapping.
@@ -107,7 +113,7 @@ func (p *Probe) Obstacle() string {
 	} else if p.Misadvertised != "" {
 		text = p.Misadvertised
 	} else if p.Stranger && p.Err == nil {
-		text = "has not discovered this instance yet, or is of another installation"
+		text = "has not discovered this instance yet, or is " + InstallationText
 	} else if strings.HasPrefix(p.Endorses.Ticket, withheldTime) {
 		text = withholdsText
 	} else if p.Err != nil {

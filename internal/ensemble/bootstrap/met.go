@@ -16,7 +16,8 @@ import (
 
 // waitsSuffix is appended to Status.Members by an instance that has seen an
 // ensemble. To earlier releases, the result looks like a different list of
-// peers, so they don't bootstrap either.
+// peers, so they don't bootstrap either. Other members parse this text, so it
+// must not change.
 const waitsSuffix = " (has met an ensemble)"
 
 // Waiting returns the Status that an instance reports if it has no log, but has

@@ -39,6 +39,8 @@ type Status struct {
 	Peers     string // its Peers, formatted by List; earlier releases don't send this field
 }
 
+// observerSuffix follows the ID of an observer in a list of members. Other
+// members parse this text, so it must not change.
 const observerSuffix = " (observer)"
 
 // Alone reports whether s.Members names exactly one member.

@@ -75,6 +75,10 @@ func (s *Stopper) departure(hasDisk bool) autopilot.Departure {
 	return autopilot.Departure{ID: s.node.cfg.ID, Durable: hasDisk && !s.node.cfg.EphemeralDir}
 }
 
+func departRequest(d autopilot.Departure) []byte {
+	return adminRequest{kind: adminDepart, id: d.ID, durable: d.Durable}.encode()
+}
+
 func (s *Stopper) handOverVote(ctx context.Context, d autopilot.Departure) error {
 	n := s.node
 	var why error
@@ -100,8 +104,7 @@ func (s *Stopper) handOverVote(ctx context.Context, d autopilot.Departure) error
 func (s *Stopper) tryDepart(ctx context.Context, d autopilot.Departure) error {
 	ctx, stop := s.roles.WhileLeaderKnown(ctx)
 	defer stop()
-	body := adminRequest{kind: adminDepart, id: d.ID, durable: d.Durable}.encode()
-	err := s.members.request(ctx, "shutdown", body, nil)
+	err := s.members.request(ctx, "shutdown", departRequest(d), nil)
 	switch oldLeader := state.CodeOf(err) == state.ErrUnimplemented; {
 	case oldLeader && d.Durable:
 		return nil // a leader of an earlier release cannot demote on request

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/discover"
 	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testkit/rig"
 	"github.com/zk/zk/internal/testsize"
@@ -211,6 +213,30 @@ func TestLostMemberDoesNotSlowDownEachDeparture(t *testing.T) {
 		stopping.Wait()
 		if took := time.Since(began); took > 3*time.Second {
 			d.t.Errorf("the departures took %v, want at most 3s", took)
+		}
+	})
+}
+
+// The next leader knows only the address that the ensemble has recorded.
+func TestObserverThatJoinedUnderThisLeaderRecordsEachAddress(t *testing.T) {
+	runDepartures(t, 3, lastingDisks, func(d *departureRun) {
+		addr := "10.0.0.4:7000"
+		observer, err := d.Start(d.ctx, func(cfg *zk.Config) {
+			cfg.Advertise, cfg.Transport = addr, d.Network().Host(addr)
+			cfg.Discover = discover.Func(func(context.Context) ([]string, error) {
+				return []string{zktest.Name(0), zktest.Name(1), zktest.Name(2), cfg.Advertise}, nil
+			})
+		})
+		testkit.Must(d.t, err)
+		testkit.Must(d.t, d.Member(observer).Ready(d.ctx))
+		for _, addr = range []string{"10.0.0.4:7001", "10.0.0.4:7000"} { // a rollout, and its rollback
+			testkit.Must(d.t, d.shutDown(observer, 10*time.Second))
+			d.restart(observer)
+			time.Sleep(15 * time.Second)
+			config, _, err := rig.Session(d.t, d.ctx, d.Member(0)).GetString(d.ctx, "/zookeeper/config")
+			if err != nil || !strings.Contains(config, addr) {
+				d.t.Errorf("the configuration is %q, %v; want the address %s in it", config, err, addr)
+			}
 		}
 	})
 }

@@ -349,7 +349,7 @@ func (h *health) pollBodies() pollBody {
 		news := pollNews{absent, splitBrain, h.node.newestGeneration(), departed, slow, unchanged}
 		return encodeNews(news, time.Now())
 	}
-	absent, departed := h.roster.unreachable(), h.roster.departed()
+	absent, departed := h.roster.unreachable(), h.stillDeparted()
 	full, brief, digest := encode(absent, departed, false), encode(nil, nil, true), digestAbsences(absent, departed)
 	return func(id string, expectedList uint64) []byte {
 		var stamp int64
@@ -436,7 +436,7 @@ func (h *health) describe(now time.Time, in *roster, answers map[string]serverSt
 	for _, r := range h.node.servers() {
 		id := string(r.ID)
 		stats, ok := answers[id]
-		self, incarnation := id == h.node.cfg.ID, h.peers.lastHandshake(id).Incarnation
+		self, incarnation := id == h.node.cfg.ID, h.peers.newestIncarnation(id)
 		var answer *serverStats
 		if self {
 			stats = h.own()

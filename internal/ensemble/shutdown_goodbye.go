@@ -66,16 +66,29 @@ func (p *peers) noteGoodbye(from raftnet.Identity) {
 // handshake. Followers rarely connect to each other, so the state may show a
 // restart first.
 func (p *peers) saidGoodbye(id string) bool {
-	var recorded uint64
-	p.node.machine.Read(func(st *state.State) {
-		if o := st.Origin(id); o != nil {
-			recorded = o.Incarnation
-		}
-	})
+	recorded := p.recordedIncarnation(id)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	incarnation, said := p.goodbyes[id]
 	return said && incarnation == p.known[id].Incarnation && incarnation >= recorded
+}
+
+// recordedIncarnation returns the incarnation that a member has last announced
+// in the replicated state, or 0 if it has announced none.
+func (p *peers) recordedIncarnation(id string) (incarnation uint64) {
+	p.node.machine.Read(func(st *state.State) {
+		if o := st.Origin(id); o != nil {
+			incarnation = o.Incarnation
+		}
+	})
+	return incarnation
+}
+
+// newestIncarnation returns the newest incarnation of a member that this member
+// knows of, either from a handshake or from the replicated state. A follower
+// rarely connects to an observer, so only the state tells it of a restart.
+func (p *peers) newestIncarnation(id string) uint64 {
+	return max(p.lastHandshake(id).Incarnation, p.recordedIncarnation(id))
 }
 
 // countLeftAsGone marks the members in servers that have shut down gracefully

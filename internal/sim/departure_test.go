@@ -364,7 +364,8 @@ func TestLeaderWithASlowDiskTransfersFirst(t *testing.T) {
 // observer's absence varies, so that it returns at any point between two polls.
 func TestReturnedObserverGetsTheVote(t *testing.T) {
 	stops := map[string]func(d *departureRun, observer int) error{
-		"crash": func(d *departureRun, observer int) error { return d.Crash(observer) },
+		"crash":    func(d *departureRun, observer int) error { return d.Crash(observer) },
+		"shutdown": func(d *departureRun, observer int) error { return d.shutDown(observer, 10*time.Second) },
 	}
 	for how, stop := range stops {
 		for away := 5 * time.Second; away < 7*time.Second; away += testsize.Pick(1100*time.Millisecond, 130*time.Millisecond) {

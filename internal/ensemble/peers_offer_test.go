@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"syscall"
@@ -76,7 +77,15 @@ func TestStoppingVoterReachesALeaderThatItKnowsAsAnObserver(t *testing.T) {
 		requireCurrent(t, o, c)
 		listeners.close("c")
 		network.Isolate("c")
-		if err := a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o", Voter: true}); err != nil {
+		promoted := make(chan error, 1)
+		go func() { promoted <- a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o", Voter: true}) }()
+		// The promotion needs o's acknowledgment. Raft may miss the first one (see
+		// docs/internals/raft.md), so a write causes another.
+		for !a.isVoter("o") && len(promoted) == 0 {
+			time.Sleep(time.Millisecond)
+		}
+		synctest.Wait()
+		if err := errors.Join(a.write(ctx, "/after"), <-promoted); err != nil {
 			t.Fatal(err)
 		}
 		if err := a.Membership.Transfer(ctx, "op", "o"); err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"runtime/pprof"
@@ -29,14 +30,20 @@ const (
 	unnamedVolumes                 // their volumes; zk generates the ids
 )
 
-// pod is one instance of the service. It keeps its slot, and so its address,
-// for as long as it keeps its volume.
+// pod is one instance of the service. It keeps its slot for as long as it keeps
+// its volume. The platform decides whether it also keeps its address.
 type pod struct {
 	id      string // "" has zk generate one
 	slot    int    // -1 while it has no volume
 	stopApp func() // nil while it does not run
 	removed time.Time
 	inPlace bool // only its container has stopped, so a Deployment starts it again
+	retired bool // it never starts again
+
+	departedAt time.Time // when its last run ended with Shutdown; zero after a crash
+	readyAt    time.Time // when it first became ready in this run; zero before that
+	hitUntil   time.Time // when the last fault that hit it ended
+	hit        bool      // a fault is hitting it now
 }
 
 func (p *pod) String() string { return zktest.Name(p.slot) + p.id }
@@ -57,6 +64,8 @@ type fleet struct {
 	t        *testing.T
 	seed     uint64
 	workload workload
+	platform platform
+	network  *podNetwork
 	c        *zktest.Cluster
 	h        *history
 
@@ -71,20 +80,46 @@ type fleet struct {
 	pods   []*pod
 	writes []string // acknowledged since the data was last lost
 	grants []grant
+
+	dnsCache   []string
+	dnsExpires time.Time
 }
 
 func newFleet(t *testing.T, seed uint64, w workload) *fleet {
-	f := &fleet{t: t, seed: seed, workload: w, h: newHistory(), writeEvery: 500 * time.Millisecond}
+	return newFleetOn(t, seed, w, platform{})
+}
+
+func newFleetOn(t *testing.T, seed uint64, w workload, on platform) *fleet {
+	maxLatency := time.Millisecond << (seed / 3 % 5)
+	f := &fleet{
+		t: t, seed: seed, workload: w, platform: on, network: newPodNetwork(on, maxLatency),
+		h: newHistory(), writeEvery: 500 * time.Millisecond,
+	}
 	var err error
 	f.c, err = zktest.Open(t.Context(), 0, zktest.Config{Seed: seed, Base: zk.Config{
 		Discover: discover.Func(f.lookUp), SnapshotBytes: 64 << 10, FeedBytes: 64 << 10, SessionTimeout: 4 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(recordWriter{f.h}, nil)),
-	}, Configure: f.meter.attach})
+	}, Configure: f.configure})
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.c.Network().Latency(100*time.Microsecond, time.Millisecond<<(seed/3%5))
+	f.c.Network().Latency(100*time.Microsecond, maxLatency)
 	return f
+}
+
+func (f *fleet) configure(slot int, cfg *zk.Config) {
+	f.network.attach(slot, cfg)
+	f.meter.attach(slot, cfg)
+	if f.platform.fewSnapshots {
+		cfg.SnapshotBytes = 0
+	}
+	f.c.SlowDisk(slot, f.diskWrite(slot))
+}
+
+// diskWrite returns how long the disk of a slot takes for a write.
+func (f *fleet) diskWrite(slot int) time.Duration {
+	share := rand.New(rand.NewPCG(f.seed, uint64(slot))).Float64()
+	return time.Duration(share * float64(f.platform.diskWrite))
 }
 
 func (f *fleet) close() {
@@ -99,16 +134,21 @@ func (f *fleet) close() {
 	}
 }
 
-// lookUp is the DNS of a headless service. It drops a pod a little late.
+// lookUp is the DNS of a headless service. It drops a pod a little late, and
+// answers from its cache for as long as the platform says.
 func (f *fleet) lookUp(context.Context) (addrs []string, _ error) {
 	time.Sleep(f.lookUpTakes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if time.Now().Before(f.dnsExpires) {
+		return slices.Clone(f.dnsCache), nil
+	}
 	for _, p := range f.pods {
 		if p.slot >= 0 && (p.stopApp != nil || time.Since(p.removed) < 2*time.Second) {
-			addrs = append(addrs, zktest.Name(p.slot))
+			addrs = append(addrs, f.network.addrOf(p.slot))
 		}
 	}
+	f.dnsCache, f.dnsExpires = slices.Clone(addrs), time.Now().Add(f.platform.dnsTTL)
 	return addrs, nil
 }
 
@@ -135,10 +175,7 @@ func (f *fleet) leaderView() (voters []*pod, total int) {
 	if leader == nil || leader.Role() != zk.RoleLeader {
 		return nil, 0
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // the list is enough, without the members' answers
-	members, _ := leader.Members(ctx)
-	for _, m := range members {
+	for _, m := range listMembers(leader) {
 		if !m.Voter {
 			continue
 		}
@@ -163,7 +200,7 @@ func (f *fleet) start() {
 	var p *pod
 	for _, old := range f.pods {
 		returns := f.workload != deployment || old.inPlace
-		if returns && old.stopApp == nil && (p == nil || old.removed.After(p.removed)) {
+		if returns && !old.retired && old.stopApp == nil && (p == nil || old.removed.After(p.removed)) {
 			p = old
 		}
 	}
@@ -178,11 +215,12 @@ func (f *fleet) start() {
 	if fresh {
 		p.slot = f.c.Len()
 	}
-	p.inPlace = false
+	f.network.listen(p.slot)
+	p.inPlace, p.readyAt = false, time.Time{}
 	p.removed = time.Now() // the DNS has it from now on
 	f.mu.Unlock()
 
-	f.h.note("start %v", p)
+	f.h.note("start %v at %s", p, f.network.addrOf(p.slot))
 	// The pod's goroutines inherit the label, so a CPU profile tells the pods apart.
 	pprof.SetGoroutineLabels(pprof.WithLabels(f.t.Context(), pprof.Labels("pod", f.label(p.slot))))
 	defer pprof.SetGoroutineLabels(f.t.Context())
@@ -214,8 +252,8 @@ func (f *fleet) label(slot int) string { return fmt.Sprint(f.seed, "/", zktest.N
 // restart starts a pod again whose member has stopped by itself.
 func (f *fleet) restart(p *pod) {
 	f.h.note("%v has stopped: %v", p, f.c.Member(p.slot).Err())
-	f.kill(p)
 	p.inPlace = f.emptyDirs
+	f.kill(p)
 	time.Sleep(time.Second)
 	f.start()
 }
@@ -224,6 +262,7 @@ func (f *fleet) runApp(p *pod) {
 	ctx, cancel := context.WithCancel(context.Background())
 	m, name := f.c.Member(p.slot), p.String()
 	var app sync.WaitGroup
+	app.Go(func() { f.noteReady(ctx, m, p) })
 	app.Go(func() { f.write(ctx, m) })
 	if !f.noLock {
 		app.Go(func() { f.compete(ctx, m, name) })
@@ -231,6 +270,14 @@ func (f *fleet) runApp(p *pod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.stopApp = func() { cancel(); app.Wait() }
+}
+
+func (f *fleet) noteReady(ctx context.Context, m *zk.Member, p *pod) {
+	if m.Ready(ctx) == nil {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		p.readyAt = time.Now()
+	}
 }
 
 func (f *fleet) write(ctx context.Context, m *zk.Member) {
@@ -272,6 +319,9 @@ func (f *fleet) shutDown(p *pod) error {
 	f.h.note("terminate %v", p)
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
+	if f.platform.onePort {
+		f.network.closeListener(p.slot)
+	}
 	m := f.c.Member(p.slot)
 	err := m.Err() // one that has stopped by itself cannot hand off its vote
 	if err == nil {
@@ -282,15 +332,23 @@ func (f *fleet) shutDown(p *pod) error {
 		f.t.Logf("Shutdown of %v: %.200v", p, err)
 	}
 	f.kill(p)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	p.departedAt = time.Now()
 	return err
 }
 
 func (f *fleet) kill(p *pod) {
+	if p.inPlace {
+		f.network.closeListener(p.slot)
+	} else {
+		f.network.release(p.slot)
+	}
 	f.c.Crash(p.slot)
 	p.stopApp()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p.stopApp, p.removed = nil, time.Now()
+	p.stopApp, p.removed, p.departedAt = nil, time.Now(), time.Time{}
 }
 
 // destroy kills a pod, and loses its volume.
@@ -304,6 +362,16 @@ func (f *fleet) deleteVolume(p *pod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.slot = -1
+}
+
+// forgetStopped makes the pods that start next new ones, rather than stopped pods
+// that return with their volumes.
+func (f *fleet) forgetStopped() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.pods {
+		p.retired = p.stopApp == nil
+	}
 }
 
 // forgetData deletes all volumes, when no pod runs.
@@ -330,8 +398,28 @@ func (f *fleet) fault(what string, p *pod, begin func(slot int)) {
 	defer f.mu.Unlock()
 	if p.slot >= 0 {
 		f.h.note("%s %v", what, p)
+		p.hit = true
 		begin(p.slot)
 	}
+}
+
+// partition separates the pods in these slots from all others, including the
+// pods that start later.
+func (f *fleet) partition(side []int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.h.note("partition %v", side)
+	for _, p := range f.pods {
+		p.hit = p.hit || slices.Contains(side, p.slot)
+	}
+	f.c.Partition(side)
+}
+
+// hitSince returns the pods that a fault has hit at any time since t.
+func (f *fleet) hitSince(t time.Time) []*pod {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(f.pods), func(p *pod) bool { return !p.hit && p.hitUntil.Before(t) })
 }
 
 func (f *fleet) heal() {
@@ -340,6 +428,13 @@ func (f *fleet) heal() {
 	for i := range f.c.Len() {
 		f.c.Resume(i)
 		f.c.ResizeDisk(i, 0)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, p := range f.pods {
+		if p.hit {
+			p.hit, p.hitUntil = false, time.Now()
+		}
 	}
 }
 

@@ -35,7 +35,7 @@ func TestOrchestrator(t *testing.T) {
 	for seed := *first; seed < *first+uint64(n); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
-			orchestrate(t, seed, workload(seed%3), func(o *orchestrator) {
+			orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(o *orchestrator) {
 				for range *rounds {
 					o.drawRound()
 					o.check()
@@ -138,6 +138,7 @@ const (
 type orchestrator struct {
 	*fleet
 	rand     *rand.Rand
+	signals  *rand.Rand // draws the delays of signals
 	replicas int
 
 	// quorumAtRisk is set when Shutdown has reported that it could not hand off
@@ -145,18 +146,39 @@ type orchestrator struct {
 	quorumAtRisk bool
 }
 
-// orchestrate deploys a service in a bubble, and has play operate it.
+// orchestrate is orchestrateOn with the ideal platform.
 func orchestrate(t *testing.T, seed uint64, w workload, play func(*orchestrator)) {
+	orchestrateOn(t, seed, w, platform{}, play)
+}
+
+// orchestrateOn deploys a service in a bubble, and has play operate it.
+func orchestrateOn(t *testing.T, seed uint64, w workload, on platform, play func(*orchestrator)) {
 	synctest.Test(t, func(t *testing.T) {
-		o := &orchestrator{fleet: newFleet(t, seed, w), rand: rand.New(rand.NewPCG(seed, 7)), replicas: 5}
+		o := &orchestrator{fleet: newFleetOn(t, seed, w, on), rand: rand.New(rand.NewPCG(seed, 7)), replicas: 5}
+		o.signals = rand.New(rand.NewPCG(seed, 10))
+		t.Logf("platform: %+v", on)
 		if w == deployment {
 			o.replicas, o.emptyDirs = 4, seed%2 == 1
 		}
 		defer o.close()
 		o.check()
+		o.lengthenLog()
 		play(o)
 		o.check()
 	})
+}
+
+// lengthenLog makes the platform's early writes, each in a log entry of its own.
+func (o *orchestrator) lengthenLog() {
+	for range o.platform.earlyWrites {
+		s, err := o.c.Member(o.running()[0].slot).Session(o.t.Context())
+		if err == nil {
+			_, err = s.Set(o.t.Context(), "/", nil, -1)
+		}
+		if err != nil {
+			o.t.Fatal(err)
+		}
+	}
 }
 
 func (o *orchestrator) upTo(limit time.Duration) time.Duration {
@@ -230,8 +252,7 @@ func (o *orchestrator) beginFault(kind, victim int, group uint) {
 				side = append(side, p.slot)
 			}
 		}
-		o.h.note("partition %v", side)
-		o.c.Partition(side)
+		o.partition(side)
 	case 5:
 		o.fillDisk(p)
 	}
@@ -274,15 +295,25 @@ func (o *orchestrator) evict(pods []*pod, together bool) {
 	}
 }
 
-// terminate sends SIGTERM to all these pods at once, and waits for their end.
+// terminate sends SIGTERM to all these pods, as close together as the platform
+// does, and waits for their end. It then checks the number of voters.
 func (o *orchestrator) terminate(pods ...*pod) {
+	o.t.Helper()
+	before, began := o.countVotes(pods), time.Now()
 	errs := make([]error, len(pods))
 	var all sync.WaitGroup
 	for i, p := range pods {
-		all.Go(func() { errs[i] = o.shutDown(p) })
+		var delay time.Duration
+		if spread := o.platform.signalSpread; spread > 0 && i > 0 {
+			delay = time.Duration(o.signals.Int64N(int64(spread)))
+		}
+		all.Go(func() { time.Sleep(delay); errs[i] = o.shutDown(p) })
 	}
 	all.Wait()
 	o.quorumAtRisk = o.quorumAtRisk || errors.Join(errs...) != nil
+	if err := o.checkVotes(before, began); err != nil {
+		o.t.Fatalf("after the Shutdown of %v, %v", pods, err)
+	}
 }
 
 // destroyIfSpare takes a pod and its volume away, provided that a majority of

@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+)
+
+const (
+	fleetVoters = 3 // the default with Discover
+
+	// A follower considers an observer departed until the leader tells it otherwise,
+	// which takes up to returnWindow after the observer is back. It also ignores
+	// the leader for goodbyeLasts after it has heard the observer's goodbye, so a
+	// very quick return doesn't end the window any sooner.
+	returnWindow = 3 * time.Second
+	goodbyeLasts = 4 * time.Second
+
+	faultLingers = 3 * time.Second // until a pod has caught up and answered a poll again
+)
+
+// voteCount is what the voters were when some pods were told to stop.
+type voteCount struct {
+	voters []*pod // including those that stop
+	heirs  []*pod // the pods that stay, and have a vote or can be given one
+}
+
+// countVotes is called just before pods get their signals.
+func (f *fleet) countVotes(stopping []*pod) (c voteCount) {
+	voters := f.listedVoters()
+	leaderStops := slices.ContainsFunc(stopping, func(p *pod) bool { return f.c.Member(p.slot).Role() == zk.RoleLeader })
+	for _, p := range f.running() {
+		if f.c.Member(p.slot).Health(f.t.Context()).Ready != nil {
+			continue
+		}
+		votes := slices.Contains(voters, p)
+		if votes {
+			c.voters = append(c.voters, p)
+		}
+		// This is a known limit: if the leader stops just after an observer has
+		// returned, that observer only gets a vote later, from the autopilot.
+		overlooked := !votes && leaderStops && f.hasJustReturned(p)
+		if !overlooked && !slices.Contains(stopping, p) {
+			c.heirs = append(c.heirs, p)
+		}
+	}
+	return c
+}
+
+func (f *fleet) hasJustReturned(p *pod) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if p.departedAt.IsZero() {
+		return false
+	}
+	return p.readyAt.IsZero() || min(time.Since(p.readyAt), time.Since(p.departedAt)-goodbyeLasts) < returnWindow
+}
+
+// checkVotes checks that the pods that have stopped since began have handed over
+// their votes: as many voters run as before, unless too few pods remain for that.
+// A pod that a fault has hit may be unable to give or take a vote, so checkVotes
+// doesn't rely on it.
+func (f *fleet) checkVotes(before voteCount, began time.Time) error {
+	hit := f.hitSince(began.Add(-faultLingers))
+	want := min(fleetVoters, len(without(before.voters, hit...)), len(without(before.heirs, hit...)))
+	// The last change may still be on its way to the pods that stay. The wait is
+	// too short for the autopilot of a new leader to make up for a lost vote.
+	for end := time.Now().Add(time.Second); ; time.Sleep(10 * time.Millisecond) {
+		got := f.listedVoters()
+		if len(got) >= want {
+			return nil
+		}
+		if time.Now().After(end) {
+			return fmt.Errorf("the running voters are %v, want %d of %v; before, they were %v", got, want, before.heirs, before.voters)
+		}
+	}
+}
+
+// listedVoters returns the running pods that have a vote, according to the pod
+// that has applied the most. Unlike voters, it needs no leader.
+func (f *fleet) listedVoters() []*pod {
+	var newest *zk.Member
+	pods := slices.DeleteFunc(f.running(), func(p *pod) bool { return !f.c.Up(p.slot) })
+	for _, p := range pods {
+		if m := f.c.Member(p.slot); newest == nil || m.Applied() > newest.Applied() {
+			newest = m
+		}
+	}
+	if newest == nil {
+		return nil
+	}
+	members := listMembers(newest)
+	return slices.DeleteFunc(pods, func(p *pod) bool {
+		id := f.c.Member(p.slot).ID()
+		return !slices.ContainsFunc(members, func(m zk.MemberInfo) bool { return m.Voter && m.ID == id })
+	})
+}
+
+// listMembers returns the members that m knows, without waiting for their answers.
+func listMembers(m *zk.Member) []zk.MemberInfo {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	members, _ := m.Members(ctx)
+	return members
+}

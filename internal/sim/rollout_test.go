@@ -127,6 +127,14 @@ func (o *calmOrchestrator) stopAll() {
 		return
 	}
 	o.h.note("stop all")
+	if o.platform.onePort && o.platform.dropsPackets {
+		// A voter with a closed listener may miss the others' goodbyes, and their
+		// addresses then don't refuse it. It waits for them in vain, so its Shutdown
+		// can fail. The ensemble must recover all the same.
+		o.terminate(o.shuffled()...)
+		o.quorumAtRisk = false
+		return
+	}
 	o.stop(o.shuffled()...)
 }
 

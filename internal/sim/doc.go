@@ -76,6 +76,14 @@
 // lock has only one holder, that fencing tokens increase, and that the service
 // recovers.
 //
+// TestRollouts replaces, moves and scales pods without any faults, and checks
+// that each Shutdown is prompt and disturbs no other pod. Both tests count the
+// voters after each graceful stop. Both also vary the platform from seed to
+// seed: how long dials take, whether deleted addresses drop packets, whether
+// disks return under new addresses, how long the DNS caches its answers,
+// whether listeners close before Shutdown, how far apart signals arrive, and
+// how long the log is.
+//
 // TestLargeFleet makes the same checks as TestOrchestrator on 50 pods, which
 // start together, lose their leader and their quorum, and are scaled up and
 // down. It also counts how often the pods dial each other.

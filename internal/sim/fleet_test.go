@@ -40,10 +40,8 @@ type pod struct {
 	inPlace bool // only its container has stopped, so a Deployment starts it again
 	retired bool // it never starts again
 
-	departedAt time.Time // when its last run ended with Shutdown; zero after a crash
-	readyAt    time.Time // when it first became ready in this run; zero before that
-	hitUntil   time.Time // when the last fault that hit it ended
-	hit        bool      // a fault is hitting it now
+	hitUntil time.Time // when the last fault that hit it ended
+	hit      bool      // a fault is hitting it now
 }
 
 func (p *pod) String() string { return zktest.Name(p.slot) + p.id }
@@ -216,7 +214,7 @@ func (f *fleet) start() {
 		p.slot = f.c.Len()
 	}
 	f.network.listen(p.slot)
-	p.inPlace, p.readyAt = false, time.Time{}
+	p.inPlace = false
 	p.removed = time.Now() // the DNS has it from now on
 	f.mu.Unlock()
 
@@ -262,7 +260,6 @@ func (f *fleet) runApp(p *pod) {
 	ctx, cancel := context.WithCancel(context.Background())
 	m, name := f.c.Member(p.slot), p.String()
 	var app sync.WaitGroup
-	app.Go(func() { f.noteReady(ctx, m, p) })
 	app.Go(func() { f.write(ctx, m) })
 	if !f.noLock {
 		app.Go(func() { f.compete(ctx, m, name) })
@@ -270,14 +267,6 @@ func (f *fleet) runApp(p *pod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p.stopApp = func() { cancel(); app.Wait() }
-}
-
-func (f *fleet) noteReady(ctx context.Context, m *zk.Member, p *pod) {
-	if m.Ready(ctx) == nil {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		p.readyAt = time.Now()
-	}
 }
 
 func (f *fleet) write(ctx context.Context, m *zk.Member) {
@@ -332,9 +321,6 @@ func (f *fleet) shutDown(p *pod) error {
 		f.t.Logf("Shutdown of %v: %.200v", p, err)
 	}
 	f.kill(p)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	p.departedAt = time.Now()
 	return err
 }
 
@@ -348,7 +334,7 @@ func (f *fleet) kill(p *pod) {
 	p.stopApp()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p.stopApp, p.removed, p.departedAt = nil, time.Now(), time.Time{}
+	p.stopApp, p.removed = nil, time.Now()
 }
 
 // destroy kills a pod, and loses its volume.

@@ -158,5 +158,5 @@ func (o *calmOrchestrator) add(n int) {
 	if err := o.awaitReady(); err != nil {
 		o.t.Fatal("the pods do not get ready: ", err)
 	}
-	time.Sleep(oneOf(o.rand, 0, o.upTo(2*returnWindow)))
+	time.Sleep(oneOf(o.rand, 0, o.upTo(6*time.Second)))
 }

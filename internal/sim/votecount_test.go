@@ -14,13 +14,6 @@ import (
 const (
 	fleetVoters = 3 // the default with Discover
 
-	// A follower considers an observer departed until the leader tells it otherwise,
-	// which takes up to returnWindow after the observer is back. It also ignores
-	// the leader for goodbyeLasts after it has heard the observer's goodbye, so a
-	// very quick return doesn't end the window any sooner.
-	returnWindow = 3 * time.Second
-	goodbyeLasts = 4 * time.Second
-
 	faultLingers = 3 * time.Second // until a pod has caught up and answered a poll again
 )
 
@@ -33,32 +26,18 @@ type voteCount struct {
 // countVotes is called just before pods get their signals.
 func (f *fleet) countVotes(stopping []*pod) (c voteCount) {
 	voters := f.listedVoters()
-	leaderStops := slices.ContainsFunc(stopping, func(p *pod) bool { return f.c.Member(p.slot).Role() == zk.RoleLeader })
 	for _, p := range f.running() {
 		if f.c.Member(p.slot).Health(f.t.Context()).Ready != nil {
 			continue
 		}
-		votes := slices.Contains(voters, p)
-		if votes {
+		if slices.Contains(voters, p) {
 			c.voters = append(c.voters, p)
 		}
-		// This is a known limit: if the leader stops just after an observer has
-		// returned, that observer only gets a vote later, from the autopilot.
-		overlooked := !votes && leaderStops && f.hasJustReturned(p)
-		if !overlooked && !slices.Contains(stopping, p) {
+		if !slices.Contains(stopping, p) {
 			c.heirs = append(c.heirs, p)
 		}
 	}
 	return c
-}
-
-func (f *fleet) hasJustReturned(p *pod) bool {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if p.departedAt.IsZero() {
-		return false
-	}
-	return p.readyAt.IsZero() || min(time.Since(p.readyAt), time.Since(p.departedAt)-goodbyeLasts) < returnWindow
 }
 
 // checkVotes checks that the pods that have stopped since began have handed over

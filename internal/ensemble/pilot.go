@@ -101,6 +101,7 @@ func (p *pilot) startEnsemble(l *leadership) (now int64, ok bool) {
 func (p *pilot) run(l *leadership) {
 	var logDue map[Slow]time.Time
 	for pause := pollSoon; l.ctx.Err() == nil; pause = min(2*pause, pollEvery) {
+		voters := p.node.voters()
 		answers, failures := p.health.poll(l.ctx)
 		// Start the search for other ensembles only after the first poll, so
 		// that the search can skip the members that have answered.
@@ -111,7 +112,12 @@ func (p *pilot) run(l *leadership) {
 		p.steerClock(l, answers)
 		p.reportSlow(answers, failures)
 		logDue = p.logSlow(logDue)
-		p.reconcile(l, answers, failures)
+		// A poll can take a second. If a departure has moved votes in that time,
+		// a new voter's answer may date from before its restart, and still say
+		// that it is stopping.
+		if slices.Equal(voters, p.node.voters()) {
+			p.reconcile(l, answers, failures)
+		}
 		wait.Sleep(l.ctx, pause)
 	}
 }

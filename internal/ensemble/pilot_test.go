@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
@@ -59,4 +60,28 @@ func TestFormatIsAgreedOn(t *testing.T) {
 			t.Errorf("in format %d: %v, want success in format 1", format(), err)
 		}
 	})
+}
+
+// A lost member stretches each poll to a second. In that time an observer that
+// has answered "stopping" can come back and get a vote.
+func TestPilotDoesNotDemoteOnAnAnswerFromBeforeThePromotion(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, network *memnet.Network, a, _, c *member) {
+		join := func(id string) *member {
+			return open(t, plan{Config: Config{ID: id, Join: []string{"a"}, Voters: 3, Transport: network.Host(id)}})
+		}
+		o, spare, lost := join("o"), join("spare"), join("lost")
+		requireCurrent(t, o, spare, lost)
+		network.Isolate("lost")
+		time.Sleep(2 * autopilot.StableAfter)
+		o.health.stopping.Store(true)
+		for !a.health.roster.get("o").lastAnswer().stopping {
+			time.Sleep(10 * time.Millisecond)
+		}
+		o.health.stopping.Store(false)
+		c.Stopper.SetStopping(true)
+		err := errors.Join(a.Membership.Add(ctx, "op", Peer{ID: "o", Addr: "o", Voter: true}), c.Stopper.Depart(ctx, true))
+		if time.Sleep(2 * pollEvery); err != nil || !a.isVoter("o") {
+			t.Errorf("got %v and the voters %q, want o among them", err, a.voters())
+		}
+	}, func(p *plan) { p.Voters = 3 })
 }

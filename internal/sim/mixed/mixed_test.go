@@ -24,7 +24,7 @@ import (
 const module = "github.com/zk/zk"
 
 // releases are the last two, and the last with the format before.
-var releases = []string{"45dc01be", "171ec3c4", "3c252d1d"}
+var releases = []string{"1b40fd4a", "45dc01be", "3c252d1d"}
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")

@@ -207,7 +207,7 @@ func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 		roundTrips    int
 	}{
 		"all are replaced": {
-			before: ops(1500, "/d/old-%d", create), roundTrips: 9,
+			before: ops(1500, "/d/old-%d", create), roundTrips: 10,
 			burst: slices.Concat(ops(1500, "/d/old-%d", remove), ops(1500, "/d/new-%d", create)),
 		},
 		"all children are replaced": {
@@ -215,12 +215,16 @@ func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 			burst: slices.Concat(ops(1500, "/d/old-%d", remove), ops(1500, "/d/new-%d", create)),
 		},
 		"children are replaced many times": {
-			depth: 2, before: ops(300, "/d/old-%d", create), roundTrips: 7,
+			depth: 2, before: ops(300, "/d/old-%d", create), roundTrips: 10,
 			burst: slices.Concat(ops(300, "/d/old-%d", remove), ops(1500, "/d/brief-%d", create), ops(1500, "/d/brief-%d", remove), ops(200, "/d/new-%d", create)),
 		},
 		"a shallow copy of many directories": {
 			depth: 3, before: slices.Concat(ops(300, "/d/%d/plan", create), ops(300, "/d/%d/log/a/b/c/d/e/f/g/h/i/j/k/l/m/n/o/p", create)),
 			burst: slices.Concat(ops(300, "/d/%d", set), ops(300, "/d/%d/plan", set)), roundTrips: 8,
+		},
+		"all become large": {
+			before: ops(600, "/d/%d", create), roundTrips: 17,
+			burst: ops(600, "/d/%d", func(path string) zk.Op { return zk.OpSet(path, make([]byte, 16<<10), zk.AnyVersion) }),
 		},
 		"large znodes are imported": {before: ops(1, "/d/index-%d", create), burst: ops(600, "/d/%d", large), roundTrips: 15},
 	} {

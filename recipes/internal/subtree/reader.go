@@ -21,6 +21,14 @@ const readsAtOnce = 256
 // a directory in a View.
 const listedAtOnce = 64
 
+// largeZnode is the size above which a client's walk gets fewer than
+// readsAtOnce znodes in one round trip.
+const largeZnode = 1 << 10
+
+// sampledPaths is about how many changed znodes a client reads to estimate
+// their size.
+const sampledPaths = 32
+
 // Reader updates a copy of a subtree to the state that a zk.View shows.
 type Reader struct {
 	Root   string
@@ -33,7 +41,7 @@ type Reader struct {
 // Refresh reads the paths in todo again, and returns a new version of tree with
 // the results. It fails if the session may not read Root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
-	if todo.Whole || r.mostlyChanged(tree, todo) {
+	if todo.Whole || r.mostlyChanged(tree, todo) && !r.changesAreLarge(todo) {
 		list, err := r.all()
 		if err != nil && !r.leavesOut(r.Root, err) {
 			return nil, err
@@ -109,6 +117,26 @@ func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 		budget -= 1 + len(z.Data)/256
 		return budget >= 0
 	})
+}
+
+// changesAreLarge reports whether the changed znodes are now so large that a
+// client needs fewer round trips to read them by path than to walk over them.
+// The events do not carry sizes, so it spends one round trip on a sample.
+func (r *Reader) changesAreLarge(todo *Backlog) bool {
+	if !r.Remote {
+		return false
+	}
+	var sample []string
+	paths := r.covered(todo.paths)
+	for some := range slices.Chunk(paths, len(paths)/sampledPaths+1) {
+		sample = append(sample, some[len(some)/2])
+	}
+	znodes, err := r.get(sample)
+	size := 0
+	for _, z := range znodes {
+		size += len(z.Data)
+	}
+	return err != nil || size > len(sample)*largeZnode // reading by path reports the error
 }
 
 // maxOpened is the maximum number of newly readable subtrees that Refresh reads

@@ -29,16 +29,38 @@ func delayStart(s *zk.Session) time.Time {
 	return now
 }
 
-// callStart converts began, which is the local time at which a call started, to
-// the ensemble's time as s knows it. The delay of a new job counts from the
-// result.
+// callStart is the start of a call that adds a job. The job's delay counts from
+// that moment, even if the call moves to a new session.
 //
-// A call must convert the time again whenever it moves to a new session. The
-// monotonic clock stands still while a machine sleeps, so the time of a session
-// that expired during the sleep is behind by the length of the sleep.
-func callStart(s *zk.Session, began time.Time) time.Time {
-	passed := time.Since(began) // measured first, so that the result is never early
-	return delayStart(s).Add(-passed)
+// The monotonic clock stands still while a machine sleeps. If the machine slept
+// before the call, the first session's time is therefore behind by the length
+// of the sleep, and the call must use the time of the new session instead.
+type callStart struct {
+	began time.Time // by the monotonic clock
+	wall  time.Time // by the wall clock, which also counts a sleep during the call
+	first time.Time // in the ensemble's time, according to the call's first session
+}
+
+func newCallStart() *callStart {
+	now := time.Now()
+	return &callStart{began: now, wall: now.Round(0)}
+}
+
+// on returns the start of the call in the ensemble's time, according to s. Call
+// it once for each session that the call uses.
+func (c *callStart) on(s *zk.Session) time.Time {
+	passed := time.Since(c.began) // measured first, so that the result is never early
+	if c.first.IsZero() {
+		c.first = delayStart(s).Add(-passed)
+		return c.first
+	}
+	passed = max(passed, time.Since(c.wall))
+	// The wall clock may also have been set, so never go back behind the first
+	// session's time.
+	if start := delayStart(s).Add(-passed); start.After(c.first) {
+		return start
+	}
+	return c.first
 }
 
 // ceilMillis is like t.UnixMilli, but rounds up, so that a due time stored in

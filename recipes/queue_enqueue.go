@@ -134,9 +134,9 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 // the job is dropped because of a duplicate Key, Enqueue makes no write. Each
 // Key is stored in a TTL znode until its Window has passed.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
-	began := time.Now()
+	start := newCallStart()
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) error {
-		prefix, err := q.entryPrefix(opt, callStart(s, began))
+		prefix, err := q.entryPrefix(opt, start.on(s))
 		if err != nil {
 			return err
 		}

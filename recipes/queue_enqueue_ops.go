@@ -18,9 +18,9 @@ import (
 //
 // Commit the operations with a session that has the same path prefix as
 // [Queue.Session]. A Delay counts from the call of EnqueueOps, not from the
-// commit, by the time that the queue's current session knows. If that session
-// expires before the commit, call EnqueueOps again, because the session's time
-// may have been far behind, for example after the machine has slept.
+// commit. EnqueueOps takes the current time from the queue's session. If that
+// session expires before the commit, call EnqueueOps again, because the
+// session's time may have been far behind, for example after the machine slept.
 //
 // EnqueueOps can return the codec's error, the context's error,
 // [zk.ErrBadArguments] for invalid options, and [zk.ErrUnimplemented] if you
@@ -49,11 +49,11 @@ import (
 // EnqueueOps returns one operation for the job itself. A Key adds one more
 // operation, MaxItems adds one, and an ID adds four.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
-	began := time.Now()
+	start := newCallStart()
 	var prefix string
 	var create []zk.Op
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
-		prefix, create, err = q.entryOps(ctx, s, item, opt, began)
+		prefix, create, err = q.entryOps(ctx, s, item, opt, start)
 		return err
 	})
 	if err != nil {
@@ -91,10 +91,10 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 // queue's znode if that is missing. Occasionally, it also deletes the IDs left
 // behind by jobs that a kazoo consumer has finished.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
-	began := time.Now()
+	start := newCallStart()
 	var ops []zk.Op
 	err := q.onSession(ctx, "enqueue", func(s *zk.Session) error {
-		prefix, create, err := q.entryOps(ctx, s, item, opt, began)
+		prefix, create, err := q.entryOps(ctx, s, item, opt, start)
 		if err != nil {
 			return err
 		}
@@ -109,11 +109,11 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 
 // entryOps returns the operations that create a job's entry, and the entry's
 // name up to its sequence number.
-// The job's delay counts from began.
+// The job's delay counts from start.
 func (q *Queue[T]) entryOps(
-	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, began time.Time,
+	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, start *callStart,
 ) (prefix string, ops []zk.Op, err error) {
-	prefix, err = q.entryPrefix(opt, callStart(s, began))
+	prefix, err = q.entryPrefix(opt, start.on(s))
 	if err == nil && opt.OrderKey != "" {
 		err = q.claimer.require(ctx, s, "enqueue", q.Path)
 	}

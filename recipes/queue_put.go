@@ -62,9 +62,9 @@ func (q *Queue[T]) PutAt(ctx context.Context, item T, notBefore time.Time) error
 //
 // Deprecated: Use [Queue.Enqueue] with a Delay of d.
 func (q *Queue[T]) PutAfter(ctx context.Context, item T, d time.Duration) error {
-	began := time.Now()
+	start := newCallStart()
 	return q.onSession(ctx, "put", func(s *zk.Session) error {
-		due := callStart(s, began).Add(d)
+		due := start.on(s).Add(d)
 		if now := s.Now(); d <= 0 && due.After(now) { // the local clock must not make the job wait
 			due = now.Add(d)
 		}

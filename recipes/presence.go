@@ -148,7 +148,8 @@ func (p *Presence) Published() <-chan bool {
 // Err returns nil while the znode exists, and while the Presence is waiting for
 // another session's znode to be deleted. Otherwise it returns the error of the
 // last attempt to publish the znode, which the Presence keeps retrying, or the
-// error of the session that the znode has expired with.
+// error of the session that the znode has expired with. During a network
+// partition, Err stays nil until the member learns of the expiry.
 //
 // Once the Presence has ended, Err returns [zk.ErrClosed] or the session's
 // error.

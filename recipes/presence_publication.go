@@ -129,7 +129,11 @@ func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 	case p.stop.Err() != nil:
 		return false, wait.Cause(p.stop)
 	case sessionOver(err):
-		p.setUnpublished(err)
+		if p.mode&zk.Ephemeral != 0 {
+			p.setUnpublished(err)
+		} else { // the znode outlives the session
+			p.setPublished(false)
+		}
 		return false, err
 	case err != nil:
 		if !p.recordFailure(s, err) {

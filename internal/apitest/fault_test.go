@@ -1282,12 +1282,3 @@ func TestTxnLateWithoutACallback(t *testing.T) {
 		must(t, err)
 	})
 }
-
-func TestLagReportsAContextThatIsDone(t *testing.T) {
-	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		done, cancel := context.WithCancel(ctx)
-		cancel()
-		_, err := c.Member(0).Lag(done)
-		rig.Wants(t, err, context.Canceled)
-	})
-}

@@ -84,8 +84,8 @@ func (s *Stopper) handOverVote(ctx context.Context, d autopilot.Departure) error
 	var why error
 	for attempt := 0; n.lastIndex() > 0; attempt++ {
 		err := s.tryDepart(ctx, d)
-		left := s.roles.quorumHasStopped()
-		if err == nil || n.life.wasRemoved() || (left || s.roles.Role().Leader == "") && s.mayKeepVote(ctx, d) {
+		noQuorum := s.roles.quorumHasStopped()
+		if err == nil || n.life.wasRemoved() || (noQuorum || s.roles.Role().Leader == "") && s.mayKeepVote(ctx, d) {
 			return nil
 		}
 		if why == nil || ctx.Err() == nil {

@@ -177,6 +177,38 @@ func TestRolloutOverOnePortKeepsItsQuorum(t *testing.T) {
 	}
 }
 
+// The newest observer closes its listener along with two voters, but drains its
+// requests for longer than the leader, so it does not report yet that it stops.
+func TestScaleDownOverOnePortPassesOverAClosingObserver(t *testing.T) {
+	for _, drain := range []time.Duration{30 * time.Millisecond, time.Second} {
+		runDepartures(t, 3, nil, func(d *departureRun) {
+			d.Network().Latency(time.Millisecond, time.Millisecond)
+			d.addObserver()
+			closing := d.addObserver()
+			d.slowDisks(2 * time.Millisecond)
+			time.Sleep(20 * time.Second)
+			leader := d.leader()
+			var others sync.WaitGroup
+			defer others.Wait()
+			for _, i := range []int{closing, (leader + 2) % 3, leader} {
+				d.closed.Store(zktest.Name(i), true)
+				others.Go(func() {
+					if i != leader {
+						time.Sleep(drain)
+					}
+					d.shutDown(i, 10*time.Second)
+				})
+			}
+			for range 30 {
+				time.Sleep(100 * time.Millisecond)
+				if took := d.write((leader + 1) % 3); took > 700*time.Millisecond {
+					d.t.Errorf("with a drain of %v, a write waited for %v, want at most 0.7s", drain, took)
+				}
+			}
+		})
+	}
+}
+
 // The successor gets the request before the observer has acknowledged its first entry.
 func TestLeadersVoteGoesToAnObserverWithASlowerDisk(t *testing.T) {
 	runDepartures(t, 3, nil, func(d *departureRun) {
@@ -219,26 +251,38 @@ func TestLostMemberDoesNotSlowDownEachDeparture(t *testing.T) {
 
 // The next leader knows only the address that the ensemble has recorded.
 func TestObserverThatJoinedUnderThisLeaderRecordsEachAddress(t *testing.T) {
-	runDepartures(t, 3, lastingDisks, func(d *departureRun) {
-		addr := "10.0.0.4:7000"
-		observer, err := d.Start(d.ctx, func(cfg *zk.Config) {
-			cfg.Advertise, cfg.Transport = addr, d.Network().Host(addr)
-			cfg.Discover = discover.Func(func(context.Context) ([]string, error) {
-				return []string{zktest.Name(0), zktest.Name(1), zktest.Name(2), cfg.Advertise}, nil
-			})
-		})
-		testkit.Must(d.t, err)
-		testkit.Must(d.t, d.Member(observer).Ready(d.ctx))
-		for _, addr = range []string{"10.0.0.4:7001", "10.0.0.4:7000"} { // a rollout, and its rollback
-			testkit.Must(d.t, d.shutDown(observer, 10*time.Second))
-			d.restart(observer)
-			time.Sleep(15 * time.Second)
-			config, _, err := rig.Session(d.t, d.ctx, d.Member(0)).GetString(d.ctx, "/zookeeper/config")
-			if err != nil || !strings.Contains(config, addr) {
-				d.t.Errorf("the configuration is %q, %v; want the address %s in it", config, err, addr)
+	for _, replacesDisk := range []bool{false, true} {
+		runDepartures(t, 3, lastingDisks, func(d *departureRun) {
+			addr := "10.0.0.4:7000"
+			join := func() int {
+				i, err := d.Start(d.ctx, func(cfg *zk.Config) {
+					cfg.ID, cfg.Advertise, cfg.Transport = "pod", addr, d.Network().Host(addr)
+					cfg.Discover = discover.Func(func(context.Context) ([]string, error) {
+						return []string{zktest.Name(0), zktest.Name(1), zktest.Name(2), cfg.Advertise}, nil
+					})
+				})
+				testkit.Must(d.t, err)
+				d.write(i)
+				return i
 			}
-		}
-	})
+			observer := join()
+			if replacesDisk {
+				testkit.Must(d.t, d.Member(d.leader()).TransferLeadership(d.ctx, ""))
+				testkit.Must(d.t, d.shutDown(observer, 10*time.Second))
+				time.Sleep(20 * time.Second)
+				observer = join()
+			}
+			for _, addr = range []string{"10.0.0.4:7001", "10.0.0.4:7000"} { // a rollout, and its rollback
+				testkit.Must(d.t, d.shutDown(observer, 10*time.Second))
+				d.restart(observer)
+				time.Sleep(15 * time.Second)
+				config, _, err := rig.Session(d.t, d.ctx, d.Member(0)).GetString(d.ctx, "/zookeeper/config")
+				if err != nil || !strings.Contains(config, addr) {
+					d.t.Errorf("the configuration is %q, %v; want the address %s in it", config, err, addr)
+				}
+			}
+		})
+	}
 }
 
 // The voters that stay near each other are still a quorum, so one of them should lead.
@@ -271,27 +315,32 @@ func TestFarSubstituteDoesNotLead(t *testing.T) {
 	}
 }
 
-// One observer is ready, so the successor has no reason to wait for another that still loads the tree.
+// The successor must not use up a short Shutdown by waiting for an observer that
+// still loads the tree, whether or not another observer is ready.
 func TestJoinerDoesNotHoldUpAShutdown(t *testing.T) {
-	runDepartures(t, 3, nil, func(d *departureRun) {
-		_, err := rig.Session(d.t, d.ctx, d.Member(0)).Create(d.ctx, "/large", make([]byte, 500<<10), zk.Persistent)
-		testkit.Must(d.t, err)
-		for i := range 3 {
-			testkit.Must(d.t, d.Member(i).Compact(d.ctx))
-		}
-		d.addObserver()
-		time.Sleep(15 * time.Second)
-		for i := range 4 {
-			d.Network().Narrow(zktest.Name(i), zktest.Name(4), 20<<10)
-		}
-		_, err = d.Add(d.ctx, true)
-		testkit.Must(d.t, err)
-		time.Sleep(time.Second)
-		began := time.Now()
-		if err := d.shutDown(d.leader(), time.Second); err != nil || time.Since(began) > time.Second/2 {
-			d.t.Errorf("Shutdown returned %v after %v, want nil within 0.5s", err, time.Since(began))
-		}
-	})
+	for ready := range 2 {
+		runDepartures(t, 3, nil, func(d *departureRun) {
+			_, err := rig.Session(d.t, d.ctx, d.Member(0)).Create(d.ctx, "/large", make([]byte, 500<<10), zk.Persistent)
+			testkit.Must(d.t, err)
+			for i := range 3 {
+				testkit.Must(d.t, d.Member(i).Compact(d.ctx))
+			}
+			for range ready {
+				d.addObserver()
+			}
+			time.Sleep(15 * time.Second)
+			for i := range d.Len() {
+				d.Network().Narrow(zktest.Name(i), zktest.Name(d.Len()), 20<<10)
+			}
+			_, err = d.Add(d.ctx, true)
+			testkit.Must(d.t, err)
+			time.Sleep(time.Second)
+			began := time.Now()
+			if err := d.shutDown(d.leader(), time.Second); err != nil || time.Since(began) > 700*time.Millisecond {
+				d.t.Errorf("beside %d ready observers, Shutdown returned %v after %v, want nil within 0.7s", ready, err, time.Since(began))
+			}
+		})
+	}
 }
 
 func TestSubstituteWithASlowDiskDoesNotLead(t *testing.T) {

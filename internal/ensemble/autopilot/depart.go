@@ -29,7 +29,7 @@ func Depart(servers []Server, d Departure, want int) Action {
 	}
 	others := slices.Delete(slices.Clone(servers), i, i+1)
 	voters := count(servers, func(s Server) bool { return s.Voter })
-	staying := count(others, func(s Server) bool { return s.Voter && s.staying() })
+	staying := count(others, func(s Server) bool { return s.Voter && s.Staying() })
 
 	if id := Substitute(others); id != "" && (staying == 0 || staying < want && voters <= want) {
 		return Action{Promote, id}
@@ -75,7 +75,7 @@ func (d Departure) NeedsLeader(servers []Server) bool {
 // CanElect reports whether a majority of the voters is working and not
 // stopping, and so could elect a leader.
 func CanElect(servers []Server) bool {
-	return 2*count(servers, func(s Server) bool { return s.Voter && s.staying() }) >
+	return 2*count(servers, func(s Server) bool { return s.Voter && s.Staying() }) >
 		count(servers, func(s Server) bool { return s.Voter })
 }
 

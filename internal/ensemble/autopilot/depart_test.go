@@ -114,9 +114,9 @@ func TestDepartModel(t *testing.T) {
 						}
 					})
 					switch {
-					case end == Wait && slices.ContainsFunc(servers, func(s Server) bool { return s.promotable() || s.Voter && s.staying() }):
+					case end == Wait && slices.ContainsFunc(servers, func(s Server) bool { return s.promotable() || s.Voter && s.Staying() }):
 						t.Fatalf("%s, %+v: it waits for nothing", text, d)
-					case end == None && !d.mayKeepVote(servers) && (servers[0].Voter || !hasQuorum(servers, Server.staying)):
+					case end == None && !d.mayKeepVote(servers) && (servers[0].Voter || !hasQuorum(servers, Server.Staying)):
 						t.Fatalf("%s, %+v: it ends with %+v; want its vote gone and a quorum of those that stay", text, d, servers)
 					}
 				}

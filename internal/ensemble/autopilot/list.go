@@ -56,7 +56,7 @@ func Follow(servers []Server, lists map[string]*List) Action {
 	for _, s := range servers {
 		switch {
 		case has(want.Voters, s.ID):
-			if !s.Voter && s.staying() && s.CaughtUp {
+			if !s.Voter && s.Staying() && s.CaughtUp {
 				return Action{Promote, s.ID}
 			}
 			behind = behind || !s.Voter && s.Responsive
@@ -65,9 +65,9 @@ func Follow(servers []Server, lists map[string]*List) Action {
 			dissentingLeader = s.ID
 		case s.Leader:
 			leader = s.ID
-		case s.Voter && s.staying() && !want.equal(lists[s.ID]):
+		case s.Voter && s.Staying() && !want.equal(lists[s.ID]):
 			dissenting = s.ID
-		case s.Voter && s.staying():
+		case s.Voter && s.Staying():
 			running = s.ID
 		case s.Voter:
 			silent = s.ID
@@ -102,7 +102,7 @@ func agreed(servers []Server, lists map[string]*List) *List {
 		against := count(servers, func(s Server) bool {
 			return s.Responsive && (has(l.Voters, s.ID) || has(l.Observers, s.ID)) && !l.equal(lists[s.ID])
 		})
-		votes := count(servers, func(s Server) bool { return s.staying() && has(l.Voters, s.ID) })
+		votes := count(servers, func(s Server) bool { return s.Staying() && has(l.Voters, s.ID) })
 		present := count(servers, func(s Server) bool { return s.Voter && l.equal(lists[s.ID]) })
 		if against == 0 && votes > len(l.Voters)/2 && present > voters/2 {
 			return l

@@ -29,7 +29,7 @@ package autopilot
 func Plan(servers []Server, want int) Action {
 	var lost, crowded, candidate, stale Server
 	voting := votersOf(servers)
-	voters, staying, gone, ready := len(voting), count(voting, Server.staying), 0, 0
+	voters, staying, gone, ready := len(voting), count(voting, Server.Staying), 0, 0
 	mostInZone, fewestInZone := 1, 0
 	for _, s := range servers {
 		n := votersIn(voting, s.Zone)

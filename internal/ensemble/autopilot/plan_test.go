@@ -123,7 +123,7 @@ func votes(t *testing.T, want int, voters, observers, away, zones string) string
 			continue
 		}
 		steps = append(steps, step)
-		if !hasQuorum(f.servers, Server.staying) {
+		if !hasQuorum(f.servers, Server.Staying) {
 			t.Errorf("%v leaves %+v, want a quorum of those that stay", steps, f.servers)
 		}
 	}
@@ -185,7 +185,7 @@ func TestPlanModel(t *testing.T) {
 						break
 					}
 					servers[slices.IndexFunc(servers, func(s Server) bool { return s.ID == a.ID })].Voter = a.Kind == Promote
-					if steps > 2*len(servers) || a.ID == "a" || !hasQuorum(servers, Server.staying) {
+					if steps > 2*len(servers) || a.ID == "a" || !hasQuorum(servers, Server.Staying) {
 						t.Fatalf("%s, %d voters: step %d is %v; want at most %d steps that spare a and keep a quorum", text, want, steps, a, 2*len(servers))
 					}
 				}
@@ -209,7 +209,7 @@ func TestStoppingVoterKeepsAVoteThatTheQuorumNeeds(t *testing.T) {
 		}
 	}
 	play(f.servers, Departure{ID: "b", Durable: true}, 3, func(Action) {})
-	if !hasQuorum(f.servers, Server.staying) {
+	if !hasQuorum(f.servers, Server.Staying) {
 		t.Errorf("the departure leaves %+v, want a quorum of those that stay", f.servers)
 	}
 }

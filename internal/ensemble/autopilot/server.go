@@ -36,13 +36,13 @@ func (s Server) gone() bool {
 
 func (s Server) works() bool { return s.Responsive && !s.Degraded }
 
-// staying reports whether a member answers, is not degraded and is not shutting
+// Staying reports whether a member answers, is not degraded and is not shutting
 // down, so that the ensemble can rely on it.
-func (s Server) staying() bool { return s.works() && !s.Stopping }
+func (s Server) Staying() bool { return s.works() && !s.Stopping }
 
 // promotable reports whether s is an observer that could start voting
 // immediately.
-func (s Server) promotable() bool { return !s.Voter && s.staying() && s.CaughtUp && !s.Ineligible }
+func (s Server) promotable() bool { return !s.Voter && s.Staying() && s.CaughtUp && !s.Ineligible }
 
 // Kind says what an Action does.
 type Kind int

@@ -365,8 +365,9 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 }
 
 // parent returns the znode at dir, in which the transaction is about to create
-// a child. If missing is true, dir and its ancestors need not exist, and parent
-// marks those that are absent as created by the transaction.
+// a child. The argument named missing says whether dir and its ancestors are
+// allowed to be absent. If it is true, each absent znode is marked as created
+// by the transaction.
 func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
 	p, err := tx.lookupNode("create", dir)
 	switch {
@@ -469,9 +470,10 @@ func (tx *Tx) guards() []zk.Op {
 		if n.versioned {
 			ops = append(ops, zk.OpCheck(n.path, n.stat.Version))
 		}
-		// To detect a new child it is enough to compare the number of children,
-		// because each listed child has a guard of its own that detects its
-		// deletion.
+		// If the transaction has listed n's children, the commit must fail if a
+		// child was added since. Comparing the number of children is enough for
+		// that. A deletion cannot hide the addition, because each listed child
+		// has its own guard, which fails if that child was deleted.
 		if n.listed {
 			ops = append(ops, zk.OpCheckChildren(n.path, zk.Equal, len(n.names)))
 		}

@@ -167,10 +167,9 @@ func (b *DoubleBarrier) Enter(ctx context.Context) (*Membership, error) {
 // failed may have abandoned znodes of their own. To keep the participant from
 // being counted twice, the transaction first checks that those znodes are gone.
 //
-// An abandoned znode cannot appear after the check that it is gone, because a
-// session's writes are applied in order. At most one abandoned znode exists at
-// a time, because each was created only after the earlier ones had been
-// deleted.
+// The check cannot miss an abandoned znode whose create is still in flight,
+// because a session's writes are applied in order. Every create makes the same
+// check, so at most one abandoned znode exists at a time.
 func (b *DoubleBarrier) createMember(ctx context.Context, s *zk.Session, path string, data []byte) (*contender, error) {
 	for {
 		b.mu.Lock()
@@ -250,10 +249,11 @@ func (b *DoubleBarrier) awaitRound(ctx context.Context, c *contender) (*Membersh
 	if err != nil {
 		return nil, c.waitError(ctx, err)
 	}
-	// An event that reports the creation of the ready znode normally admits
-	// this participant, even if that znode has been deleted again since. With
-	// more than Size participants the event is not enough, because a round may
-	// have begun and ended without this one.
+	// Normally, this participant may enter as soon as it gets an event for the
+	// creation of the ready znode, even if that znode has been deleted again
+	// since. If there are more than Size participants, however, the event is
+	// not enough. It may belong to a round that has begun and ended without
+	// this participant.
 	crowded := !b.AllowLate && dir.NumChildren > b.Size
 	for {
 		if own == nil {
@@ -329,9 +329,10 @@ func roundBegunBy(ev zk.Event) zk.Token {
 }
 
 // beginRound starts a round by creating the ready znode, if Size participants
-// are present. Only the newest participant creates it. The others get a watch
-// on the newest participant, so that they notice if it dies first. If again is
-// true, the state has changed and the caller must check it again.
+// are present. Only the newest participant creates the znode. For every other
+// participant, beginRound returns a watch on the newest one, in case the newest
+// one dies before it has created the znode. If the result again is true, the
+// state has changed and the caller must check it again.
 func (b *DoubleBarrier) beginRound(
 	ctx, watching context.Context, c *contender, last <-chan zk.Event,
 ) (again bool, watch <-chan zk.Event, err error) {
@@ -364,9 +365,10 @@ func (b *DoubleBarrier) beginRound(
 }
 
 // watchPreviousRound is used by a participant that has arrived too late for the
-// round in progress. It watches one participant of that round, so that the end
-// of the round is noticed even if all its participants crash. Once none of them
-// is left, it deletes the ready znode.
+// round in progress. It watches one participant of that round, so that the
+// caller notices the end of the round even if all of the round's participants
+// crash. If the round has no participants left, watchPreviousRound deletes the
+// ready znode.
 func (b *DoubleBarrier) watchPreviousRound(
 	ctx, watching context.Context, c *contender, older <-chan zk.Event,
 ) (again bool, watch <-chan zk.Event, err error) {

@@ -39,8 +39,9 @@ func roundOf(ready zk.Znode) barrierRound {
 }
 
 // memberName returns the name for a new participant's znode. Unless AllowLate
-// is set, the name encodes Size, which tells the other participants that this
-// one respects the limit stored in the ready znode (see roundLimit).
+// is set, the name contains the barrier's Size. Other participants conclude
+// from such a name that this participant obeys the ready znode's record of who
+// belongs to the round (see roundLimit).
 func (b *DoubleBarrier) memberName() string {
 	if b.AllowLate {
 		return newUUID()
@@ -60,9 +61,12 @@ func (b *DoubleBarrier) watchRound(ctx context.Context, s *zk.Session) (barrierR
 }
 
 // createReady begins a round by creating the ready znode. Normally it limits
-// the round to the first Size participants in r. If any participant would
-// ignore that limit, the round includes everyone instead, because that
-// participant's Leave would wait for those who were left out.
+// the round to the first Size participants in r, by storing that limit in the
+// znode (see roundLimit).
+//
+// A participant may ignore the limit, for example if it has set AllowLate. Its
+// Leave would then wait for the participants that were left out of the round.
+// If any such participant is present, the round therefore includes everyone.
 func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrierState) error {
 	var data []byte
 	var present []zk.Op
@@ -77,9 +81,10 @@ func (b *DoubleBarrier) createReady(ctx context.Context, c *contender, r barrier
 		zk.OpCreate(b.ready(), data, zk.Persistent),
 	}
 	_, err := c.s.Txn(ctx, append(present, steps...)...)
-	// If a guard for each participant makes the transaction too large, retry
-	// without those guards. The round may then include a participant that has
-	// just given up, which is treated as having left the round.
+	// The guards that check that each participant is still present may make the
+	// transaction too large. If so, retry without them. A participant that has
+	// just given up may then be included in the round. The others treat that
+	// participant as if it had left the round.
 	if errors.Is(err, zk.ErrTooLarge) {
 		_, err = c.s.Txn(ctx, steps...)
 	}
@@ -97,9 +102,10 @@ type barrierState struct {
 	members []contender // the participants, in arrival order
 	strays  int         // children that no session owns; not participants, because they never leave
 
-	// others is the number of participants in the round that was passed to
-	// readState, not counting the caller. With AllowLate, later arrivals are
-	// counted too for as long as that round's ready znode exists.
+	// others counts the participants that belong to one round, apart from the
+	// caller. The round is chosen by readState's round argument. With
+	// AllowLate, participants that arrived after the round began are counted
+	// too, for as long as the round's ready znode exists.
 	others          int
 	lowest, highest string // the first and last path among those counted in others
 }

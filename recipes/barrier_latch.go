@@ -138,9 +138,10 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	// Record that waiters might be about to pass, so that a graceful shutdown
-	// of the member gives them time to do so. Record this even if the latch is
-	// still closed, because it might open before this process calls Wait.
+	// Tell the member that the latch may have opened, so that a graceful
+	// shutdown of the member gives the waiters time to pass. Do so even if the
+	// count has not reached zero yet, because it might reach zero before this
+	// process calls Wait.
 	if counted {
 		shutdown.Of(s.Context()).BarrierOpened()
 	}

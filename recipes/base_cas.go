@@ -36,18 +36,21 @@ func peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 }
 
 // change atomically updates a znode with a compare-and-set loop. It reads the
-// znode, passes it to next, and writes the data that next returns, creating the
-// znode if it is missing. next runs on the caller's goroutine, and may be
-// called several times. change returns the error from next or from the write.
+// znode, passes it to the next callback, and writes the data that the callback
+// returns, creating the znode if it is missing. The callback runs on the
+// caller's goroutine, and may be called several times. change returns the error
+// from the callback or from the write.
 //
-// The first read is local and may be stale. A stale read is harmless if next
-// asks for a write, because the write fails on a conflict. If next returns an
-// error or declines to write, nothing would detect a stale value, so change
-// then makes sure that next has seen a current value before it returns.
+// The first read is local, so the callback may get a stale value. That is
+// harmless if the callback asks for a write, because the write then fails with
+// a conflict. If the callback returns an error or declines to write, there is
+// no such check. In that case, change does not return until the callback has
+// seen a current value.
 //
-// Without contention, change costs one write, or one round trip if nothing is
-// written. After conflicts, or if other writers are already queued, it joins
-// the wait queue at path+lockSuffix, which costs one more write.
+// Without contention, a call to change costs one write. If the callback
+// declines to write, it costs one round trip instead. After conflicts, or if
+// other writers are already queued, the call joins the wait queue at
+// path+lockSuffix, which costs one more write.
 func change(
 	ctx context.Context, s *zk.Session, path string, next func(z zk.Znode) (data []byte, write bool, err error),
 ) (zk.Stat, error) {
@@ -125,11 +128,11 @@ func changeOn(
 // In two cases a new znode is also set once after being created, which raises
 // its version to 1:
 //
-//   - The data is empty. At version 0, the znode would be mistaken for one that
-//     was only created as a parent (see unwritten).
-//   - The data begins with "+", as a Latch's data does. A Latch uses the
-//     znode's version as the number of counts, so its first write must raise
-//     the version too.
+//   - The new znode's data is empty. If it stayed at version 0, the znode would
+//     be mistaken for one that was only created as a parent (see unwritten).
+//   - The new znode's data begins with "+", as a Latch's data does. A Latch
+//     uses the znode's version as the number of count-downs, so even the write
+//     that creates the znode must raise the version.
 func replace(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	steps := []zk.Op{zk.OpCheckCreated(z.Path, zk.Token(z.Stat.Czxid)), zk.OpSet(z.Path, data, z.Stat.Version)}
 	if z.Stat.Czxid == 0 {
@@ -210,10 +213,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 // ensurePath creates a znode if it does not exist. If the znode exists,
 // ensurePath keeps it from being deleted together with its last child.
 //
-// A znode that was created implicitly by zk.Parents is a container, which is
-// deleted after its last child unless it has been written to. A Stat does not
-// show whether a znode is a container, so ensurePath writes to any znode that
-// looks like one.
+// That protection is needed for containers, the znodes that zk.Parents creates
+// implicitly. A container is deleted after its last child, but writing to the
+// container prevents this. A Stat does not show whether a znode is a container,
+// so ensurePath writes to any znode that might be one.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	_, err := ensureZnode(ctx, s, path, nil, mode)
 	return err

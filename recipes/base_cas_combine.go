@@ -177,9 +177,10 @@ func (c *combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 	if len(calls) == 0 && ctx.Err() == nil {
 		enter() // the change failed before any function ran
 	}
-	// No call changed the value, so there was no write to confirm that the
-	// value was current. A call that began after the read may have seen a stale
-	// value, so move such calls to the next batch.
+	// If no call changed the value, nothing was written, so no compare-and-set
+	// has confirmed that the value was still current. The value may be stale
+	// for a call that began after the value was read. Move such calls to the
+	// next batch.
 	if errors.Is(err, errNoChange) {
 		c.mu.Lock()
 		retry := slices.DeleteFunc(calls[early:], func(r *combinedCall) bool { return r.abandoned })

@@ -21,15 +21,17 @@ const (
 	// largeWrite is the size from which a write needs the longer pause.
 	largeWrite = 1 << 10
 
-	// pausePerByte is the longest pause for each byte of the failed write and
-	// each writer in the wait queue. With it, all writers together repeat about
-	// 4 MB per second, which a link of 100 Mbit/s can carry.
+	// pausePerByte scales the pause after a conflict. The longest pause is
+	// pausePerByte, times the size of the failed write, times the number of
+	// writers in the wait queue. The retries of all writers then add up to
+	// about 4 MB per second, which a link of 100 Mbit/s can carry.
 	pausePerByte = 500 * time.Nanosecond
 )
 
-// largePause returns how long the call should pause after a conflict. It
-// returns 0 if the writes of all queued writers are so small that
-// conflictBackoff spreads them out enough.
+// largePause returns how long a writer of a large value should pause after a
+// conflict. It returns 0 if no special pause is needed, because the retries of
+// all queued writers carry so little data that the ordinary conflictBackoff is
+// enough.
 func (t *casTicket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
 	if t.failedBytes < largeWrite {
 		return 0

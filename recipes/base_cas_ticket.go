@@ -17,10 +17,11 @@ import (
 // that is nearest to the leader would almost always win. Each call uses its own
 // casTicket.
 //
-// The order in which writers queue up is only advisory, and correctness depends
-// on the compare-and-set alone. A writer that has waited for writerTimeout
-// stops waiting and competes again. With a strict order, callers that have
-// short deadlines would each give up just before their turn.
+// The wait queue is only advisory, and correctness depends on the
+// compare-and-set alone. A writer that has waited for writerTimeout stops
+// waiting, and tries to write although it is not first. If the queue's order
+// were enforced, callers that have short deadlines would each give up just
+// before their turn.
 type casTicket struct {
 	group    *writerGroup // the group whose writeMu this call holds; nil without contention
 	readAt   time.Time    // when the call last read the data
@@ -34,9 +35,10 @@ type casTicket struct {
 // session. These calls wait for each other on a local mutex, which costs no
 // write.
 //
-// To take turns with other members, the whole group has a single znode in a
-// shared wait queue. While the group is first in that queue it makes several
-// changes, so that only a few calls have to wait for another member.
+// The calls also have to take turns with writers on other members. For that, a
+// writerGroup has a single znode in a shared wait queue, on behalf of all its
+// calls. Once that znode is first in the queue, the group makes several changes
+// in a row, so that only a few calls have to wait for another member.
 type writerGroup struct {
 	writerGroupKey
 	writeMu wait.Mutex // held by the call that may write; granted in arrival order
@@ -117,10 +119,10 @@ func (t *casTicket) await(ctx context.Context, s *zk.Session, dir string, confli
 				return waited, m.awaitFront(ctx, pause)
 			}
 		}
-		// If a writer's turn does not come within writerTimeout, many writers
-		// have stopped waiting in the queue and are competing at once. Back
-		// off, because otherwise each successful write would make the attempts
-		// of all the others fail.
+		// If the group's turn did not come within writerTimeout, many writers
+		// have stopped waiting in the queue and are competing at once. Back off
+		// if the call keeps having conflicts. Otherwise each successful write
+		// would make the attempts of all the other writers fail.
 		if m.cutIn && conflicts > maxConflicts {
 			err = conflictBackoff.Wait(ctx, conflicts)
 		}
@@ -168,10 +170,10 @@ func hasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
 	return st.NumChildren > 0
 }
 
-// join adds the call to the writer group for key, and waits for the group's
-// writeMu. If the group does not exist, join creates it only if met is true,
-// which means that the caller has seen contention. Otherwise it returns without
-// joining.
+// join adds the call to the writerGroup for key, and waits for the group's
+// writeMu. The argument met says whether the caller has seen contention. If the
+// group does not exist yet, join creates it if there was contention, and
+// otherwise returns without joining.
 func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (waited bool, err error) {
 	writerGroups.Lock()
 	m := writerGroups.all[key]
@@ -189,9 +191,10 @@ func (t *casTicket) join(ctx context.Context, key writerGroupKey, met bool) (wai
 	}
 	m.calls++
 	m.idleTimer.Stop()
-	// Keep waiting as long as other calls in the group make progress. If no
-	// call finishes within writerTimeout, the holder of writeMu is either
-	// hanging or waiting for this very call, so continue without the mutex.
+	// Keep waiting for writeMu as long as other calls in the group make
+	// progress. If no call finishes within writerTimeout, continue without the
+	// mutex. The call that holds the mutex is then either hanging, or waiting
+	// for the current call, which would be a deadlock.
 	for before := -1; before != m.ended; {
 		before = m.ended
 		writerGroups.Unlock()
@@ -252,9 +255,11 @@ func (t *casTicket) dequeueOps() []zk.Op {
 	return []zk.Op{zk.OpDelete(m.place.path, zk.AnyVersion)}
 }
 
-// recordWrite updates the group after the call's write has succeeded. It is
-// also called if the write failed because the group's znode in the wait queue
-// had been deleted.
+// recordWrite is called after the call's write has succeeded. It stores the
+// time of the change in the writerGroup. If the write also deleted the group's
+// znode in the wait queue, recordWrite marks the group as no longer queued. It
+// is also called if the write failed because someone else had already deleted
+// that znode.
 func (t *casTicket) recordWrite() {
 	if t.group == nil {
 		return

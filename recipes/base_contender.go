@@ -98,11 +98,11 @@ func (c *contender) deleteOps() []zk.Op {
 // possible, it applies the operations in extra in the same transaction. It
 // returns nil if the znodes are already gone.
 //
-// If one of c's znodes is already gone, or their paths are too long for one
-// transaction, remove deletes them in several transactions. Each znode may hold
-// a different lock, and Held.Guard must fail as soon as any of those locks is
-// free. Held.Guard checks only the znode at c.path, so remove deletes that
-// znode first.
+// remove needs several transactions if one of c's znodes is already gone, or if
+// their paths are too long for one transaction. It then deletes the znode at
+// c.path first, because that is the only znode that Held.Guard checks. The
+// order matters if the znodes hold different locks: Held.Guard must fail as
+// soon as any of those locks is free.
 func (c *contender) remove(ctx context.Context, extra ...zk.Op) error {
 	if len(extra) > 0 {
 		if done, err := c.removeWith(ctx, extra); done {
@@ -146,10 +146,10 @@ func deleteTogether(ctx context.Context, s *zk.Session, znodes []contender) erro
 	}
 	_, err := s.Txn(ctx, append(guards, deletes...)...)
 	// If the transaction is too large, attach the guards to the session
-	// instead. MaxTxnOps does not count a session's guards, so the deletion
-	// then needs no more operations than creating the znodes did. Session
-	// guards are only the fallback, because their error does not say why a
-	// guard failed.
+	// instead. A session's guards do not count towards MaxTxnOps, so the
+	// deletion then needs no more operations than creating the znodes did. This
+	// is not the first choice, because if a session's guard fails, the error
+	// does not say why.
 	if tooLarge(err) {
 		_, err = s.Guarded(nil, guards...).Txn(ctx, deletes...)
 	}
@@ -353,9 +353,11 @@ func (c *contender) acquire(ctx context.Context, l waitQueue) (*grant, error) {
 
 // awaitGrant returns the grant for a contender that has no predecessor left. If
 // the session is suspended, it first waits until the session has a valid lease
-// again. The lease is checked after everything else, so a member that lags
-// behind can delay the acquisition, but can never let the contender acquire
-// wrongly.
+// again.
+//
+// The session's lease is the last thing that is checked before the contender
+// becomes the holder. With this order, a member that lags behind can delay the
+// acquisition, but can never cause a wrong one.
 func (c *contender) awaitGrant(ctx context.Context) (*grant, error) {
 	for {
 		r, err := newGrant(ctx, *c)
@@ -382,8 +384,9 @@ func (c *contender) held(r *grant, err error) (*Held, error) {
 }
 
 // waitError converts the error that ended a wait into the error to return to
-// the caller. If c's znode is gone, that is the session's error if the session
-// has ended, and otherwise ErrBroken.
+// the caller. If the wait ended because c's znode is gone, the result depends
+// on the session: waitError returns the session's error if the session has
+// ended, and ErrBroken if it has not.
 func (c *contender) waitError(ctx context.Context, err error) error {
 	if noNode(err) || errors.Is(err, ErrBroken) {
 		// The znode may have been deleted because its session ended.

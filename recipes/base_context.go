@@ -24,9 +24,9 @@ const slowCleanup = 50 * time.Millisecond
 // finishContext returns a context for a final write on s, such as storing a
 // result, that must be made even if ctx is already done. s may be nil.
 //
-// The returned context expires after d. It is canceled earlier if ctx is done
-// and so many voters have shut down that there is no quorum, because the whole
-// service is stopping in that case.
+// The returned context expires after d. It is canceled earlier if the whole
+// service appears to be stopping, meaning that ctx is done and that too many
+// voters have shut down for a quorum to remain.
 func finishContext(ctx context.Context, s *zk.Session, d time.Duration) (context.Context, context.CancelFunc) {
 	rest, cancel := context.WithTimeout(context.WithoutCancel(ctx), d)
 	slow := time.AfterFunc(slowCleanup, func() {
@@ -80,9 +80,10 @@ func endedByRelease(ctx context.Context) bool { return errors.Is(context.Cause(c
 // awaitRelease waits for done to be closed, which signals that the write that
 // releases a Held has finished. It returns false if ctx is done first.
 //
-// The caller may have passed the Held's own context as ctx. Releasing the Held
-// cancels that context, before the result of the write can arrive. In that case
-// awaitRelease keeps waiting, for up to the session's timeout.
+// There is one exception, for a caller that passes the Held's own context as
+// ctx. The release itself cancels that context, before the result of the write
+// can arrive. If that is why ctx is done, awaitRelease keeps waiting, for up to
+// the session's timeout.
 func awaitRelease(ctx context.Context, s *zk.Session, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -121,11 +122,15 @@ func withGrace(ctx context.Context, d time.Duration) (context.Context, context.C
 // end is called. A voter that is shutting down uses this information to keep
 // the quorum alive until the jobs have stored their outcomes (D79).
 //
-// Until ctx is done, the jobs are reported as running whenever busy returns
-// true. Once ctx is done, they are reported as finishing. The argument running
-// is the context that cancels the jobs. Jobs that have not ended within
-// stuckAfter of that cancellation are no longer reported, so that no voter
-// waits for a stuck job.
+// The member is told one of these states:
+//
+//   - RunningJobs, while ctx is not done and the busy callback returns true.
+//   - FinishingJobs, once ctx is done.
+//   - NoJobs, otherwise.
+//
+// The argument named running is the context that cancels the jobs. If
+// stuckAfter has passed since that context was canceled, FinishingJobs changes
+// to NoJobs, so that no voter waits for a stuck job.
 func announceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
 	patience, cancel := withGrace(running, stuckAfter)
 	remove := shutdown.Of(s.Context()).AddWorker(func() shutdown.JobState {

@@ -16,11 +16,12 @@ const maxTimeLag = time.Second
 // delayStart returns the current time, for use as the start of a delay whose
 // end is stored in the tree.
 //
-// Session.Now lags behind the real time by the travel time of a message. That
-// makes it safe for checking whether a deadline has passed. But a deadline that
-// is computed from it would come too early for an instance with less lag.
-// delayStart therefore uses the local clock if that clock is ahead of
-// Session.Now by at most maxTimeLag.
+// Session.Now lags behind the real time by the travel time of a message. The
+// lag is harmless when checking whether a deadline has passed, but not when
+// computing a deadline: an instance with less lag would see the delay end too
+// early. To make up for the lag, delayStart returns the local clock's time if
+// that is ahead of Session.Now by at most maxTimeLag. Otherwise it returns
+// Session.Now.
 func delayStart(s *zk.Session) time.Time {
 	now := s.Now()
 	if lag := time.Since(now); lag > 0 && lag <= maxTimeLag {
@@ -32,9 +33,11 @@ func delayStart(s *zk.Session) time.Time {
 // callStart is the start of a call that adds a job. The job's delay counts from
 // that moment, even if the call moves to a new session.
 //
-// The monotonic clock stands still while a machine sleeps. If the machine slept
-// before the call, the first session's time is therefore behind by the length
-// of the sleep, and the call must use the time of the new session instead.
+// The start is computed again for each new session, because the time of the
+// call's first session may be wrong. Suppose that the machine slept before the
+// call. The monotonic clock stands still during a sleep, so the first session's
+// time is behind by the length of the sleep. The call must then use the time of
+// the new session instead.
 type callStart struct {
 	began time.Time // by the monotonic clock
 	wall  time.Time // by the wall clock, which also counts a sleep during the call

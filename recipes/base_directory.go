@@ -39,10 +39,11 @@ func forEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 	return nil
 }
 
-// checkStrays detects that waiting for room in dir would never succeed. The
-// caller needs dir, which has the given number of children, to shrink to at
-// most limit children. checkStrays returns ErrMismatch if more than limit of
-// the children will never be deleted.
+// checkStrays keeps a caller from waiting forever for room in dir. The children
+// argument is the number of children that dir has now, and the caller is
+// waiting for that number to drop to limit or below. That cannot happen if more
+// than limit of the children will never be deleted, so checkStrays returns
+// ErrMismatch in that case.
 func checkStrays(
 	ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool,
 ) error {

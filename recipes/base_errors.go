@@ -133,9 +133,13 @@ func Ended(ctx context.Context, err error) bool {
 	return ctx != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) && !hasOtherCause(err, context.Cause(ctx))
 }
 
-// hasOtherCause reports whether err wraps a real failure. That is any error
-// other than a context's error, the context's cause, and the errors that only
-// describe what the call was waiting for.
+// hasOtherCause reports whether err wraps a real failure, rather than just the
+// end of a wait. Every error is a real failure except these:
+//
+//   - context.Canceled and context.DeadlineExceeded
+//   - the cause argument, which is the cause of the context's cancellation
+//   - errors that only describe what the call was waiting for, such as
+//     ErrNotAcquired
 func hasOtherCause(err, cause error) bool {
 	switch e := err.(type) {
 	case interface{ Unwrap() []error }:

@@ -30,9 +30,10 @@ func (f *freshness) lacks(since time.Time) {
 	f.behind = since
 }
 
-// follows records that the copy has just been refreshed through session s. If
-// the copy was notified of another change during the refresh, behind is the
-// time of that notification. Otherwise behind is zero.
+// follows is called when the copy has just been refreshed, and records that
+// session s keeps it up to date. If another change was announced during the
+// refresh, pass the time of that announcement as the behind argument. Otherwise
+// pass the zero time.
 func (f *freshness) follows(s *zk.Session, behind time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

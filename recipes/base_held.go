@@ -184,10 +184,12 @@ func (r *grant) setRelease(release func() error) {
 	r.release = release
 }
 
-// releaseWith marks h as released, and arranges for the grant's cleanup to call
-// the given release function instead of deleting the znodes. The caller must
-// then end the grant. If h is not the grant's only handle, releaseWith changes
-// nothing and reports false.
+// releaseWith marks h as released, and replaces the way in which h's grant is
+// cleaned up: the cleanup calls the given release function instead of deleting
+// the znodes. The caller must then end the grant.
+//
+// This works only if no other Held shares the grant (see Retain). Otherwise
+// releaseWith changes nothing and returns false.
 func (h *Held) releaseWith(release func() error) (alone bool) {
 	r := h.grant
 	r.mu.Lock()
@@ -509,9 +511,10 @@ func (h *Held) withLoss(ctx context.Context, err error) error {
 	return errors.Join(err, lost)
 }
 
-// interrupted wraps the error of a function whose Held was lost while it ran.
-// It does not match context.Canceled even if the wrapped error does, so that
-// the caller does not mistake the loss for the cancellation of its own context.
+// interrupted wraps the error that a function returned after its Held was lost.
+// With errors.Is, the wrapper never matches context.Canceled, even if the
+// wrapped error does. Otherwise the caller could mistake the loss for the
+// cancellation of its own context.
 type interrupted struct{ err error }
 
 func (e *interrupted) Error() string { return e.err.Error() }
@@ -521,7 +524,8 @@ func (e *interrupted) Is(target error) bool {
 func (e *interrupted) As(target any) bool { return errors.As(e.err, target) }
 
 // serve runs fn while h is held, and then releases h. If the release takes too
-// long, it continues in the background. serve reports whether h was lost.
+// long, serve returns and the release continues in the background. The first
+// result reports whether h was lost.
 //
 // serve returns fn's error, with two exceptions. It drops an error that only
 // says that ctx is done. It also drops every error if h was lost, because the

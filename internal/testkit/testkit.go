@@ -15,10 +15,11 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Poll returns a function that waits for a condition. The function calls ok
-// once every interval until ok returns true. If that takes longer than limit,
-// it fails the test immediately with the message what. In a synctest bubble,
-// interval and limit are in simulated time.
+// Poll returns a function that waits for a condition. That function calls its
+// ok argument once every interval, until the result is true. If the wait takes
+// longer than limit, the function fails the test immediately, using its string
+// argument as the message. In a synctest bubble, interval and limit are in
+// simulated time.
 func Poll(interval, limit time.Duration) func(t testing.TB, what string, ok func() bool) {
 	return func(t testing.TB, what string, ok func() bool) {
 		t.Helper()

@@ -5,9 +5,10 @@
 // them. Both find a member's [Table] through [Of], so the host program does not
 // have to connect the two.
 //
-// The paths of queues and schedules are full paths in the whole tree.
-// Identifiers that contain "InSession" use the path that the program passed to
-// the recipe instead, which lacks any prefix that was set with Session.Sub.
+// A queue or a schedule is normally identified by its full path in the whole
+// tree. The methods and fields that have "InSession" in their names, such as
+// [Table.ReadInSession], use the path that the program passed to the recipe
+// instead. That path lacks any prefix that was set with Session.Sub.
 //
 // Everything in this package is safe for concurrent use.
 package timings

@@ -182,9 +182,10 @@ func (t *Table) seriesOf(r Recipe, path string) *series {
 	return s
 }
 
-// evictIdle deletes one series of recipe r in which no run has ever begun, if
-// there is such a series. Otherwise idle queues could use up all of the
-// maxPaths labels, and leave none for the busy queues.
+// evictIdle makes room for a new path among the series of recipe r. It deletes
+// one series in which no run has ever begun, if there is one. A recipe's paths
+// are limited by maxPaths, so without eviction, idle queues could use up the
+// limit and leave no series for the busy queues.
 func (t *Table) evictIdle(r Recipe) {
 	for path, s := range t.byPath[r] {
 		if !s.begun && path != other {
@@ -244,9 +245,9 @@ type Run struct {
 // [Table.ReadInSession] reports it under inSession. kind is the job's kind, or
 // "" if it has none.
 //
-// For a queue or a schedule, path is the full path in the tree. For a lock
-// wait, both path and inSession are the lock's directory, in the form in which
-// the program passed it to the session.
+// For a queue or a schedule, the path argument is the full path in the tree.
+// For a lock wait, pass the same value as path and as inSession: the lock's
+// directory, without any prefix that was set with Session.Sub.
 func (t *Table) Begin(r Recipe, path, inSession, kind string) *Run {
 	run := &Run{table: t, began: time.Now()}
 	t.mu.Lock()

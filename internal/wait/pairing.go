@@ -37,10 +37,11 @@ func (p *Pairing) Patience() time.Duration {
 // Waited records whether a second write arrived during the wait.
 func (p *Pairing) Waited(came bool) { p.optional.Record(came) }
 
-// WentAlone records a commit round that contained only one write. round is the
-// round's duration, and gap is the time from the start of the round until the
-// next write arrived. If no write has arrived yet, the caller passes the
-// round's duration as gap.
+// WentAlone records a commit round that contained only one write, so that
+// Patience can predict whether delaying the next single write is worthwhile.
+// The round argument is how long the round took. The gap argument is the time
+// from the start of the round until the next write arrived. If no write has
+// arrived yet, pass the same value for both.
 func (p *Pairing) WentAlone(round, gap time.Duration) {
 	p.patience = min(round/2, maxPatience)
 	p.likely = gap < p.patience

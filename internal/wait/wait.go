@@ -20,9 +20,9 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // UntilTick returns the time until the wall clock reaches the next multiple of
-// every. Periodic loops that sleep for this long all wake at the same moment,
-// which saves CPU time, because waking an idle process costs far more than most
-// periodic work does.
+// the given interval. If periodic loops sleep for this long, they all wake at
+// the same moment. That saves CPU time, because waking an idle process costs
+// far more than most periodic work does.
 func UntilTick(every time.Duration) time.Duration {
 	now := time.Now()
 	return now.Truncate(every).Add(every).Sub(now)
@@ -56,10 +56,11 @@ func Cause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// Optional decides how often to try a speculative wait, one that may turn out
-// to be useless. Each time the wait fails to pay off, it is skipped on about
-// twice as many of the following occasions, up to 63. A wait that pays off
-// resets the count. The zero value skips nothing.
+// Optional is an exponential backoff for a speculative wait, one that may turn
+// out to be useless. After a useless wait, the caller skips the next
+// opportunity to wait. After further useless waits it skips 3, then 7, and so
+// on, up to 63. A wait that pays off resets the backoff. The zero value skips
+// nothing.
 type Optional struct{ backoff, skips int }
 
 // Skip is called on each occasion for the wait, and reports whether to skip the

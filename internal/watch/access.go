@@ -52,9 +52,10 @@ func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 	}
 }
 
-// IdentitiesChanged is called when a session's identities have changed. It
-// sends EventOverflow to the session's receivers that have Access set, because
-// the session may now be able to read different znodes (WT-54).
+// IdentitiesChanged is called when a session's identities have changed, which
+// may change which znodes the session can read. To report that, it sends
+// EventOverflow to each of the session's receivers whose Access field is true
+// (WT-54).
 func (t *Table) IdentitiesChanged(w *Watcher, zxid state.Zxid) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

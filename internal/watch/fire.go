@@ -52,10 +52,11 @@ func (t *Table) FireDifferences(old, now *state.State) {
 	// precedes its parent's EventChildren (WT-10).
 	for _, p := range slices.Backward(paths) {
 		now.Differences(old, p, t.subtree.at[p] != nil, func(c state.Change, silent bool) {
-			// If silent is true, children were created and deleted again
-			// between the two states, which only this extra EventChildren
-			// reports. It is sent only to subtree watches. ZooKeeper clients do
-			// not expect the event, so their watches are left out (WT-6).
+			// The silent flag marks a znode whose children were created and
+			// deleted again between the old and the new state. No other event
+			// shows that, so send an extra EventChildren, to subtree watches
+			// only. The watches of ZooKeeper clients are left out, because
+			// those clients do not expect the event (WT-6).
 			if silent {
 				t.notifyAbove(Event{Type: EventType(c.Kind), Path: c.Path, Zxid: now.Zxid}, c.Path, c.ACL)
 			} else {
@@ -146,19 +147,22 @@ func (t *Table) fireLocked(c state.Change, zxid state.Zxid) {
 	}
 }
 
-// droppedAbove reports whether all subtree watches at path and above it are
-// dropping the remaining events of the current batch, so that those events need
-// not be generated.
+// droppedAbove reports whether the subtree watches on path and on its ancestors
+// would all discard the remaining events of the current batch of changes, for
+// example because their buffers have overflowed. If so, the caller need not
+// generate those events.
 func (t *Table) droppedAbove(path string) bool {
 	return !slices.ContainsFunc(t.subtree.trail(path), func(n int) bool {
 		return t.subtree.at[path[:n]].missed != t.batch
 	})
 }
 
-// isUnwatched returns true if the only watches that the change c could match
-// are subtree watches on its ancestors. It is an optimization for the deletion
-// of a whole tree, where one lookup answers the question for all znodes in a
-// directory. For other changes it returns false without looking at the watches.
+// isUnwatched speeds up the deletion of a whole tree, by telling the caller
+// when it can skip most watch lookups. A true result means that the change c
+// can match no watches other than subtree watches on its ancestors. One lookup
+// gives that result for all znodes in a directory. For a change that is not
+// part of such a deletion, isUnwatched returns false without looking at the
+// watches.
 func (t *Table) isUnwatched(c *state.Change) bool {
 	d := &t.dirs
 	switch {

@@ -14,8 +14,10 @@ type key struct {
 	child bool // the entry is in Table.child, the list for changes of children
 }
 
-// keys returns the keys of the n entries that make up a watch of this kind. A
-// Node watch has two entries, and every other kind has one.
+// keys returns the keys under which a watch of this kind is stored, and their
+// number n. A Node watch is stored twice: once for changes of the znode itself,
+// and once for changes of its children. Every other kind of watch is stored
+// once.
 func (k Kind) keys(path string) (keys [2]key, n int) {
 	if k == Node { // the first entry is the same as for a Data watch
 		return [2]key{{path, Data, false}, {path, Data, true}}, 2

@@ -66,9 +66,9 @@ func (r *Receiver) Receive(ev Event) (overflowed bool) {
 	return r.dropping
 }
 
-// Finish ends the receiver, and closes its Channel if it has one. A non-nil
-// last means that the session has ended, and is sent to the receiver as its
-// final event.
+// Finish ends the receiver, and closes its Channel if it has one. If the
+// receiver ends because its session has ended, pass the event that says so,
+// which the receiver gets as its final event. Otherwise pass nil.
 func (r *Receiver) Finish(last *Event) {
 	r.ended = true
 	if last != nil {
@@ -88,9 +88,10 @@ func (r *Receiver) Finish(last *Event) {
 func (r *Receiver) Ended() (ended, lost bool) { return r.ended, r.lost }
 
 // wantsSubtreeChildren reports whether the receiver's Subtree watches get
-// EventChildren. That event is sent only after a snapshot was installed, if
-// children were created and deleted again without the watch having seen them.
-// ZooKeeper clients do not expect it on such a watch (WT-6).
+// EventChildren. A Subtree watch gets that event in only one situation: a
+// snapshot was installed, and the watch has missed children that were created
+// and deleted again. The result is false for ZooKeeper clients, which do not
+// expect EventChildren from a Subtree watch (WT-6).
 func (r *Receiver) wantsSubtreeChildren() bool {
 	_, buffered := r.Sink.(Channel)
 	return buffered || r.Relay
@@ -155,9 +156,10 @@ func NewWatcher(id state.SessionID, limit int, ids *atomic.Pointer[[]state.Ident
 	return Watcher{id: id, limit: limit, ids: ids}
 }
 
-// Adopt ties r to the session, so that r ends when the session does, even if r
-// has no watch at that time. The Table calls Adopt when r gets its first watch.
-// Other code may call Adopt only before the Watcher is in use.
+// Adopt adds the receiver r to w's session. The receiver then ends when the
+// session does, even if it has no watch at that time. The Table calls this
+// method when r gets its first watch. Any other caller must make the call
+// before w is in use.
 func (w *Watcher) Adopt(r *Receiver) {
 	if w.receivers == nil {
 		w.receivers = map[*Receiver]struct{}{}

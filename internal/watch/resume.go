@@ -24,9 +24,12 @@ func (s *Set) weight() (sum int) {
 }
 
 // next removes the first watch from the set and returns it. ok is false if the
-// set is empty. The since parameter is the last zxid that the client has seen.
-// If the state t shows a later change that should have fired the watch, the
-// missed result is the type of the event for that change.
+// set is empty.
+//
+// It also checks whether the client has missed an event for that watch. The
+// since parameter is the last zxid that the client has seen. If the state t
+// shows a later change that should have fired the watch, next returns the type
+// of the missed event.
 func (s *Set) next(t *state.State, since state.Zxid) (path string, kind Kind, missed EventType, ok bool) {
 	take := func(paths *[]string) bool {
 		if ok = len(*paths) > 0; ok {

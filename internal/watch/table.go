@@ -72,8 +72,8 @@ func (w *Watcher) Path(path string) string {
 
 // Register adds a watch for the receiver r, unless r already has the same watch
 // (WT-3). The caller holds the state's read lock, so that no change can happen
-// between the caller's read and the registration (CG-13). r must not have
-// ended, unless its session has ended too.
+// between the caller's read and the registration (CG-13). While the session is
+// alive, do not pass a receiver that has already ended.
 //
 // If the session has ended, Register returns the code that was passed to
 // EndSession. If the session has reached its limit on watches, Register returns
@@ -188,9 +188,10 @@ func (t *Table) endLocked(r *Receiver, last *Event) {
 // EndSession sends EventSession to every receiver of a session, and ends the
 // receivers (D30).
 //
-// The caller may hold the state's lock. To avoid holding that lock for long,
-// EndSession removes the watches on another goroutine if the session has many
-// of them. Changes to the tree no longer fire those watches in the meantime.
+// The caller may hold the state's lock, so EndSession must not take long. If
+// the session has many watches, EndSession therefore leaves their removal to
+// another goroutine. Watches that are still waiting to be removed no longer
+// fire when the tree changes.
 func (t *Table) EndSession(w *Watcher, why state.Code) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -239,9 +240,10 @@ func (t *Table) Counts() (watches int, overflows int64) {
 // for changes of the given type.
 func (t *Table) Notified(of EventType) measure.Summary[int64] { return t.notified[of].Summary() }
 
-// Each calls fn for every watch, with the Table's lock held. A Node watch is
-// reported with the kind Data. Each releases the lock after every few paths, so
-// a watch that is set or removed concurrently may or may not be reported.
+// Each lists the Table's watches by calling fn once per watch. A Node watch is
+// reported with the kind Data. The Table's lock is held during the calls, but
+// is released after every few paths. A watch that is set or removed during the
+// listing therefore may or may not be reported.
 func (t *Table) Each(fn func(path string, id state.SessionID, kind Kind)) {
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
 		t.mu.Lock()

@@ -27,10 +27,11 @@ import (
 )
 
 const (
-	// maxRoom is the usual capacity of a Queue, which is enough for four of the
-	// largest transactions that the default limits allow. It does not grow with
-	// the size of the Cache, because other writes are blocked while a Queue is
-	// being filled.
+	// maxRoom is the capacity of a Queue with the default value of
+	// zk.Config.WatchBuffer (see Room). It is enough for the events of four of
+	// the largest transactions that the default limits allow. The capacity does
+	// not grow with the size of the Cache, because other writes are blocked
+	// while a Queue is being filled.
 	maxRoom = 4096
 
 	// buffers limits the capacity to this multiple of zk.Config.WatchBuffer, so

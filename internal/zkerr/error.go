@@ -154,10 +154,12 @@ func Unreadable(op string, err error) error {
 	return e
 }
 
-// UnlessCode returns the part of err that adds information to its code, for use
-// as the cause of a new Error. It returns nil if err is just a Code, and the
-// cause of err if err is an Error without an Op. It returns any other error
-// unchanged.
+// UnlessCode prepares err for use as the cause of a new Error, by dropping what
+// would only repeat the error code:
+//
+//   - If err is just a Code, UnlessCode returns nil.
+//   - If err is an Error without an Op, UnlessCode returns that Error's cause.
+//   - Any other error is returned unchanged.
 func UnlessCode(err error) error {
 	if _, bare := err.(state.Code); bare {
 		return nil

@@ -110,8 +110,9 @@ func CheckRefusal(t *testing.T, adapt func(Service) *Service) {
 }
 
 // CheckFleet is like [CheckExpiry], but runs a server on each instance of a
-// [Fleet]. No call may fail while [Fleet.Flap] stalls the link of one of those
-// instances. The caller runs on the instance that has the slow link.
+// [Fleet]. The instance with the index Slow, which has a slow link, sends calls
+// to those servers. None of the calls may fail while [Fleet.Flap] stalls the
+// link of another instance.
 func CheckFleet(t *testing.T, adapt func(Service) *Service) {
 	RunFleet(t, func(f *Fleet) {
 		s := adapt(Service{Ensemble: f.Ensemble, Callers: Registry(f.Instances[Slow])})

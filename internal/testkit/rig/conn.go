@@ -80,12 +80,12 @@ func (c *Conn) Hear(ev zk.Event) {
 // therefore collects the completed writes both before and after it collects the
 // events:
 //
-//   - The replies to the writes that were collected before the events are safe
-//     to send after those events, because the events of these writes are all
-//     among them.
-//   - An event must follow all replies with lower zxids. Some of those writes
-//     may have completed after the first collection, so the writes are
-//     collected again after the events.
+//   - The first collection finds the replies that can be sent now. The events
+//     of those writes were delivered earlier, so Pump is sure to have them, and
+//     sends them before the replies.
+//   - The second collection finds the writes that completed in the meantime. It
+//     is needed because an event must not be sent before a reply that has a
+//     lower zxid.
 func (c *Conn) Pump() {
 	take := func() {
 		for {

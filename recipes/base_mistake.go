@@ -14,10 +14,10 @@ import (
 	"github.com/zk/zk/internal/logging"
 )
 
-// mistake deduplicates the warnings about one kind of programming mistake.
-// These are mistakes that no call can return as an error, because the call
-// works as documented. A mistake remembers the types or paths that this process
-// has already warned about.
+// mistake keeps the warnings about one kind of programming mistake from being
+// repeated. It remembers the types or paths that this process has already
+// warned about. A warning is used instead of an error if the call works as
+// documented, although the result is probably not what the programmer intended.
 type mistake[K comparable] struct {
 	mu     sync.Mutex // guards warned
 	warned map[K]bool

@@ -50,9 +50,10 @@ func Again(ctx context.Context, fn func(ctx context.Context) error) error {
 		switch took := time.Since(began); {
 		case took > time.Minute:
 			attempt, dead = 0, 0
-		// A new session does not expire within a second. If fn reports a lost
-		// session or znode within a second, it is probably reusing a session
-		// that has ended permanently. Give up after the third such failure.
+		// Detect an fn that keeps reusing a session that has ended permanently.
+		// A new session does not expire within a second, so that is the likely
+		// cause if fn reports a lost session or znode less than a second after
+		// it was called. Give up after the third such failure.
 		case took < time.Second && (sessionOver(err) || errors.Is(err, ErrBroken)):
 			dead++
 		}

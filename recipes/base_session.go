@@ -80,9 +80,10 @@ func awaitWrite(src zk.SessionSource, op, path string, write func(context.Contex
 // write's effect disappears with the session, or if the next attempt can detect
 // that effect.
 //
-// Clients need such retries, because they never learn the outcome of a write
-// that was in flight when their session expired. The error from that write must
-// not end a call that is meant to continue across sessions.
+// The mark matters on a client. If a client's session expires while a write is
+// in flight, the client never learns whether the write was applied. Without a
+// retry, the write's error would end a call that is meant to continue across
+// sessions.
 func repeatable(err error) error {
 	if sessionOver(err) && zk.MaybeApplied(err) {
 		return repeatableError{err}

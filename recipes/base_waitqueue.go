@@ -43,10 +43,12 @@ func (l waitQueue) preceding(ctx context.Context, s *zk.Session, path string) (z
 }
 
 // watchPredecessor finds the nearest earlier znode that blocks c and sets a
-// watch on it, without listing the directory. Local reads are enough for this.
-// Any predecessor was created earlier in the log than c's znode, so this member
-// has already applied its creation, and a predecessor that it does not show has
-// been deleted.
+// watch on it, without listing the directory.
+//
+// Local reads cannot miss a predecessor. Every predecessor was created earlier
+// in the log than c's znode, so this member has already applied its creation.
+// If a predecessor is absent from this member's tree, it must have been
+// deleted.
 func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blocked bool, w wakeup, err error) {
 	for {
 		nearest, blocked, err := l.preceding(watching, c.s, c.path)
@@ -74,10 +76,10 @@ func (l waitQueue) watchPredecessor(watching context.Context, c *contender) (blo
 	}
 }
 
-// tryJoin runs the operation join to create a contender in dir, provided that
-// the new contender would not have to wait. Otherwise it returns
-// ErrNotAcquired. In that case it leaves no znode behind, and none appears
-// later.
+// tryJoin creates a contender in dir, provided that the new contender would not
+// have to wait. The join argument is the operation that creates the contender's
+// znode. If the contender would have to wait, tryJoin returns ErrNotAcquired.
+// In that case it leaves no znode behind, and none appears later.
 func (l waitQueue) tryJoin(ctx context.Context, s *zk.Session, dir string, join zk.Op) (*contender, error) {
 	for current := false; ; {
 		busy, others, err := l.scanDir(ctx, s, dir)
@@ -146,9 +148,10 @@ func (l waitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 }
 
 // tryJoinAmong implements tryJoin for a directory that has children which do
-// not block the contender. The usual guard, that the directory is empty, cannot
-// work there. Instead, tryJoinAmong creates the znode, and deletes it again if
-// it turns out to have a predecessor that blocks it.
+// not block the contender. Normally, tryJoin makes the create conditional on
+// the directory being empty, but that condition would always fail here.
+// Instead, tryJoinAmong creates the znode unconditionally, and deletes it again
+// if an earlier znode turns out to block it.
 func (l waitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) (*contender, error) {
 	c, err := createContender(ctx, s, join)
 	if err != nil {
@@ -195,9 +198,11 @@ type layoutMix struct {
 }
 
 // contends reports whether name is a contender of any of the given kinds. As a
-// side effect, it sets m.found if that contender uses a different layout than
-// m.layout, and it sets m.otherLock if a Lock ignores a contender of an RWLock,
-// or an RWLock ignores a contender of a Lock.
+// side effect, it records two configuration mistakes:
+//
+//   - It sets m.found if the contender uses a different layout than m.layout.
+//   - It sets m.otherLock if the name shows that a Lock and an RWLock use the
+//     same path.
 func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 	for _, k := range kinds {
 		if l, ok := contenderLayout(k, name); ok {
@@ -207,11 +212,11 @@ func (m *layoutMix) contends(name string, kinds ...layout.Kind) bool {
 			return true
 		}
 	}
-	// The caller does not wait for a znode with this name, so check whether a
-	// Lock and an RWLock share the path by mistake. Only an RWLock ignores the
-	// znode of a Lock, and only a Lock ignores that of a writer, so either name
-	// proves the mistake. A reader's name proves it only if the caller is a
-	// Lock, because readers ignore each other too.
+	// The caller ignores a znode with this name. Check whether that is because
+	// a Lock and an RWLock share the path by mistake. If the znode belongs to a
+	// Lock, the caller must be an RWLock. If it belongs to a writer, the caller
+	// must be a Lock. Both cases prove the mistake. A reader's znode proves it
+	// only if the caller is a Lock, because readers also ignore each other.
 	if layout.Lock.Contends(name) || layout.Write.Contends(name) ||
 		kinds[0] == layout.Lock && layout.Read.Contends(name) {
 		m.otherLock.Store(true)

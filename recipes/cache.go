@@ -445,11 +445,11 @@ func (c *Cache) follow(ctx context.Context, s *zk.Session) error {
 		late := &subtree.Backlog{Events: events}
 		err := s.View(ctx, func(v *zk.View) error {
 			// By now the watch has queued every event up to the zxid of the
-			// view v. Collect in late the events that have arrived since todo
-			// was filled. Their paths are read in this iteration, and again in
-			// the next. The second read is needed because the watch coalesces
-			// events: a path may have changed again after v without a second
-			// event.
+			// view v. Move the events that have arrived since todo was filled
+			// into a second backlog, named late. The paths in that backlog are
+			// read twice, in this iteration and in the next. The second read is
+			// needed because the watch coalesces events: a path may have
+			// changed again after v without a second event.
 			late.Drain()
 			// If the watch has ended, it may have done so before the zxid of v.
 			// Events could then be missing, so do not publish a snapshot.

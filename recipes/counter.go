@@ -112,9 +112,10 @@ func (e Encoding) fits(v int64) bool {
 	return true
 }
 
-// afterAJump is the advice that is added to the error for an Int64BE value that
-// looks like decimal text. It suggests a new value for the counter that is
-// higher than every value whose eight bytes are all ASCII digits.
+// afterAJump is part of the error for an Int64BE value whose bytes look like
+// decimal text. A counter may have jumped to such a value (see Encoding.plus).
+// The message advises the user to move the counter past all values whose eight
+// bytes are ASCII digits.
 const afterAJump = "if the counter has given out numbers this large, Set it to 4200000000000000000"
 
 // isDecimal reports whether data is a decimal number in text form, as a shell
@@ -156,10 +157,11 @@ func (e Encoding) decode(data string) (int64, error) {
 
 // plus returns v+delta, and reports whether the encoding can store the sum.
 //
-// With Int64BE, plus skips the few values whose bytes look like decimal text,
-// instead of failing. Releases of zk up to commit 171ec3c4 read a hand-typed
-// number as binary, which made the counter jump to one of those values. A
-// counter that has jumped in this way must keep working.
+// A few Int64BE values have bytes that look like decimal text. If the sum is
+// such a value, this method moves on to the next valid value instead of
+// failing. The reason is that releases of zk up to commit 171ec3c4 read a
+// hand-typed number as binary, which made the counter jump to one of those
+// values. A counter that has jumped in this way must keep working.
 func (e Encoding) plus(v, delta int64) (int64, bool) {
 	if delta > 0 && v > math.MaxInt64-delta || delta < 0 && v < math.MinInt64-delta {
 		return v, false

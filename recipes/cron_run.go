@@ -34,9 +34,9 @@ var errOverlap = errors.New("recipes: the next tick is due")
 // cronRunner holds the state of one call to Cron.Run, and runs the job's ticks
 // while this instance is the leader.
 //
-// Invariant: job is called only after a fenced write has stored the tick and
-// the attempt number. The next leader reads that record, so no attempt is
-// started twice.
+// Invariant: the user's function, in the job field, is called only after a
+// fenced write has stored the tick and the attempt number. The next leader
+// reads that record, so no attempt is started twice.
 type cronRunner struct {
 	cron  *Cron
 	job   func(ctx context.Context, tick *Tick) error
@@ -62,9 +62,10 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 		err := r.retryAtLimit(ctx, func() error { return r.obey(ctx, l.Held) })
 		switch {
 		case errors.Is(err, zk.ErrUnavailable):
-			// A write may have an unknown outcome. Give up the leadership, so
-			// that fencing prevents the write from being applied later. The
-			// next leader then reads what was actually stored.
+			// After this error, one of our writes may still be in flight. Give
+			// up the leadership, so that the write's fencing guard prevents it
+			// from being applied later. The next leader then reads what was
+			// actually stored.
 			return nil
 		case errors.Is(err, ErrLost):
 			return nil // another instance has taken over
@@ -76,8 +77,9 @@ func (r *cronRunner) lead(ctx context.Context, l *Leadership) error {
 }
 
 // retryAtLimit calls fn, and retries it for as long as it fails because of a
-// limit. The instance remains the leader while it waits, because a quota could
-// prevent it from rejoining the election.
+// limit, such as a quota. The instance keeps the job's leadership between the
+// retries. If it resigned, a quota could prevent it from rejoining the
+// election.
 func (r *cronRunner) retryAtLimit(ctx context.Context, fn func() error) error {
 	return retryAtLimit(ctx, r.cron.Session, "no room to run a cron job", r.cron.Path, fn)
 }
@@ -152,10 +154,10 @@ func (r *cronRunner) plan(rec *cronRecord, control cronControl, now time.Time) b
 	if control.Paused {
 		return control.Requested && (r.retry(rec, now) || rec.beginManual(now))
 	}
-	// Drop the ticks that became due before the last pause ended. Also drop
-	// ticks up to rec.Last, the time of the last run. If that was a manual run
-	// on a member whose time was slightly ahead, rec.Last can be later than a
-	// tick that has not run yet.
+	// Drop the ticks that became due before the last pause ended. Also drop the
+	// ticks up to rec.Last, the time of the last run. A tick that has not run
+	// yet can be that old if the last run was a manual one, made on a member
+	// whose time was slightly ahead.
 	if over := latest(control.Resumed, rec.Last); rec.due(over) {
 		r.advance(rec, over)
 	}

@@ -124,7 +124,8 @@ func (c *calendar) next(t time.Time) (first time.Time) {
 // assuming that the zone keeps the UTC offset that it has at start.
 func (c *calendar) firstSince(start, t time.Time) time.Time {
 	_, offset := start.Zone()
-	// Search from t rather than from start if possible, because a schedule may
+	// Ask for the tick after t first, and fall back to start only if that tick
+	// is before start. The two can give different ticks, because a schedule may
 	// compute its next tick as a fixed delay after the time that it is given.
 	tick := c.ask(t, offset)
 	if !tick.IsZero() && tick.Before(start) {
@@ -149,10 +150,10 @@ func shiftAt(change time.Time) time.Duration {
 // the clocks went back at that instant, and the schedule had already ticked at
 // the same time of day before they did.
 //
-// repeats returns false for a schedule that also ticks in the hours before and
-// after the period that the clocks repeat. Such a schedule, for example an
-// hourly one, describes an interval rather than a time of day, so it should
-// keep ticking during the repeated period.
+// Some schedules, such as an hourly one, describe an interval rather than a
+// time of day. They should keep ticking when the clocks go back, so none of
+// their ticks is a duplicate. A schedule is treated this way if it ticks both
+// in the hour before the repeated period and in the hour after it.
 func (c *calendar) repeats(tick, change time.Time) bool {
 	back := -shiftAt(change)
 	if !tick.Before(change.Add(back)) {
@@ -171,9 +172,10 @@ func (c *calendar) repeats(tick, change time.Time) bool {
 // that catching up after a long outage is cheap even for a frequent job.
 const maxCountedTicks = 10_000
 
-// through returns the last tick that is not after limit, and the number of
-// ticks from first up to and including that tick. first must be a tick that is
-// not after limit.
+// through advances over the ticks in a range of time. The range begins at
+// first, which must be a tick, and ends at limit, which must not be before
+// first. Both ends are included. The results are the last tick in the range,
+// and the number of ticks in the range.
 //
 // The count stops at maxCountedTicks. Beyond that, through finds the last tick
 // by binary search.

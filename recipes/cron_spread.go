@@ -37,9 +37,10 @@ const (
 	cronRankPrefix = "rank "
 )
 
-// isCronRank reports whether the value that a candidate has published in the
-// job's election is a rank. Instances that run older releases publish no rank,
-// and support neither takeovers nor cronControl.
+// isCronRank reports whether value, which a candidate has published in the
+// job's election, is a rank (see cronChallenger). A candidate without a rank
+// runs an older release, which supports neither takeovers of the job nor the
+// operators' requests in cronControl.
 func isCronRank(value string) bool {
 	digits, ok := strings.CutPrefix(value, cronRankPrefix)
 	return ok && layout.IsHex(digits, 16)
@@ -71,8 +72,9 @@ func newCronChallenger(c *Cron, log *slog.Logger) *cronChallenger {
 
 // noteEnd is called when this instance's leadership h ends. If the leadership
 // was lost, noteEnd starts the cronProbation period, during which this instance
-// does not take the job back. It does not do so if the leader's znode was
-// merely deleted, because that is how a normal takeover works.
+// does not take the job back. There is no probation if the loss was only the
+// deletion of the leader's znode, because that is how another instance normally
+// takes the job over.
 func (c *cronChallenger) noteEnd(h *Held) {
 	if err := h.Err(); errors.Is(err, ErrLost) && !noNode(err) {
 		c.lostAt.Store(new(time.Now()))

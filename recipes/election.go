@@ -415,11 +415,13 @@ const (
 	seenRefusal zk.Zxid = -2
 )
 
-// follow yields each change of leader until the iteration ends, or until the
-// last yielded leader belongs to this process and loses its leadership. In the
-// second case it yields "no leader" and returns nil, so that Observe calls it
-// again. The loss has to interrupt follow, because a client may be blocked
-// waiting for a member or a session.
+// follow yields each change of leader until the iteration ends.
+//
+// It returns early if the leader that it yielded last belongs to this process,
+// and loses its leadership. In that case follow yields "no leader" and returns
+// nil, so that Observe calls it again. The loss cancels whatever follow is
+// waiting for, because on a client, follow may be blocked waiting for a member
+// or a session.
 func (o *observer) follow(ctx context.Context) error {
 	e := o.election
 	following, interrupt := context.WithCancel(ctx)
@@ -511,10 +513,10 @@ func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Zn
 
 // preceded reports whether any candidate is ahead of the candidate at path.
 //
-// preceded gives an answer even if the candidate's znode at path has been
-// deleted in the meantime, so that the caller does not have to start its search
-// for the leader over. If leaders change quickly, a client with high latency
-// that started over each time would never get a result.
+// The check also works if the znode at path has been deleted in the meantime,
+// so the caller does not have to restart its search for the leader. That
+// matters when leaders change quickly: a client with high latency that
+// restarted the search each time would never finish it.
 func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
 	if _, found, err := s.Preceding(ctx, path, isCandidate); !noNode(err) {
 		return found, err

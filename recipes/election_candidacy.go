@@ -75,10 +75,11 @@ func candidacyOf(s *zk.Session, z zk.Znode) *candidacy {
 }
 
 // elected records that candidate c has become the leader with grant r, and
-// arranges for c to end when r does. A resignation that the ensemble confirms
-// while the session's lease is still valid does not count as a loss, so
-// observers go straight to the next leader without seeing "no leader" in
-// between.
+// arranges for c to end when r does.
+//
+// If the leader resigns, and the ensemble confirms that while the session's
+// lease is still valid, the leadership does not count as lost. Observers then
+// go straight to the next leader, without seeing "no leader" in between.
 func (c *candidacy) elected(r *grant) {
 	c.grant.Store(r)
 	context.AfterFunc(r.ctx, func() {

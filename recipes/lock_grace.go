@@ -38,9 +38,10 @@ type grace struct {
 const (
 	graceSuffix = "-grace"
 
-	// graceMargin is extra time that the grace record's TTL includes beyond the
-	// grace period. A TTL counts from the znode's last write, so a live holder
-	// rewrites the record three times per graceMargin to keep it from expiring.
+	// graceMargin is extra time in the TTL of the grace record, on top of the
+	// grace period. A TTL counts from the znode's last write. To keep the
+	// record from expiring, a live holder therefore rewrites it at intervals of
+	// a third of graceMargin.
 	graceMargin = time.Hour
 )
 
@@ -49,9 +50,9 @@ const (
 // previous holder is gone. If the record has no end time yet, readGrace starts
 // the grace period now.
 //
-// seen is the result of the caller's previous call to readGrace. If that call
-// computed when the grace period ends, readGrace keeps that end time, so that
-// reading the record again does not restart the grace period.
+// Pass the result of the previous call to readGrace as the seen argument. If
+// that call computed when the grace period ends, readGrace keeps that end time,
+// so that reading the record again does not restart the grace period.
 func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
 	if noNode(err) {
@@ -65,9 +66,9 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 		g = grace{} // not a valid record
 	}
 	g.exists, g.version = true, st.Version
-	// A grace period can end no later than Millis from now. If the record has a
-	// later end, that end was stored before the ensemble's time was set back,
-	// so replace it.
+	// The latest possible end is g.Millis from now, which is when a grace
+	// period that starts now would end. A later end in the record must have
+	// been stored before the ensemble's time was set back, so replace it.
 	latest := ceilMillis(delayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
 	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
 	if g.fresh {

@@ -254,9 +254,10 @@ func (k *KeyedLock) check(ctx context.Context, op, key string) error {
 	return zk.ValidPath(k.lockOf(key).Path)
 }
 
-// lockOf returns the Lock for a key. The ".lock" suffix makes a valid znode
-// name of the keys "", "." and "..", and keeps one key's lock from having the
-// same path as another key's grace record.
+// lockOf returns the Lock for a key. The lock's name ends in ".lock" for two
+// reasons. Without a suffix, the keys "", "." and ".." would not be valid znode
+// names, and one key's lock could have the same path as another key's grace
+// record.
 func (k *KeyedLock) lockOf(key string) *Lock {
 	return NewLock(k.Session, zkpath.Join(k.Path, layout.Escape(key)+".lock"))
 }

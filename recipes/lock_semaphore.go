@@ -324,10 +324,10 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 	return t, nil
 }
 
-// createShared creates PATH as a persistent znode that stores a shared limit.
-// If the ACL allows it, the same transaction also sets the data once. That
-// raises the znode's version, so that SetLimit does not mistake the znode for a
-// container (see keep).
+// createShared creates the semaphore's znode at m.Path, as a persistent znode
+// that stores a shared limit. If the ACL allows it, the same transaction also
+// writes the limit a second time, only to raise the znode's version. SetLimit
+// could otherwise mistake the znode for a container (see the keep method).
 func (m *Semaphore) createShared(ctx context.Context, s *zk.Session, limit []byte) error {
 	create := zk.OpCreate(m.Path, limit, zk.Persistent|zk.Parents)
 	_, err := s.Txn(ctx, create, zk.OpSet(m.Path, limit, 0))
@@ -449,12 +449,15 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	})
 }
 
-// keep protects a shared limit from being deleted with PATH, by giving PATH a
-// persistent child if PATH may be a container. A Stat does not show whether a
-// znode is a container, so this method infers it from the version numbers. A
-// Semaphore without SharedLimit creates the container together with a child,
-// and never sets its data afterwards. PATH may therefore be a container if it
-// has had a child, and its data has been updated only once, by SetLimit.
+// keep makes sure that a shared limit is not lost. The limit is stored in the
+// semaphore's znode, PATH. If PATH is a container, it is deleted after its last
+// child, so this method gives it a persistent child.
+//
+// A Stat does not show whether a znode is a container, so this method infers it
+// from the version numbers. The container is created by a Semaphore without
+// SharedLimit, which creates a child at the same time and never sets the
+// container's data afterwards. PATH may therefore be a container if it has had
+// a child, and its data has been updated only once, by SetLimit.
 //
 // st is the Stat of PATH after SetLimit's write. keep returns ErrNoNode if PATH
 // has been deleted since then.

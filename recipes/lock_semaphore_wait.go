@@ -116,10 +116,10 @@ func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 	return err
 }
 
-// lead makes an attempt to acquire the units for the waiter that is first in
-// the queue. It watches the leases and the limit, and returns those watches to
-// wait on. Together with the waiter's own znode, which step watches, they cover
-// everything that can make the attempt fail.
+// lead is called for the waiter that is first in the queue, and tries once to
+// acquire its units. If the waiter has to keep waiting, lead returns watches on
+// the leases and on the limit. The step method also watches the waiter's own
+// znode. These three watches cover everything that can make the attempt fail.
 func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err error) {
 	m, s := w.m, w.c.s
 	// Make the first attempt without setting watches. On a client each watch

@@ -353,8 +353,8 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 }
 
 // get acquires or renews the lease by writing t.Holder and a new end time into
-// slot p. It returns nil, nil if a renewal was written only after the current
-// Held had ended.
+// slot p. If a renewal comes too late, so that the current Held has ended by
+// the time the write succeeds, get returns nil, nil.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
 	end := delayStart(s).Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {
@@ -376,11 +376,13 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		return nil, err
 	}
 	st := results[len(results)-1].Stat
-	// Work out how long the lease has left by the local clock. The write was
-	// stamped with st.Mtime, to the millisecond, after it was sent, so it is
-	// safe to count the time from st.Mtime to end as if it began at the
-	// sending. Cap the result at about t.For: if s.Now is far ahead of
-	// st.Mtime, the znode's TTL expires before the stored end time.
+	// Work out how long the lease has left by the local clock. The lease lasts
+	// from st.Mtime, the write's timestamp in milliseconds, until the stored
+	// end time. The write got that timestamp after we sent it, so it is safe to
+	// count this duration from the moment of sending.
+	//
+	// Cap the duration at about t.For. If s.Now is far ahead of st.Mtime, the
+	// stored end time is too late, and the znode's TTL expires before it.
 	const slack = time.Second + maxTimeLag // the most that rounding and delayStart can add to end
 	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
 	if renews {
@@ -411,8 +413,9 @@ func (p *slot) grantOps(data []byte) []zk.Op {
 	return append(steps, zk.OpCreate(p.path, data, zk.Parents))
 }
 
-// renewalOps returns the operations that renew the lease in slot p, so that its
-// znode lives for at least the duration left. The last operation sets the
+// renewalOps returns the operations that renew the lease in slot p. The last
+// argument is the time until the renewed lease ends, and the operations keep
+// the lease's znode alive for at least that long. The last operation sets the
 // znode's data.
 func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.Op {
 	steps := slices.Concat(p.steps, p.clear)

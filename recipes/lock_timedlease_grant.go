@@ -164,9 +164,10 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 	return true
 }
 
-// shorten moves the end of the grant earlier if session s has read an earlier
-// end time from the znode. It ignores a read of data that is older than the
-// last renewal.
+// shorten is called when session s has read the lease's end time from the
+// znode. If that time is earlier than the grant's current end, shorten moves
+// the grant's end to it. It does nothing if the data that was read is older
+// than the last renewal.
 //
 // To tell whether a read is older than the last renewal, shorten compares their
 // zxids, but only if both used the same session. A read on another session is

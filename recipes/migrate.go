@@ -222,9 +222,10 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 		}
 		quoted := cmp.Or(was.Quoted, strconv.Quote(step.Name))
 		var ops []zk.Op
-		// Call Ops to verify the checksum, unless the record shows that the
-		// step returned no operations. Such a step did its work outside the
-		// tree, and must not run again.
+		// The checksum covers the step's operations, so call step.Ops to get
+		// them again. Skip that call if the stored checksum shows that the step
+		// returned no operations. Such a step did its work outside the tree,
+		// and calling step.Ops would repeat that work.
 		if !step.Reads && step.sum(quoted, nil) != was.Sum {
 			if ops, err = step.Ops(ctx, s); err != nil {
 				return 0, m.failed(i, step.Name, err)

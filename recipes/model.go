@@ -225,9 +225,10 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 	return list, err
 }
 
-// visit appends the znode at path to list if no segments of the template remain
-// in names. Otherwise it appends the znodes below path that match those
-// segments.
+// visit appends to list the znodes at or below path that match the rest of the
+// template. The names argument holds the template's remaining segments. If it
+// is empty, the match is the znode at path itself. Otherwise visit searches
+// below path.
 func visit(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode, error) {
 	if len(names) > 0 {
 		return find(v, path, names, list)

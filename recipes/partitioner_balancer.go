@@ -87,9 +87,10 @@ func (b *balancer) setItems(items *itemList) {
 	b.debounce(maxItemDebounces)
 }
 
-// debounce schedules the next assignment for Quiet from now. So that repeated
-// changes cannot postpone it forever, debounce also sets a deadline of
-// most*Quiet from now, which later calls cannot extend.
+// debounce postpones the next assignment until one Quiet period from now. So
+// that repeated changes cannot postpone it forever, debounce also sets a
+// deadline, which later calls cannot extend. The argument is the time from now
+// until that deadline, as a number of Quiet periods.
 func (b *balancer) debounce(most int) {
 	quiet := b.roster.quiet
 	limit := time.Now().Add(max(time.Duration(most)*quiet, quiet)) // the product may overflow
@@ -137,11 +138,13 @@ func (b *balancer) assign() map[string]bool {
 	return wants
 }
 
-// sharing returns those group members that have the same list of shards as this
-// instance, judging by the digest that each one publishes. Instances that run
-// an earlier release or kazoo publish no digest, and are assumed to have the
-// same list. This instance is always included, because its own new digest may
-// not be visible yet.
+// sharing returns the group members that have the same list of shards as this
+// instance. Each member publishes a digest of its list for this comparison. Two
+// kinds of member are included without a matching digest:
+//
+//   - Members that run an earlier release or kazoo. They publish no digest, and
+//     are assumed to have the same list.
+//   - This instance itself, because its new digest may not be visible yet.
 func (b *balancer) sharing(members []Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m Member) bool {
 		data := string(m.Data)

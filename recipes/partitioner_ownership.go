@@ -61,9 +61,11 @@ func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
 }
 
 // warnIfStuck logs a warning if a shard's handover takes longer than limit.
-// Call ended when the handover is over, which is logged too if there was a
-// warning. Logging is all that can be done, because the lock must not be
-// released while the user's code for the shard is running.
+// Call the returned function when the handover is over. If there was a warning,
+// that function logs that the handover has ended.
+//
+// A stuck handover can only be logged, not forced, because the shard's lock
+// must not be released while the user's code for the shard is running.
 func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func()) {
 	began, warned := time.Now(), false
 	stop := runAfter(context.Background(), limit, func(context.Context) {

@@ -23,10 +23,10 @@ const (
 // group. It decides which instances take part in an assignment, and leaves out
 // those that are flapping or have only just joined.
 //
-// The rosters of different instances may disagree for a while, which is safe
-// because the shards' locks decide ownership. Each instance always includes
-// itself, so with Rendezvous, leaving out an instance never causes a shard to
-// have no owner.
+// The rosters of different instances may disagree for a while. That cannot give
+// a shard two owners, because the shards' locks decide ownership. With
+// Rendezvous, leaving an instance out cannot cause a shard to have no owner
+// either, because each instance always includes itself in its own roster.
 type roster struct {
 	self    string
 	quiet   time.Duration
@@ -55,10 +55,10 @@ func (r *roster) observe(members []Member, now time.Time) {
 	if r.stays == nil {
 		r.stays = map[string]*stay{}
 		for id, token := range newest {
-			// This is our first look at the group, so the instance may have
-			// joined long ago. The field named short counts brief periods of
-			// membership, and starts at -1 so that the instance's next
-			// departure does not count towards flapping.
+			// This is our first look at the group, so we do not know how long
+			// the instance has been in it. Its next departure must therefore
+			// not count towards flapping. To cancel that departure out, the
+			// count of brief memberships starts at -1.
 			r.stays[id] = &stay{token: token, since: now, short: -1}
 		}
 	}
@@ -94,11 +94,13 @@ func (r *roster) candidates() []Member {
 	return slices.DeleteFunc(slices.Clone(r.members), func(m Member) bool { return r.flaps(m.ID) })
 }
 
-// settled returns the instances that take part in an assignment: those that are
-// not flapping, and have been in the group for at least Quiet. An instance that
-// joined more recently is left out, because it would not take its shards yet,
-// and might never take them. final is false if the result can change merely
-// because time passes.
+// settled returns the instances that take part in an assignment. An instance
+// takes part if it is not flapping, and has been in the group for at least the
+// Quiet period. A newer instance is left out, because it would not take its
+// shards yet, and might never take them.
+//
+// The second result is false if the list may change over time even though
+// nobody joins or leaves.
 func (r *roster) settled(now time.Time) (members []Member, final bool) {
 	members = slices.DeleteFunc(r.candidates(), func(m Member) bool {
 		return m.ID != r.self && now.Sub(r.stays[m.ID].since) < r.quiet

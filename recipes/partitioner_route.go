@@ -256,18 +256,20 @@ type withValuesOf struct {
 }
 
 func (c *withValuesOf) Value(key any) any {
-	// context.Cause and WithCancel find a cancelable context by calling Value
-	// with a private key, for which that context returns itself. The value for
-	// that key must come from c.Context, and not from c.values.
+	// Values come from c.values, except for the one that package context uses
+	// for cancellation, which must come from c.Context. To find a cancelable
+	// context, context.Cause and WithCancel call Value with a private key. We
+	// recognize that key by its result: a cancelable context returns itself.
 	if v := c.Context.Value(key); v == c.Context {
 		return v
 	}
 	return c.values.Value(key)
 }
 
-// awaitDeparture polls until the holder of a shard's lock has departed (see
-// departed), waits for one more ownerCheckInterval, and returns true. It
-// returns false if ctx is done first.
+// awaitDeparture waits for a shard's owner to disappear. holder is the owner's
+// lock znode. It polls until the departed method returns true, then waits for
+// one more ownerCheckInterval, and returns true. It returns false if ctx is
+// done first.
 func (p *Partitioner) awaitDeparture(ctx context.Context, holder zk.Znode) bool {
 	for {
 		gone := p.departed(ctx, holder)

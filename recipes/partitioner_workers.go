@@ -132,10 +132,9 @@ func (f *workers) repeat(ctx context.Context, item string) error {
 // acquire blocks until it holds a shard's lock. If the session ends, it
 // continues on the next session.
 func (f *workers) acquire(ctx context.Context, item string, lock *Lock) (*Held, error) {
-	// Warn if the shard's previous owner does not release the lock, because an
-	// owner that runs an earlier version of zk does not log that it is stuck.
-	// The delay before the warning is longer than the time for which a crashed
-	// owner could keep the lock.
+	// Warn if the shard's previous owner keeps the lock for too long. A stuck
+	// owner logs that itself, but not if it runs an earlier version of zk. The
+	// warning is delayed until a crashed owner would have lost the lock.
 	defer runAfter(ctx, 3*f.timeout, func(ctx context.Context) {
 		if o, _, err := f.p.owner(ctx, item); err == nil && o.Item == item && o.Token != 0 {
 			f.log.Warn("shard is assigned to this member, but still locked", "shard", item, "holder", o.ID)

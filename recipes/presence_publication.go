@@ -87,8 +87,8 @@ func (p *publication) run() {
 }
 
 // retire deletes the znode when the publication ends. A znode with a TTL is
-// left to expire instead, unless this publication created it and Start never
-// reported success.
+// normally left to expire instead. It is deleted only if this publication
+// created it, and Start never reported success.
 func (p *publication) retire() error {
 	if p.own == nil || p.ttl > 0 && (p.everPublished || !p.created) {
 		return nil
@@ -118,9 +118,11 @@ func (p *publication) runSession(s *zk.Session) error {
 }
 
 // refresh calls reconcile once, and then waits until there is a reason to call
-// it again: the znode has changed, set has new data, or a timer has fired.
-// refused reports that reconcile has failed and should be retried, in which
-// case the timer is a backoff that grows with attempt.
+// it again: the znode has changed, the set method has supplied new data, or a
+// timer has fired.
+//
+// The first result is true if reconcile has failed and should be retried. In
+// that case the timer is a backoff, which grows with the attempt argument.
 func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
 	watching, cancel := context.WithCancel(p.stop)
 	defer cancel()
@@ -182,17 +184,19 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	left := p.maybeCreated || p.mode&zk.Ephemeral == 0 && p.own == nil && !p.replace
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.ttl > 0 || left):
-		// The znode is ours, or it is one of two kinds that we can adopt. One
-		// is a znode with a TTL, which is shared by all processes that keep it
-		// alive. The other is a persistent znode that this process left behind,
-		// either before a restart or on its previous session.
+		// Maintain the znode if this publication already owns it, or can adopt
+		// it. Two kinds of znode can be adopted. One is a znode with a TTL,
+		// which is shared by all processes that keep it alive. The other is a
+		// persistent znode that this process left behind, either before a
+		// restart or on its previous session.
 		return p.maintain(s, path, st, w)
 	case !there:
 		p.setPublished(false)
 		return true, w, p.create(s)
-	// Replace the existing znode in two cases: if the replace option is set and
-	// we have not had a znode yet, or if the znode is no newer than our own
-	// last znode, which happens after a backup is restored.
+	// Replace the existing znode in two cases. In the first, p.replace is set
+	// and this publication has not had a znode yet. In the second, the existing
+	// znode is no newer than the last znode that this publication had, which
+	// happens after a backup is restored.
 	case p.own == nil && p.replace, p.own != nil && zk.Token(st.Czxid) <= p.own.token:
 		p.setPublished(false)
 		return true, w, p.create(s, deleteOps(path, zk.Token(st.Czxid), zk.AnyVersion)...)
@@ -221,10 +225,11 @@ var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 // writes the znode's data if one of the following holds, and otherwise marks
 // the znode as published:
 //
-//   - A caller of the set method is waiting for its data to be written.
-//   - The znode might not have our data, because we are adopting it or because
-//     a restored backup has brought back older data.
-//   - The znode's TTL must be renewed.
+//   - The set method was called, and is waiting for its data to be written.
+//   - The znode's data might differ from the publication's data. That happens
+//     when the publication adopts the znode, or when a restored backup has
+//     brought back older data.
+//   - The znode's TTL must be renewed, which takes a write.
 func (p *publication) maintain(s *zk.Session, path string, st zk.Stat, w wakeup) (again bool, _ wakeup, err error) {
 	own := &contender{s: s, path: path, token: zk.Token(st.Czxid)}
 	stale := false
@@ -288,9 +293,9 @@ func (p *publication) latest() ([]byte, *setRequest) {
 // its znode exists (E1). A conflict with another writer is not an error,
 // because the caller runs reconcile again.
 func (p *publication) write(req *setRequest, own *contender, op zk.Op, before ...zk.Op) error {
-	// Use a cancelable context, although it is never canceled during the write.
-	// If too many writes are pending, the session makes a write with a
-	// cancelable context wait, whereas it rejects a write without one.
+	// If too many writes are pending, the write should wait rather than fail.
+	// The session lets a write wait only if its context is cancelable, so use
+	// such a context, although it is never canceled during the write.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began := time.Now()

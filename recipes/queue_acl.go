@@ -37,10 +37,13 @@ func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) 
 	return jobACL{list: acl}, preferContextError(ctx, err)
 }
 
-// readACL returns the ACL to use when a consumer creates m's znode again. If
-// the consumer's session has its own ACL, for example from WithACL, that ACL
-// takes precedence over the job's, and readACL returns the zero value. It
-// detects such a session by the ACL of the claim, which the session created.
+// readACL returns the ACL to use when a consumer creates m's znode again. That
+// is normally the job's current ACL.
+//
+// If the consumer's session has its own ACL, for example from WithACL, the
+// session's ACL takes precedence, and readACL returns the zero value. To find
+// out whether the session has its own ACL, readACL looks at the ACL of the
+// claim's znode, which that session created.
 func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	job, err := readJobACL(ctx, m.grant.s, m.stored.Path)
 	if job.list == nil {
@@ -66,10 +69,10 @@ func isClosed(ctx context.Context, s *zk.Session, dir string) (bool, error) {
 	return !isOpen(acl), preferContextError(ctx, err)
 }
 
-// fallBack handles a write that was rejected because the member runs a release
-// that is too old to copy an ACL with hidden password hashes. If err is such a
-// rejection, fallBack switches a to the session's default ACL and returns true,
-// so that the caller can retry the write.
+// fallBack lets a write succeed on a member that runs an older release. Such a
+// member cannot copy an ACL that has hidden password hashes, and rejects the
+// write. If err is that rejection, fallBack resets the jobACL to the session's
+// default ACL and returns true, so that the caller can retry the write.
 func (a *jobACL) fallBack(err error) bool {
 	if len(a.list) == 0 || a.list[0].Scheme != layout.ACLOfDeleted || !errors.Is(err, zk.ErrInvalidACL) {
 		return false
@@ -109,9 +112,10 @@ func (a jobACL) apply(ops ...zk.Op) (closed []zk.Op) {
 // makeDirOps returns operations that create dir if it is missing. The directory
 // gets acl, unless acl is nil.
 //
-// A plain create fails if the znode exists, and only the zk.Parents mode
-// creates a directory conditionally. The operations therefore create a
-// temporary child of dir in that mode, and then delete the child.
+// The operations must succeed even if dir already exists, which a plain create
+// of dir would not. Only the zk.Parents mode tolerates an existing directory.
+// The operations therefore create a temporary child of dir in that mode, which
+// creates dir if necessary, and then delete the child.
 func makeDirOps(dir string, acl []zk.ACL) []zk.Op {
 	child := zkpath.Join(dir, "new")
 	return []zk.Op{jobACL{list: acl}.create(child, nil, zk.Parents), zk.OpDelete(child, zk.AnyVersion)}

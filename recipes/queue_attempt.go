@@ -61,9 +61,9 @@ var (
 )
 
 // whyExhausted returns the error to record for a job that had already used up
-// its attempts when it was claimed. left is the result of attemptsLeft, and is
-// negative. If the job's last error is stored, the result begins with that
-// error.
+// its attempts when it was claimed. The argument is the result of attemptsLeft,
+// which is negative for such a job. If an error from an earlier attempt is
+// stored with the job, the returned error's text begins with it.
 func (m *Message[T]) whyExhausted(left int) error {
 	why := errUnfinished
 	switch {
@@ -104,10 +104,12 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 	return err
 }
 
-// conclude cleans up after an attempt. If the job is still claimed, for example
-// after an error that affects only this worker, conclude releases the claim. It
-// returns err, unless the claim is lost, in which case another worker gets the
-// job.
+// conclude cleans up after an attempt. The job may still be claimed, for
+// example after an error that affects only this worker. If so, conclude
+// releases the claim.
+//
+// It normally returns err. If the claim was lost, it returns nil instead,
+// because another worker gets the job.
 func (a *attempt[T]) conclude(err error) error {
 	if !a.m.Valid() {
 		return nil
@@ -129,9 +131,9 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	defer a.throttle.finish(job)
-	// Decode the job only if it has an attempt left, or if PerJob needs the
-	// decoded value to find the attempt limit. Decoding may be what crashed the
-	// earlier workers, so it must not be repeated beyond that limit either.
+	// Do not decode a job that has used up its attempts, because decoding may
+	// be what crashed the earlier workers. The exception is a Retry with
+	// PerJob, which needs the decoded value to find the job's attempt limit.
 	retry := a.retry
 	if retry.PerJob != nil || retry.attemptsLeft(m) >= 0 {
 		if err := a.decode(&retry); err != nil {
@@ -142,10 +144,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	if left < 0 {
 		return a.fail(ctx, m.whyExhausted(left), m.attempts-1)
 	}
-	// Tell the throttle that a timeout would be costly for this job. Either
-	// this is its last attempt, or there is no dead-letter queue. Without that
-	// queue, the job is deleted if its handler reacts to the timeout by
-	// returning ErrGiveUp.
+	// Tell the throttle if a timeout could end this job permanently. That is
+	// the case on the job's last attempt. It is also the case if the job has a
+	// Timeout and there is no dead-letter queue: the handler may react to the
+	// timeout by returning ErrGiveUp, which then deletes the job.
 	if left == 0 || retry.Timeout > 0 && retry.Failed == nil {
 		a.throttle.lastAttempts.Add(1)
 		defer a.throttle.lastAttempts.Add(-1)
@@ -168,10 +170,10 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
-	// A job that has returned ErrGiveUp or has no attempts left fails
-	// permanently, even if the throttle would grant it a free retry. The CPU
-	// load that made it time out may have come from the rest of the program,
-	// and repeating the job may be unsafe.
+	// A job fails permanently if it has returned ErrGiveUp or has no attempts
+	// left. This applies even if forgiven is true, which means that the
+	// throttle blames the job's timeout on CPU load. That load may have come
+	// from the rest of the program, and repeating the job may be unsafe.
 	case errors.Is(failure, ErrGiveUp), left == 0:
 		return a.fail(ctx, failure, m.attempts)
 	case forgiven:
@@ -185,9 +187,11 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 
 // forgives reports whether a failed job can be retried without using up an
 // attempt. That is the case if the job failed with context.DeadlineExceeded
-// after the throttle had allowed too many jobs to run. forgives also notifies
-// the throttle whenever the job might have missed its Timeout, or a deadline
-// that the handler set itself.
+// after the throttle had allowed too many jobs to run.
+//
+// As a side effect, forgives notifies the throttle of every job that may have
+// timed out. The missed deadline can be the job's Timeout, or one that the
+// handler set itself.
 func (a *attempt[T]) forgives(failure error, began time.Time, timeout time.Duration) bool {
 	if errors.Is(failure, context.DeadlineExceeded) {
 		return a.throttle.timedOut(began)
@@ -222,9 +226,9 @@ func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 	})
 }
 
-// call runs the handler and returns its error as failure. canceled reports that
-// the job was canceled, either while the handler ran or earlier. In the second
-// case the handler is not called.
+// call runs the handler, and returns the handler's error. The second result is
+// true if the job was canceled before or while the handler ran. If the job was
+// canceled beforehand, the handler is not called at all.
 func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) {
 	calls := a.throttle.scheduler.Jobs()
 	calls.Add(1)
@@ -300,11 +304,11 @@ func (m *Message[T]) watchEntry(ctx context.Context, s *zk.Session) (context.Con
 // in these cases, among others:
 //
 //   - The finished job has an order key. The next job with that key cannot be
-//     claimed until this transaction has committed, so the request would get a
-//     less urgent job instead.
-//   - The queue is probably empty, and this call of Work already has a waiter
-//     znode in line for the next job. The request would only create a second
-//     waiter.
+//     claimed until this transaction has committed, so asking for a job now
+//     would get a less urgent one.
+//   - The queue is probably empty, and this call of Work is already waiting for
+//     the next job with a waiter znode. Asking for a job would only create a
+//     second waiter znode.
 func (a *attempt[T]) acknowledge(ctx context.Context) error {
 	a.handed = a.prefetcher.finish(a.m)
 	if a.handed {
@@ -363,9 +367,10 @@ func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.s
 // fail ends a job permanently, by moving it to the dead-letter queue, or by
 // deleting it if there is no such queue.
 //
-// If the move to the dead-letter queue is rejected, the job is retried later,
-// and this delivery is not counted as an attempt. The next delivery then has
-// the same attempt number, and so can fail the job again with the same error.
+// If the move to the dead-letter queue is rejected, the job stays in its queue
+// and is delivered again later. The current delivery does not use up an
+// attempt. The next delivery therefore has the same attempt number, so that the
+// job can fail again with the same error.
 func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
 	m, dead := a.m, a.retry.Failed
 	if dead == nil {

@@ -133,9 +133,9 @@ func (m *Mirror) CatchUp(ctx context.Context, src Source) error {
 	}
 }
 
-// detach returns the background read that is in progress, or starts one, in
-// which case began is true. After Close it starts no new read, and returns nil
-// instead.
+// detach returns the read that is running in the background. If there is none,
+// it starts one, and its second result is true. After Close it starts no new
+// read, and returns nil instead.
 func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,10 +160,11 @@ func (m *Mirror) detach(src Source) (_ *detachedRead, began bool) {
 // long that takes.
 func (m *Mirror) catchUp(ctx context.Context, src Source) error {
 	s := src.Session
-	// wanted is how many of the watch's events the published version must
-	// reflect before we can return. If another caller replaces the watch while
-	// we wait for readMu, any read on the new watch is recent enough. In that
-	// case wanted becomes 1, which the first such read satisfies.
+	// We can return once the published version reflects the events that the
+	// watch has received so far. The variable wanted is the number of those
+	// events. Another caller may replace the watch while we wait for readMu.
+	// Any read on the new watch is recent enough, so wanted is then set to 1, a
+	// number that the first read on a watch always reaches.
 	first, wanted := m.watch.Load(), uint64(1)
 	if first != nil && first.session == s.ID() {
 		wanted = first.heard.Load()
@@ -225,10 +226,10 @@ func (m *Mirror) read(ctx context.Context, src Source, w *mirrorWatch) error {
 		}
 	}()
 	update := func(v *zk.View) error {
-		// Events that have arrived since the backlog todo was taken from the
-		// watch w may describe changes from before or after the view v. Add
-		// them to todo but also leave them in w's backlog, so that both this
-		// read and the next cover them.
+		// More events may have arrived since we took todo from the watch. We
+		// cannot tell whether their changes happened before or after the view
+		// v. Add them to todo, and also leave them in the watch's backlog, so
+		// that both this read and the next one cover their paths.
 		w.locked(func() { todo.Add(&w.todo) })
 		if m.refused != nil {
 			todo.Recheck(src.Dir)

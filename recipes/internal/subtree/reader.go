@@ -90,10 +90,11 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 // mostlyChanged reports whether so much of tree has changed that it is cheaper
 // to read everything again than to read each changed path.
 //
-// Only the changed paths that are already in tree count. The other paths may be
-// too deep for the copy, or may be new and large, and a client loads large
-// znodes faster by path than with a walk. For the same reason, each 256 bytes
-// of data in tree count as much as one more znode.
+// The estimate ignores changed paths that are not in tree yet. Such a path may
+// be too deep for the copy. It may also be a new, large znode, which a client
+// loads faster by path than with a walk. Because large znodes make a walk slow,
+// every 256 bytes of data in tree add as much to the estimated cost of reading
+// everything as one more znode does.
 func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 	// With a depth above 2, reading everything can cost a client two round
 	// trips for each directory.
@@ -119,9 +120,10 @@ func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 	})
 }
 
-// changesAreLarge reports whether the changed znodes are now so large that a
-// client needs fewer round trips to read them by path than to walk over them.
-// The events do not carry sizes, so it spends one round trip on a sample.
+// changesAreLarge reports whether the changed znodes hold so much data that a
+// client should read them by path, which then takes fewer round trips than a
+// walk. Events do not say how large a znode is, so changesAreLarge reads a
+// sample of the changed znodes, which costs one round trip.
 func (r *Reader) changesAreLarge(todo *Backlog) bool {
 	if !r.Remote {
 		return false
@@ -202,10 +204,13 @@ func (r *Reader) reread(tree *Tree) (*Tree, error) {
 	return merge(merge(before, tree), after), err
 }
 
-// keepClosed copies into next those znodes of old that are missing from next
-// only because an ACL makes them unreadable. An operator who repairs ACLs works
-// from the top of the tree down, and the copy must not look empty while the
-// lower znodes are still unreadable.
+// keepClosed keeps znodes in the copy while an ACL makes them unreadable. Its
+// arguments are the previous tree and the newly read tree. It returns the new
+// tree, plus the znodes of the previous tree that are missing only because of
+// an ACL.
+//
+// This matters while an operator repairs ACLs from the top of the tree down.
+// The copy must not look empty while the lower znodes are still unreadable.
 func (r *Reader) keepClosed(old, next *Tree) (_ *Tree, err error) {
 	exists := map[string]bool{} // the paths of the children of the directories in listed
 	listed := map[string]bool{}
@@ -273,9 +278,10 @@ func (r *Reader) get(paths []string) ([]zk.Znode, error) {
 
 // all reads every znode that belongs in the copy, in depth-first order.
 func (r *Reader) all() ([]zk.Znode, error) {
-	// Use walk if the depth is unlimited. On a client, also try walk for a copy
-	// of more than two levels, because descend costs a round trip for each
-	// directory.
+	// There are two ways to read: the walk method and the descend method. An
+	// unlimited depth always uses walk. A client also tries walk first if the
+	// copy has more than two levels, because descend costs it a round trip for
+	// each directory.
 	if r.Depth == 0 || r.Remote && r.Depth > 2 {
 		if list, complete, err := r.walk(); complete || err != nil {
 			return list, err
@@ -284,9 +290,9 @@ func (r *Reader) all() ([]zk.Znode, error) {
 	return r.descend(nil, []string{r.Root}, r.Depth)
 }
 
-// walk reads the subtree with View.Walk, which has no depth limit. If most of
-// the znodes that it finds are deeper than Depth, it gives up and returns false
-// for complete.
+// walk reads the subtree with View.Walk, which has no depth limit, and discards
+// the znodes that are deeper than r.Depth. If it has to discard most of the
+// znodes that it finds, it gives up, and its second result is false.
 func (r *Reader) walk() (list []zk.Znode, complete bool, err error) {
 	deeper := 0
 	for z, err := range r.View.Walk(r.Root) {

@@ -184,10 +184,13 @@ func differ(a, b *Tree, fn func(old, now *Tree)) {
 	}
 }
 
-// Diff lists the changes that turn a into b. Removed znodes come first, with
-// children before their parents. Added and updated znodes follow in path order.
-// Diff builds each element of the list by calling change, with a zero old for
-// an added znode, and a zero now for a removed znode.
+// Diff lists the changes that turn tree a into tree b. Removed znodes come
+// first, with children before their parents. Added and updated znodes follow in
+// path order.
+//
+// To build each element of the list, Diff calls the change callback with the
+// znode's old and new state. The old state of an added znode is the zero Znode,
+// and so is the new state of a removed znode.
 //
 // A znode that was deleted and created again is reported as both removed and
 // added. Diff detects this by comparing zxids, because version numbers start

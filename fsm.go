@@ -166,10 +166,11 @@ func (f *fsm) applyChunk(l hosted.Locked, w *ensemble.Work) {
 	}
 }
 
-// changesKept is the largest capacity at which the buffer of changes is reused
-// for the next request. A single transaction can make 40,000 changes, so a
-// larger buffer is released to free its memory. The limit is high enough for
-// the transactions of a queue worker that prefetches jobs.
+// changesKept limits the memory that the buffer of changes keeps between
+// requests. The buffer is reused if its capacity is at most changesKept, and is
+// released otherwise, because a single transaction can make 40,000 changes. The
+// limit is high enough for the transactions of a queue worker that prefetches
+// jobs.
 const changesKept = 64 * state.Chunk
 
 // applyEffects carries out the side effects of the change that was just applied

@@ -55,9 +55,10 @@ func (h *Hooks) forEnsemble() ensemble.Hooks {
 	}
 }
 
-// adapt wraps a user's hook, which takes a public type, in a function that
-// takes the corresponding internal type and converts it with public. It returns
-// nil if hook is nil.
+// adapt lets the internal packages call a user's hook, which takes an exported
+// type. The returned function takes a value of the corresponding internal type,
+// converts it with the given function, and passes the result to the hook. adapt
+// returns nil if hook is nil.
 func adapt[Internal, Public any](hook func(Public), public func(Internal) Public) func(Internal) {
 	if hook == nil {
 		return nil

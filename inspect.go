@@ -222,10 +222,10 @@ func (in *Inspection) newest(files *raftstore.Files) error {
 	return nil
 }
 
-// replay applies the log, and describes the resulting state. The votes argument
-// says whether parts.Stable is the member's real stable store. Without that
-// store, replay cannot tell which member wrote the log, or which snapshot
-// precedes the log.
+// replay applies the log, and describes the resulting state. Pass true for the
+// argument votes only if parts.Stable holds the stable store that was read from
+// the member's directory. Without that store, replay cannot tell which member
+// wrote the log, or which snapshot precedes the log.
 func (in *Inspection) replay(ctx context.Context, parts Storage, votes bool, visit func(*ensemble.Entry) error) error {
 	s, err := raftstore.Open(raftstore.Config{Log: parts.Log, Stable: parts.Stable, Fail: func(error) {}})
 	if err != nil {

@@ -261,10 +261,13 @@ func (c *pendingCall) complete(out state.Outcome, err error) {
 	}
 }
 
-// beginRead checks that the session can read. If watched is true, the read will
-// set a watch, and beginRead returns the receiver of that watch's events.
-// beginRead first lets the member catch up, because the client may have seen a
-// write on another member that this member is about to apply.
+// beginRead checks that the session can read. If the argument watched is true,
+// the read will set a watch, and beginRead returns the receiver of that watch's
+// events.
+//
+// Before the read, beginRead lets this member catch up. The client may have
+// seen a write on another member, and this member may not have applied that
+// write yet.
 func (l *Listener) beginRead(ctx context.Context, op, path string, watched bool) (r *watch.Receiver, err error) {
 	if err = l.checkHosted(op); err == nil && watched {
 		r, err = l.h.Events(), l.checkEvents(op)
@@ -708,10 +711,10 @@ func (m *Member) AwaitClients(ctx context.Context) {
 // awaitHangUps blocks until no call of ServeSession is running, or until ctx is
 // done.
 //
-// While it waits, awaitHangUps registers itself as a worker that is finishing
-// jobs. This makes other voters delay their own shutdown, so that this member
-// still has a quorum. The member's clients need the quorum, and the member also
-// needs it to close its own sessions.
+// This member needs a quorum during the wait, for its clients and later to
+// close its own sessions. Other voters delay their shutdown for a member whose
+// queue workers are finishing jobs. To get the same delay, awaitHangUps
+// registers itself as such a worker until it returns.
 func (m *Member) awaitHangUps(ctx context.Context) {
 	finishing := func() shutdown.JobState { return shutdown.FinishingJobs }
 	defer m.ensemble.Needs.AddWorker(finishing)()

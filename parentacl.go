@@ -71,10 +71,13 @@ func (s *Session) submitInheriting(ctx context.Context, w *session.Write, ops []
 	return out, err
 }
 
-// inheritedACL returns the ACL for a new znode in dir. The path dir is relative
-// to the root of the whole tree, not to the session's prefix. The result is nil
-// if the ACL is OpenACL. If the session may not read the ACL in full, the
-// result is a placeholder that asks the member to fill it in.
+// inheritedACL returns the ACL for a new znode in dir, or nil if that ACL is
+// OpenACL. The path dir is relative to the root of the whole tree, not to the
+// session's prefix.
+//
+// The session may lack the permission to read the parent's complete ACL.
+// inheritedACL then returns a placeholder, which the member replaces with the
+// inherited ACL.
 func (s *Session) inheritedACL(ctx context.Context, dir string, opt []ReadOption) ([]state.ACL, error) {
 	whole := &Session{lease: s.lease, member: s.member}
 	acl, _, err := whole.GetACL(ctx, dir, opt...)

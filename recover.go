@@ -255,10 +255,11 @@ func openSurvivor(dir string, logger *slog.Logger) (_ *ensemble.Store, err error
 			return nil, err
 		}
 	}
-	// A member that used a custom Storage can still be recovered in two cases:
-	// its custom stores kept their data in the default bolt file, or the
-	// recovery does not need the data of the custom store. For example,
-	// snapshots are not needed if the log begins at the first entry.
+	// The recovery reads only the default files in dir. If the member used a
+	// custom store (a field of Storage), the recovery can therefore continue in
+	// only two cases. Either that store kept its data in the default bolt file,
+	// or the recovery does not need its data. For example, snapshots are not
+	// needed if the log begins at the first entry.
 	first, _ := files.Log.FirstIndex()
 	identified, _ := raftstore.HasIdentity(files.Stable)
 	if slices.Contains(custom, "Log") && (files.Segments != nil || first == 0) ||
@@ -308,11 +309,13 @@ func bootstrapFrom(ctx context.Context, st *state.State, cfg Config) (err error)
 	}
 	parts, err := st.IntoParts()
 	if err == nil {
-		// OpenGate turns off the checks of the tree's size limit, because a
-		// recovery, like a restart, must accept a tree that is above the limit.
-		// The limit might be low during a recovery, since the old directory
-		// still takes up much of the disk. The parts of the backup are read
-		// through net.Buffers, which frees each part once it has been read.
+		// Pass OpenGate to skip the check of the tree's size limit. Like a
+		// restart, a recovery must accept a tree that is above the limit. The
+		// limit might also be low at this point, since the old directory still
+		// takes up much of the disk.
+		//
+		// Read the parts through net.Buffers, so that the memory of each part
+		// is freed once that part has been read.
 		parts, err = m.readBackup(ctx, (*net.Buffers)(&parts), m.ensemble.Space.OpenGate())
 	}
 	if err == nil {

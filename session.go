@@ -319,10 +319,10 @@ func (s *Session) ContextWhile(
 	if err := cmp.Or(s.lease.Check(ctx, at.Op, path), at.Check()); err != nil {
 		return nil, nil, public(err)
 	}
-	// Derive the result from the lease's context rather than from ctx, so that
-	// it is canceled synchronously with the lease instead of shortly
-	// afterwards. This ensures that Close cancels the contexts of the session's
-	// locks before the ensemble deletes their znodes (HELD-S5).
+	// The returned context must be canceled synchronously with the session's
+	// lease, not shortly afterwards, so derive it from the lease's context
+	// rather than from ctx. This ensures that Close cancels the contexts of the
+	// session's locks before the ensemble deletes the locks' znodes (HELD-S5).
 	lease := s.Context()
 	under, end := context.WithCancelCause(lease)
 	held = &whileContext{under, ctx}

@@ -27,10 +27,10 @@ type opening struct {
 // get returns the shared session. If there is none yet, or it has ended, get
 // calls open to create one.
 //
-// Only one call to the open function runs at a time. Concurrent callers wait
-// for that call, unless the stop channel is closed or their context is done
-// first. If a waiting caller's context is done, get uses the explain function
-// to build an error that says what delayed the session.
+// Only one caller at a time opens a session. Other callers wait for that
+// attempt, and give up if the channel stop is closed or their context is done.
+// If the context is done, get calls the argument explain to build an error that
+// says what delayed the session.
 func (ss *sharedSession) get(
 	ctx context.Context, stop <-chan struct{},
 	open func(context.Context) (*Session, error), explain func(context.Context) error,
@@ -68,11 +68,11 @@ func (ss *sharedSession) get(
 
 // attempt calls open and stores the result.
 //
-// The open function may fail after the caller's context is done, while other
-// callers are still waiting for the session. In that case this method calls
-// open again in the background, and lets it run for as long as any caller
-// waits. Without that retry, callers with short deadlines could take turns at
-// starting an attempt and failing, and keep a caller with a long deadline
+// Suppose that the caller's context is done and the function open fails, while
+// other callers are still waiting for the session. This method then calls open
+// again in the background, and lets that call run for as long as any caller
+// waits. Without this retry, a series of callers with short deadlines could
+// each start an attempt and fail, while a caller with a long deadline keeps
 // waiting.
 func (ss *sharedSession) attempt(ctx context.Context, open func(context.Context) (*Session, error)) (*Session, error) {
 	s, err := open(ctx)
@@ -89,9 +89,9 @@ func (ss *sharedSession) attempt(ctx context.Context, open func(context.Context)
 	return s, err
 }
 
-// leave records that a caller has stopped waiting for the attempt o. If that
-// was the last waiting caller and the attempt is running in the background,
-// leave cancels the attempt and waits for it to end.
+// leave records that a caller has stopped waiting for o, which is an attempt to
+// open the shared session. If the attempt runs in the background and no other
+// caller is waiting for it, leave cancels the attempt and waits for it to end.
 func (ss *sharedSession) leave(o *opening) {
 	ss.mu.Lock()
 	o.waiting--

@@ -157,10 +157,11 @@ func (m *Member) checkReady(ctx context.Context) error {
 		return reject("health", "", ErrUnavailable, why)
 	}
 	// The member confirms that it is up to date by making a round trip to the
-	// leader, and is ready only if the last confirmation is recent enough. A
-	// busy host delays two round trips: the one that produced the last
-	// confirmation, and the one that will produce the next. Add the host's
-	// delay to the allowed age twice, once for each.
+	// leader. It is ready only if its last confirmation is recent enough.
+	//
+	// On a busy host, allow the confirmation to be older by twice the host's
+	// delay. The delay counts twice because it slows both the round trip that
+	// produced the last confirmation and the round trip that will replace it.
 	if !e.Reads.Fresh(ctx, hosted.StaleBeats*m.cfg.Heartbeat+2*e.Load.Lasting()) {
 		return reject("health", "", ErrUnavailable, "this member is behind, or no quorum confirms its leader")
 	}

@@ -55,9 +55,9 @@ func (p *Storage) recordIn(s *raftstore.Store) error {
 	return s.SetMarker(customName, p.fields())
 }
 
-// checkUnchanged returns an error if the member in dir has data in a store that
-// p no longer uses. That happens when a field of Storage has been cleared, set
-// or replaced since the member last ran.
+// checkUnchanged returns an error if the Storage p no longer uses a store in
+// which the member in dir has data. That happens when the user has cleared, set
+// or replaced a field of Storage since the member last ran.
 func (p *Storage) checkUnchanged(dir string) error {
 	had, err := raftstore.ReadMarker(dir, customName)
 	if err == nil && had == nil && p.Log == nil {
@@ -75,10 +75,11 @@ func (p *Storage) checkUnchanged(dir string) error {
 		if slices.Contains(had, field) {
 			continue
 		}
-		// The marker that records which fields of Storage were set does not
-		// list this field. The member may still have used the custom store all
-		// along, because earlier releases wrote no marker. Accept the custom
-		// store unless the default store in dir has newer data.
+		// This field of Storage has a custom store now, but the marker file in
+		// dir does not list the field as set in the last run. That does not
+		// prove that the store is new, because earlier releases wrote no marker
+		// file. Accept the custom store unless the default store in dir has
+		// newer data.
 		end, err := p.end(field)
 		if err != nil {
 			return err
@@ -145,10 +146,11 @@ func unrecordedFields(dir string) ([]string, error) {
 	if term, err := raftstore.StoredTerm(votes); last > 0 || term < 2 {
 		return nil, err
 	}
-	// An empty default log does not always mean that the log was in a custom
-	// store. Under the earliest releases, the default log was also empty just
-	// after the member had received a snapshot. Recognize those releases by the
-	// data format of the newest snapshot.
+	// The default log is empty, which suggests that the log was in a custom
+	// store. There is one exception: the earliest releases of zk also left the
+	// default log empty just after the member had received a snapshot. The data
+	// format of the newest snapshot shows whether such a release wrote this
+	// directory.
 	snapshots, err := raftstore.ReadFiles(filepath.Join(dir, snapshotsName))
 	if err != nil {
 		return nil, err

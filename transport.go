@@ -133,11 +133,14 @@ func (c *Config) openTransport(log *slog.Logger) error {
 }
 
 // advertised returns the address that this member announces to the other
-// members: cfg.Advertise, or else the transport's own address. If that address
-// names no specific host, as in [::]:7000, advertised uses the member's address
-// from cfg.Peers instead. If cfg.Peers has no usable address either, advertised
-// passes the transport's bound IP address to findHost, and uses the resulting
-// host.
+// members. Normally that is cfg.Advertise, or the transport's own address if
+// cfg.Advertise is empty.
+//
+// An address such as [::]:7000 names no specific host, so other members cannot
+// dial it. In that case, advertised uses this member's address from cfg.Peers.
+// If cfg.Peers has no usable address either, it calls findHost with the IP
+// address to which the transport is bound, and uses the host that findHost
+// returns.
 func advertised(cfg *Config, findHost func(bound netip.Addr) netip.Addr) string {
 	addr := cmp.Or(cfg.Advertise, cfg.Transport.Addr())
 	boundHost, boundPort, unbound := net.SplitHostPort(cfg.Transport.Addr())

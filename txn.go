@@ -358,13 +358,14 @@ func (s *Session) results(op string, ops []Op, out state.Outcome, explain bool) 
 }
 
 // txnError builds the error for a transaction that the replicated state has
-// rejected. For a call of Txn, the error wraps a TxnError if the outcome has a
-// result for each operation.
+// rejected. If the user called Txn, and out.Steps has a result for every
+// operation, the error wraps a TxnError that says which operation failed.
 func (s *Session) txnError(op string, ops []Op, out *state.Outcome, explain bool) error {
 	stepError := func(op string, o Op) error {
-		// ErrThrottled has two meanings. If the outcome has results for
-		// individual operations, the session has too many ephemeral znodes. If
-		// it has none, ErrThrottled means that too many writes are in flight.
+		// The replicated state's answer, out, can have the code ErrThrottled
+		// for two reasons. If out.Steps has results for individual operations,
+		// the session has too many ephemeral znodes. If out.Steps is empty, too
+		// many writes are in flight.
 		if out.Code == ErrThrottled && len(out.Steps) > 0 {
 			return public(s.lease.RejectEphemeral(op, o.Path()))
 		}
@@ -460,10 +461,11 @@ func (s *Session) Unguarded() *Session {
 	return &Session{lease: s.lease, member: s.member, prefix: s.prefix, acl: s.acl}
 }
 
-// deleteTreeGuarded implements DeleteTree for a guarded Session. The replicated
-// state does not allow checks in the same transaction as a DeleteTree
-// operation, so this function lists the subtree and deletes it in a transaction
-// with one OpDelete per znode.
+// deleteTreeGuarded implements DeleteTree for a Session from Guarded, which
+// adds check operations to its writes. The replicated state does not allow a
+// check and a DeleteTree operation in the same transaction. This function
+// therefore lists the subtree itself, and deletes it in a transaction with one
+// OpDelete per znode.
 func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 	for last := 0; ; {
 		var steps []Op
@@ -495,9 +497,9 @@ func (s *Session) deleteTreeGuarded(ctx context.Context, path string) error {
 			}
 			return err
 		}
-		// The subtree changed after it was listed and before the transaction
-		// deleted it, so try again. Remember how many znodes it had, in order
-		// to give up if the next attempt finds the same number and fails too.
+		// The subtree changed between the listing and the transaction, so try
+		// again. Remember the number of znodes that were listed. If the next
+		// attempt lists the same number and fails too, the loop gives up.
 		last = len(steps)
 	}
 }

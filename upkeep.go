@@ -98,10 +98,9 @@ func (m *Member) Warnings() (list []Warning) {
 }
 
 // timeAhead returns how far the ensemble's time is ahead of this member's
-// clock. It returns 0 instead of a negative duration, because a negative
-// duration does not prove that a clock is wrong. A member that is merely
-// catching up knows only an old timestamp, so the ensemble's time appears to be
-// behind there too.
+// clock, or 0 if it is not ahead. An ensemble's time that seems to be behind
+// does not prove that a clock is wrong: the member may merely be catching up,
+// and know only an old timestamp.
 func (m *Member) timeAhead() time.Duration {
 	if m.ClusterID() == "" {
 		return 0
@@ -109,16 +108,16 @@ func (m *Member) timeAhead() time.Duration {
 	return max(time.UnixMilli(m.replica.Now()).Sub(m.cfg.Now()), 0)
 }
 
-// needsRenewal reports whether c is close enough to its expiry to warn about
-// it. The threshold is later than the point at which automatic tools renew a
-// certificate, so that only a failed renewal causes a warning.
+// needsRenewal reports whether c expires so soon that the member should warn
+// about it. Automatic tools renew a certificate before it gets this close to
+// its expiry, so with such a tool, only a failed renewal causes a warning.
 func needsRenewal(c *x509.Certificate) bool {
 	return time.Until(c.NotAfter) < min(c.NotAfter.Sub(c.NotBefore)/5, certificateNotice)
 }
 
-// firstToExpire returns the certificate that expires first among those in list
-// for which matches returns true. It returns nil if there is none, or if list
-// is nil.
+// firstToExpire filters list with the given predicate, and returns the
+// remaining certificate that expires first. It returns nil if no certificate
+// remains, or if list is nil.
 func firstToExpire(list *[]*x509.Certificate, matches func(*x509.Certificate) bool) (first *x509.Certificate) {
 	if list == nil {
 		return nil

@@ -103,10 +103,10 @@ type WatchKind uint8
 
 // The kinds of persistent watch.
 //
-// A WatchSubtree watch normally gets no EventChildren. The exception is when
-// its member catches up from a snapshot: the watch then gets an EventChildren
-// for a znode whose children were created and deleted again while the member
-// was behind.
+// A WatchSubtree watch normally gets no events of type EventChildren. There is
+// one exception. Suppose that the watch's member falls behind, and catches up
+// from a snapshot. If children of a znode were created and deleted again in the
+// meantime, the watch gets an EventChildren for that znode.
 const (
 	WatchNode     WatchKind = iota // the znode is created, deleted or changed, or its set of children changes
 	WatchSubtree                   // the znode or any znode below it is created, deleted or changed
@@ -332,9 +332,9 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 // Close ends the watch. It is safe to call Close more than once.
 func (w *Watch) Close() { w.lease.Backend.Unwatch(w.r) }
 
-// awaitEvent blocks until an event arrives, ignoring events of the type given
-// in the skip argument. It then drains the events that are already buffered. It
-// returns false if the watch has ended.
+// awaitEvent blocks until an event arrives whose type differs from the argument
+// skip. It then discards any further events that are already buffered, and
+// returns true. It returns false if the watch has ended.
 func (w *Watch) awaitEvent(skip EventType) bool {
 	for found := false; ; {
 		var ev Event
@@ -399,9 +399,12 @@ type revision struct {
 }
 
 // subscribe implements WatchValue and WatchChildren. It sets a watch on path,
-// calls read for the initial state, and calls read again after each event,
-// except for events of the type given in the skip argument. It yields a result
-// only if its revision differs from the previous one.
+// and calls the function read to get the initial state. It calls that function
+// again after each event whose type differs from the argument skip.
+//
+// Each read also returns a revision, which identifies the state that was read.
+// subscribe yields a result only if its revision differs from that of the
+// previous read.
 func subscribe[T any](
 	ctx context.Context, s *Session, path string, skip EventType, read func(context.Context) (T, revision, error),
 ) iter.Seq2[T, error] {

@@ -26,9 +26,10 @@ const (
 	// Write also lets a caller hold locks, and change the znodes whose ACLs
 	// allow it.
 	Write
-	// Operate also lets a caller perform the administrative operations, which
-	// no ACL protects: ending sessions, adding and removing members, backing up
-	// and restoring the whole tree, and recovering the quorum.
+	// Operate includes Write, and also lets a caller perform the administrative
+	// operations: ending sessions, adding and removing members, backing up and
+	// restoring the whole tree, and recovering the quorum. No ACL protects
+	// these operations.
 	Operate
 
 	// accessPublic marks a route that anyone may use without authentication.

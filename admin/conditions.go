@@ -23,9 +23,10 @@ import (
 // because the same version and czxid can occur again with different data after
 // a restore.
 //
-// A JSON response shows not only a znode's data but also its number of
-// children. Its ETag therefore has a fourth part, which covers the rest of the
-// Stat. A write compares only the version, czxid and digest, so that it does
+// A JSON response also shows the znode's Stat, which can change while the data
+// stays the same, for example when a child is added. The ETag of a JSON
+// response therefore has a fourth part after VERSION-CZXID-DIGEST, which covers
+// the rest of the Stat. A conditional write ignores that part, so that it does
 // not fail just because a child was added.
 
 // digest returns a short hash of the texts.
@@ -228,8 +229,9 @@ func (c *call) checkWithoutETag() error {
 }
 
 // checkRead evaluates the preconditions of a GET request against the resource's
-// current ETag, and sets the ETag header. The If-Match header may name either
-// that ETag or one of the znode states in the states argument.
+// current ETag, and sets the ETag header. If-Match holds if it names that ETag.
+// It also holds if it matches one of the given validators, which describe the
+// znode's current state.
 //
 // If done is true, the calling route must not write a body, because either the
 // precondition has failed or checkRead has responded with 304 Not Modified.
@@ -307,11 +309,11 @@ const (
 // request's preconditions hold for the znode at path.
 //
 // An ETag contains a digest, which the ensemble cannot compare as part of a
-// write. writeIf therefore reads the znode, evaluates the preconditions itself,
-// and makes the write conditional on the czxid and version that it has read. If
-// the znode has changed in the meantime, writeIf starts again. The only change
-// that can go unnoticed is the restore of a backup between the read and the
-// write.
+// write. writeIf therefore reads the znode and evaluates the preconditions
+// itself. It then makes the write conditional on the czxid and version that it
+// has read, and starts again if the znode has changed in the meantime. This
+// detects every change but one: restoring a backup between the read and the
+// write can change the data while keeping the czxid and version.
 func (k *conditions) writeIf(
 	ctx context.Context, s *zk.Session, path string, of subject, write func(s *zk.Session, version int32) error,
 ) error {
@@ -336,10 +338,11 @@ func (k *conditions) writeIf(
 			if err != nil {
 				return err
 			}
-			// This request writes an ACL, so the version in an If-Match value
-			// such as VERSION-CZXID means the ACL's version (aversion). Compare
-			// If-Match with the state of the znode's data only if the caller
-			// has sent the data's complete ETag.
+			// This request writes an ACL, so compare If-Match with the ACL's
+			// state. In a value such as VERSION-CZXID, VERSION then means the
+			// ACL's version (aversion). The exception is an If-Match that has
+			// the current ETag of the znode's data, including the digest. That
+			// value is compared with the data's state.
 			if !slices.Contains(k.match.states, states[0]) {
 				states[0] = aclValidator(st, acl)
 			}

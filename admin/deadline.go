@@ -45,10 +45,12 @@ func withLeaderTimeout(ctx context.Context, m *zk.Member, timeout time.Duration)
 	}
 }
 
-// runRoute calls the route's handler with the caller's name in the context, for
-// the audit log. A write request fails once the member has been without a
-// leader for the given timeout, unless its route takes a ?wait= parameter,
-// which then sets the time limit.
+// runRoute calls the route's handler. It adds the caller's name to the context,
+// for the audit log.
+//
+// A write request fails once the member has been without a leader for the given
+// timeout. This timeout does not apply to routes that take a ?wait= parameter,
+// because that parameter sets their time limit.
 func (c *call) runRoute(timeout time.Duration) error {
 	c.r = c.r.WithContext(zk.WithCaller(c.r.Context(), c.caller.Name))
 	if c.route.method != http.MethodGet && !c.route.waits() {

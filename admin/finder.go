@@ -113,7 +113,9 @@ func (f *finder) search(
 }
 
 // isClosed reports whether an ACL keeps the finder from reading the queue or
-// schedule at dir. expected is the kind of recipe that is believed to be there.
+// schedule at dir. The argument expected says which kind of recipe the caller
+// expects at dir. For kinds other than queues and schedules, the result is
+// false.
 func (f *finder) isClosed(dir, expected string) bool {
 	refused := func(path string) bool {
 		_, err := f.v.Get(path)
@@ -129,10 +131,10 @@ type candidates map[string]string
 
 func (c candidates) add(dir, kind string) { c[dir] = cmp.Or(kind, c[dir]) }
 
-// occupiedDirs returns the directories that may be recipes of the given kinds,
-// judging by the ephemeral znodes of holders, waiters and consumers. all is
-// false if it stopped early because there are more than maxEphemerals ephemeral
-// znodes.
+// occupiedDirs returns the directories that may be recipes of the given kinds.
+// It finds them through the ephemeral znodes of holders, waiters and consumers.
+// If there are more than maxEphemerals ephemeral znodes, it stops early, and
+// its second result is false.
 func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candidates, all bool) {
 	locks := slices.ContainsFunc(kinds, func(k string) bool { return k != kindQueue && k != kindSchedule })
 	dirs, left := candidates{}, maxEphemerals
@@ -203,9 +205,10 @@ type scanResult struct {
 // limit before the scan has reached the program's few queues.
 func (f *finder) scan(root string) (scanResult, error) {
 	r := scanResult{complete: true, at: time.Now()}
-	// The slice left holds the directories that remain to be listed, indexed by
-	// their width. A directory's width is the sum of its parent's width and the
-	// logarithm of its own number of children.
+	// Directories that remain to be listed wait in left[width], and lower
+	// widths are listed first. The width measures how much the tree fans out on
+	// the way to a directory. It is the parent's width plus the logarithm of
+	// the directory's own number of children.
 	var left [][]place
 	visit := func(dir string, width int) error {
 		if dir == "/zookeeper" || f.isInternal(dir) {
@@ -306,9 +309,10 @@ func (f *finder) classify(dir string) (string, error) {
 	case parts[recipes.PartTimed] != "":
 		kind = kindTimedLease
 	case parts[recipes.PartItem] != "":
-		// A directory of claims is not a queue, although claims have the same
-		// names as the queue entries that they claim. The difference is that
-		// claims are ephemeral.
+		// The children are named like queue entries, but dir may instead hold
+		// the claims that consumers create for running jobs, which have the
+		// same names. Claims are ephemeral, so dir is not a queue if the child
+		// is ephemeral.
 		if z, err := f.v.Get(zkpath.Join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
 			kind = kindQueue
 		}

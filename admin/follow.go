@@ -44,9 +44,10 @@ type follower struct {
 	stale    bool
 }
 
-// open starts following the changes after the given zxid, or from now on if
-// after is 0. If it cannot resume at that zxid, it starts from now and sets
-// missed.
+// open starts following the changes that come after the given zxid. A zxid of 0
+// means to start with the next change. If open cannot resume at the given zxid,
+// it also starts with the next change, and returns true to say that changes may
+// have been missed.
 func (f *follower) open(ctx context.Context, after zk.Zxid) (missed bool, err error) {
 	if !zkpath.Within(f.path, reservedPath) {
 		missed, err = f.openFeed(ctx, after)

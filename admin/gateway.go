@@ -125,9 +125,9 @@ func selfURL(r *http.Request) string {
 	return scheme + "://" + r.Host + strings.TrimSuffix(path, "/")
 }
 
-// noSession returns the error for an unknown gateway session. The status should
-// be 401 if the request was to run in that session, and 404 if the session
-// itself is the requested resource.
+// noSession returns the error for an unknown gateway session, with the given
+// HTTP status. Pass 401 if the request wanted to use the session for some other
+// operation. Pass 404 if the session itself is the requested resource.
 func noSession(status int) error {
 	return reject(status, "NoSession", "no such session")
 }

@@ -100,9 +100,11 @@ type call struct {
 	// only for routes that take a ?wait= parameter.
 	serving context.Context
 
-	// reconfirm is set by routes whose response promises that a session or lock
-	// stays valid for some time. It is called to renew that session or lock
-	// before the response is replayed for a repeated Idempotency-Key.
+	// reconfirm renews the session or lock that a response is about. A route
+	// sets it if its response promises that the session or lock stays valid for
+	// some time. If the caller repeats the request with the same
+	// Idempotency-Key, the handler calls reconfirm before it sends the stored
+	// response again.
 	reconfirm func(*call) error
 }
 

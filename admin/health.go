@@ -71,9 +71,10 @@ func serveReadyz(c *call) error {
 // caller accepts it. Otherwise it has one line for each check, or just "ok" if
 // all checks have passed and ?verbose is not given.
 //
-// Unless m is nil, the detailed forms also list the slow members and warnings
-// that m reports. These do not affect the status code, because one slow disk
-// must not make a load balancer take all members out of service.
+// If m is not nil, the JSON body and the body with one line per check also list
+// the slow members and the warnings that m reports. These entries do not affect
+// the status code, because one slow disk must not make a load balancer take all
+// members out of service.
 func writeHealth(c *call, m *zk.Member, checks ...check) error {
 	slow, warnings := showSlow(m), showWarnings(m)
 	status, word := http.StatusOK, "ok"

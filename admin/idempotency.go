@@ -117,10 +117,10 @@ func (s *responseCache) begin(
 	return a, true, nil
 }
 
-// end marks a response as complete, and wakes the requests that wait for it.
-// The response is stored only if keep is true. keep is false if the request has
-// failed with a temporary error and is known not to have been applied, so that
-// a retry runs the request again.
+// end marks a response as complete, and wakes the requests that wait for it. If
+// the argument keep is true, end stores the response, so that a retry gets the
+// same response. Otherwise a retry runs the request again. Pass false if the
+// request has failed with a temporary error and was certainly not applied.
 func (s *responseCache) end(a *response, keep bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -188,9 +188,9 @@ func serveOnce(c *call) error {
 }
 
 // serveFirst runs the first request with a given Idempotency-Key, and records
-// its response in a. The request keeps running for up to outcomeTimeout after
-// the caller has disconnected, because the caller's retry will need the
-// outcome.
+// the response in its second argument. If the HTTP caller disconnects, the
+// request keeps running for up to outcomeTimeout, because the caller's retry
+// will need the outcome.
 func serveFirst(c *call, a *response, data []byte) error {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(c.r.Context()))
 	defer cancel()

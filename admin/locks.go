@@ -122,19 +122,20 @@ func acquireGrant(c *call, kind grantKind) error {
 	defer cancel()
 	var held *recipes.Held
 	err = withHeartbeats(ctx, s, func(ctx context.Context) (err error) {
-		// The scheme ACLForLock makes the member derive the new znode's ACL
-		// from the parent's ACL. The member's copy of the parent's ACL is up to
-		// date, because the member has just opened the session.
+		// An ACL with the scheme ACLForLock asks the member to derive the new
+		// znode's ACL from the parent's ACL. The member reads the parent's ACL
+		// from its own replica. That replica is up to date, because the member
+		// has just opened the session, which is a write.
 		held, err = kind.acquire(ctx, s.WithACL(zk.ACL{Scheme: layout.ACLForLock}), path, data)
 		return err
 	})
 	c.reconfirm = func(c *call) error { return confirmHolder(c, path, secret) }
 	if err == nil {
-		// Keep package recipes from releasing the lock too early. It would
-		// release the lock as soon as the session's lease on this member runs
-		// out, which is slightly before the time promised to the HTTP caller.
-		// Attaching the session again prevents this, because it invalidates the
-		// *zk.Session that package recipes uses.
+		// The lock must stay held until the time that the response promises to
+		// the HTTP caller. Package recipes would release it slightly earlier,
+		// as soon as the session's lease on this member runs out. To prevent
+		// that, replace the session's handle with attachAnew. The old
+		// *zk.Session, which package recipes uses, then stops working.
 		var anew *zk.Session
 		if anew, err = c.sessions().attachAnew(context.WithoutCancel(serving), secret); err == nil {
 			s = anew

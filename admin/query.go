@@ -52,9 +52,10 @@ func (r *route) parameters() (names []string) {
 	return names
 }
 
-// isBoolean reports whether any route with the same path as r, for any method,
-// has a boolean parameter of this name. As a result, even a GET, which ignores
-// unknown parameters, rejects a value such as recursive=perhaps.
+// isBoolean reports whether name is a boolean parameter of any route that has
+// the same path as r, whatever its HTTP method. Including the other methods
+// means that even a GET, which ignores unknown parameters, rejects an invalid
+// value such as recursive=perhaps.
 func (r *route) isBoolean(name string) bool {
 	return slices.ContainsFunc(routes, func(other route) bool {
 		return other.path == r.path && slices.Contains(other.query, parameter{name, true})
@@ -153,9 +154,10 @@ func (c *call) authUses(name string) bool {
 // declare the parameter as a boolean.
 func (c *call) has(name string) bool { return slices.Contains(c.enabled, name) }
 
-// number parses the named parameter as an integer from 1 to highest. If the
-// parameter is absent, it returns the default that is passed as "otherwise". If
-// that default is 0, the parameter may be 0 too.
+// number parses the named query parameter as an integer. Its second argument is
+// the default, which it returns if the parameter is absent. Its third argument
+// is the highest valid value. The lowest valid value is 1, or 0 if the default
+// is 0.
 func (c *call) number(name string, otherwise, highest int) (int, error) {
 	text := c.query.Get(name)
 	if text == "" {
@@ -168,9 +170,9 @@ func (c *call) number(name string, otherwise, highest int) (int, error) {
 	return n, nil
 }
 
-// duration parses the named parameter as a duration such as 30s, or as a number
-// of seconds, and rejects a negative value. If the parameter is absent, it
-// returns the default that is passed as "otherwise".
+// duration parses the named query parameter as a duration such as 30s, or as a
+// number of seconds, and rejects a negative value. Its second argument is the
+// default, which it returns if the parameter is absent.
 func (c *call) duration(name string, otherwise time.Duration) (time.Duration, error) {
 	d, err := c.signedDuration(name, otherwise)
 	if d < 0 {

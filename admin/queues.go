@@ -182,9 +182,9 @@ func enqueueJob(c *call) error {
 	return c.writeJSON(status, map[string]bool{"added": added})
 }
 
-// patchQueue sets a queue's limit on running jobs, or pauses or resumes the
-// queue. A request cannot both set the limit and pause, because that would take
-// two separate writes.
+// patchQueue changes one setting of a queue: either its limit on running jobs,
+// or whether it is paused. It rejects a request that has both settings, because
+// they would be stored by two separate writes.
 func patchQueue(c *call) error {
 	q, err := openQueue(c)
 	if err != nil {

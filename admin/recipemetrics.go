@@ -66,9 +66,9 @@ func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) 
 }
 
 // runMetrics returns the metrics for the job runs or lock waits that this
-// member has recorded at one path. The histograms have no outcome label,
-// because they already have many series, and the label would triple their
-// number.
+// member has recorded at one path. The histograms are not split by the label
+// "outcome". They already have many time series, and that label would multiply
+// the number of series by three.
 func runMetrics(r timings.Reading) []metric {
 	about := timingMetrics[r.Recipe]
 	path := label{about.label, r.Path}
@@ -97,10 +97,11 @@ func runMetrics(r timings.Reading) []metric {
 	return list
 }
 
-// storedRecipeMetrics returns the metrics that are read from the tree, for the
-// queues and schedules that s may read. The metric zk_recipes_omitted counts
-// the other known queues and schedules. If the member cannot serve reads,
-// storedRecipeMetrics returns nothing.
+// storedRecipeMetrics returns the metrics of queues and schedules that are read
+// from the tree, through the session s. Known queues and schedules that get no
+// metrics, for example because s may not read them, are counted in the metric
+// zk_recipes_omitted. If the member cannot serve reads, storedRecipeMetrics
+// returns nothing.
 func (h *Handler) storedRecipeMetrics(ctx context.Context, s *zk.Session) (list []metric, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -155,10 +156,10 @@ type queuesSeen struct {
 	paths []string
 }
 
-// update returns the paths of the current queues, followed by the paths of
-// queues that only earlier scrapes have found. It adds the earlier paths only
-// while the result has fewer than maxLabeled entries. It remembers the result
-// for the next scrape.
+// update returns the paths of the queues that this scrape should report, and
+// remembers them for the next scrape. The result begins with the given paths,
+// which this scrape has found. Paths that only earlier scrapes have found
+// follow, as long as the result has fewer than maxLabeled entries.
 func (q *queuesSeen) update(current []string) []string {
 	q.mu.Lock()
 	defer q.mu.Unlock()

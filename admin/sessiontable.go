@@ -175,9 +175,10 @@ const renewTimeout = 5 * time.Second
 // renewSession asks the leader to extend the session's life, and then waits
 // until this member is up to date.
 //
-// Call renewSession before sending any response that promises a time to live.
-// An ordinary heartbeat is not enough, because a heartbeat that only this
-// member has seen is lost if the member stops or is partitioned.
+// Call renewSession before sending any response that tells the HTTP caller how
+// long its session will live. An ordinary heartbeat cannot back that promise,
+// because it may have reached only this member, and is then lost if this member
+// stops or is partitioned.
 func renewSession(ctx context.Context, s *zk.Session) error {
 	ctx, cancel := context.WithTimeout(ctx, min(renewTimeout, s.Timeout()))
 	defer cancel()
@@ -198,9 +199,10 @@ func (cs callerSessions) attachAndRenew(ctx context.Context, secret string) (*zk
 		if err == nil {
 			err = renewSession(ctx, s)
 		}
-		// If this member is lagging, it might not learn until the renewal that
-		// the session has moved to another member. In that case, try once more
-		// to move the session back to this member.
+		// The session may have moved to another member without this member
+		// knowing it yet, if this member is lagging. attach then succeeds, but
+		// renewSession fails with ErrSessionMoved. In that case, retry once, so
+		// that attach moves the session back to this member.
 		if retried || !errors.Is(err, zk.ErrSessionMoved) {
 			return s, err
 		}

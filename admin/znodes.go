@@ -332,10 +332,11 @@ func putACL(c *call, s *zk.Session, path string) error {
 	if body.ACL == nil {
 		return missingField("acl")
 	}
-	// A caller is allowed to GET the ACL of any znode, and send that response
-	// as the body of this request. The body's path and version fields are then
-	// ignored. If the body has a version but no path, the caller seems to
-	// intend the version as a precondition, so reject the request.
+	// A caller may GET the ACL of any znode, and send that response back
+	// unchanged to set an ACL. Such a body has the fields path and version,
+	// which are ignored. A body that has a version but no path is not such a
+	// response. Its sender seems to intend the version as a precondition, which
+	// would not be checked, so reject the request.
 	if namesVersion(body.Version) && body.Path == "" {
 		return badRequest(`the field "version" is not a precondition: use ?version= or If-Match`)
 	}

@@ -58,19 +58,19 @@ func Main(args []string) int {
 	interrupt.Release() // let Ctrl-C kill zkctl, because closing the session may hang on a stalled server
 	a.conn.close()
 	// If Ctrl-C arrived between two commands of a script, kill this process
-	// with SIGINT instead of exiting normally. This applies even if the script
-	// seems to have succeeded, because the interrupt may have closed the
-	// script's pipe early.
+	// with SIGINT instead of exiting normally. Do so even if the script has
+	// ended without an error, because Ctrl-C may have closed the pipe that
+	// supplies the script before all commands were read.
 	if a.shell.reading {
 		interrupt.Raise()
 	}
 	return code
 }
 
-// untilSignal runs a command with a context that SIGINT and SIGTERM cancel. If
-// a signal arrives and the command does not accept it (see interrupt.Accept),
-// untilSignal returns context.Canceled whatever the command has returned,
-// because the command's work may be incomplete.
+// untilSignal runs a command with a context that SIGINT and SIGTERM cancel.
+// After such a signal, the command's work may be incomplete, so untilSignal
+// returns context.Canceled instead of the command's result. A command for which
+// a signal is a normal way to end calls interrupt.Accept to prevent that.
 func untilSignal(execute func(context.Context, []string) error, args []string) error {
 	err := execute(interrupt.Context(), args)
 	return cmp.Or(interrupt.Err(), err)

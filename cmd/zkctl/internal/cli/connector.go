@@ -89,9 +89,9 @@ func (cn *connector) connected(fn sessionFunc) func(*cobra.Command, []string) er
 	}
 }
 
-// Session returns a connected client, like dial, but no context with a
-// deadline. It is for long-running commands, which apply --timeout to each
-// request instead of to the whole command.
+// Session returns a connected client. Unlike dial, it does not also return a
+// context that expires after --timeout. It is for long-running commands, which
+// apply --timeout to each request instead of to the whole command.
 func (cn *connector) Session(ctx context.Context) (*tree.Client, error) {
 	_, cancel, c, err := cn.dial(ctx)
 	if err == nil {

@@ -26,9 +26,10 @@ type typedLine struct {
 // readLine shows a prompt and reads one line. Unlike liner's Prompt, it returns
 // early if a signal arrives.
 //
-// A call to Prompt cannot be canceled, so it keeps running in its goroutine
-// after the signal. The next readLine waits for that call instead of starting
-// another, because the abandoned call would otherwise swallow a line.
+// A call to liner's Prompt cannot be canceled. When a signal makes readLine
+// return early, Prompt therefore keeps running in its goroutine, and will
+// consume the next line that the user types. So that this line is not lost, the
+// next readLine waits for the same call instead of starting another.
 func (e *lineEditor) readLine(prompt string) (string, error) {
 	ctx := interrupt.Context()
 	switch {

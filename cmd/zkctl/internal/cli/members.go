@@ -240,9 +240,9 @@ func (g *ensembleCommands) noteKeptAddrs(lines []string, now []configMember) {
 	}
 }
 
-// mayBeSameAddr reports whether wanted, which has the form [HOST:]PORT, could
-// be the same address as have, which has the form HOST:PORT. It does not
-// resolve host names, so a name matches any host.
+// mayBeSameAddr reports whether two addresses could be the same. The first has
+// the form [HOST:]PORT, and the second has the form HOST:PORT. Host names are
+// not resolved, so a host name is assumed to match any host.
 func mayBeSameAddr(wanted, have string) bool {
 	host, port, err := net.SplitHostPort(wanted)
 	if err != nil {

@@ -117,9 +117,9 @@ func (g *jobCommands) newMigration(f *migrateFlags, args []string) (m *transfer.
 // is the normal way to finish the migration, so beginCutover keeps it from
 // counting as a failure.
 //
-// If migrate runs as a single command, a second Ctrl-C kills zkctl after this
-// call. In zkctl's shell, a second Ctrl-C does not kill zkctl, because the
-// shell still has to close its session and restore the terminal.
+// Once beginCutover has returned, a second Ctrl-C kills zkctl if migrate is its
+// only command. In zkctl's shell, a second Ctrl-C does not kill zkctl, because
+// the shell still has to close its session and restore the terminal.
 func (g *jobCommands) beginCutover() {
 	interrupt.Accept()
 	if !g.conn.shared {
@@ -162,9 +162,10 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 	if err != nil {
 		return err
 	}
-	// Only a copy of the whole tree is complete. If the members are waiting for
-	// a migration from a running ZooKeeper, a copy from files is not enough,
-	// because the files may be older than that ZooKeeper's data.
+	// Decide whether this copy gives the destination all of the data. That
+	// requires copying the whole tree. If the destination's members are waiting
+	// for a migration from a running ZooKeeper, the source must also be a
+	// server, because ZooKeeper's files may be older than its current data.
 	complete := m.Root == "/" && (!awaited || m.Source != "")
 	if awaited && complete {
 		m.Prune = true // an earlier run may have copied what the source has deleted since
@@ -189,12 +190,14 @@ func (g *jobCommands) copyAndFinish(ctx context.Context, m *transfer.Migration) 
 	return err
 }
 
-// needsFiles reports whether migrate should go on with ZooKeeper's files. If
-// zkctl serve has already taken over the data of the same ZooKeeper, copying
-// the files again would undo what clients have written since. In that case,
-// needsFiles returns false if the files have nothing newer, and otherwise asks
-// the user to confirm. With --verify, which copies nothing, migrate always goes
-// on.
+// needsFiles reports whether a migration from ZooKeeper's files should proceed.
+// Normally it should, and with --verify, which copies nothing, it always
+// should.
+//
+// The exception is when zkctl serve has already taken over the data of the same
+// ZooKeeper, because copying the files again would undo what clients have
+// written since. needsFiles then returns false if the files have nothing newer
+// than that takeover. If they are newer, it asks the user to confirm.
 func (g *jobCommands) needsFiles(ctx context.Context, m *transfer.Migration, files *zkdata.Tree) (bool, error) {
 	c, err := g.conn.Session(ctx)
 	if err != nil {

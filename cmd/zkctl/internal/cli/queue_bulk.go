@@ -139,9 +139,12 @@ func (g *queueCommands) deadLettersCommand() *cobra.Command {
 }
 
 // selectsJobs checks that the user has selected jobs in exactly one of three
-// ways: with a flag for many jobs, such as --all, with --id, or with job names
-// after the queue's path. flag is the name of the flag for many jobs, and many
-// reports whether it was given.
+// ways:
+//
+//   - With the command's bulk flag, such as --all. The argument flag is that
+//     flag's name, and the argument many is true if the user has given it.
+//   - With --id.
+//   - With job names after the queue's path.
 func selectsJobs(cmd *cobra.Command, args []string, flag string, many bool, id string) error {
 	if many && id != "" {
 		return exit.Usagef("%s and --id exclude each other", flag)
@@ -152,9 +155,9 @@ func selectsJobs(cmd *cobra.Command, args []string, flag string, many bool, id s
 	return arguments(2, math.MaxInt)(cmd, args)
 }
 
-// jobNames returns the names of the jobs that the user has selected. If id is
-// set, it looks up the name of the job with that ID. Otherwise it returns
-// names.
+// jobNames returns the names of the jobs that the user has selected. If the
+// user has given a job ID, it looks up the name of that job. Otherwise it
+// returns the given list of names unchanged.
 func jobNames(ctx context.Context, q *rawQueue, names []string, id string) ([]string, error) {
 	if id == "" {
 		return names, nil

@@ -222,9 +222,10 @@ func (g *jobCommands) restore(cmd *cobra.Command, r transfer.Restoration, p *res
 }
 
 // rateFlag adds the flag --rate, which limits how fast a command reads znodes.
-// The returned function creates the rate limiter, and must be called after the
-// flags have been parsed. The argument from is inserted into the flag's help
-// text.
+// The last argument is a phrase for the flag's help text that says where the
+// znodes are read, such as " at --from", and may be empty. The returned
+// function creates the rate limiter, and must be called after the flags have
+// been parsed.
 func rateFlag(cmd *cobra.Command, from string) func() (*tree.Limiter, error) {
 	rate := cmd.Flags().Int("rate", tree.DefaultRate,
 		"how many `znodes` to read per second"+from+", so that writers hardly notice; 0 for as many as possible")

@@ -58,9 +58,10 @@ func (s *shell) runScript(ctx context.Context) error {
 
 const differsNote = "quotes and backslashes are read as in sh, not as in zkCli; choose with --syntax"
 
-// openScript opens the script. If it is piped to the standard input, openScript
-// returns a stream from which to read it line by line, unless the script is in
-// UTF-16. In all other cases, it returns the complete text and a nil stream.
+// openScript opens the script, and returns it either as a stream or as complete
+// text. A script that is piped to the standard input is returned as a stream,
+// to be read line by line. A script in a file, and any script in UTF-16, is
+// returned as text, with a nil stream.
 func (s *shell) openScript() (text string, stream io.Reader, err error) {
 	if s.file != "" {
 		b, err := interrupt.ReadFile(s.file)

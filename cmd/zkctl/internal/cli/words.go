@@ -29,10 +29,13 @@ var errOpenQuote = errors.New("a quote is not closed, or the line ends in a back
 
 const syntaxAdvice = "put the word in single quotes, or choose with --syntax zkcli or --syntax sh"
 
-// parseLine splits a line of a script or of the interactive shell into words,
-// with the quoting rules that syntax selects. differs is true if syntax is
-// syntaxAuto and zkCli would read one of the words differently, so that the
-// caller can warn the user.
+// parseLine splits a line of a script or of the interactive shell into words.
+// The argument syntax selects the quoting rules.
+//
+// With syntaxAuto, parseLine follows the rules of sh. Its second result then
+// reports whether ZooKeeper's zkCli would read one of the words differently, so
+// that the caller can warn the user. With any other syntax, that result is
+// false.
 func parseLine(line, syntax string) (words []string, differs bool, err error) {
 	if syntax == syntaxZkCli {
 		words, err = splitZkCli(line)
@@ -62,9 +65,9 @@ func splitWords(line string) ([]string, error) {
 // scanWords implements splitWords. It works on bytes instead of runes, so that
 // text in any encoding is preserved.
 //
-// doubt describes something that the rules of sh have removed from the line,
-// but that the user probably meant as data, such as a backslash before an
-// ordinary letter. It is "" if there is nothing of that kind.
+// The rules of sh may remove text that the user probably meant as data, such as
+// a backslash before an ordinary letter. The second result of scanWords
+// describes such text, and is "" if the line has none.
 func scanWords(line string) (words []string, doubt string, err error) {
 	for {
 		rest, err := skipBlanks(line)
@@ -145,10 +148,10 @@ func scanWord(text string) (word, rest, doubt string, err error) {
 }
 
 // mayOpenQuote reports whether a quote character inside a word is certainly
-// meant as sh quoting, and not as data. prefix is the part of the word before
-// the quote. The result is true for a flag, a path, a word that starts with a
-// quote, and other words that even ZooKeeper's zkCli would not treat as plain
-// data.
+// meant as sh quoting, and not as data. The argument is the part of the word
+// before that character. The result is true if the word starts with a quote, or
+// is a flag or a path. It is also true if the quote directly follows @, text:
+// or base64: at the start of the word.
 func mayOpenQuote(prefix string) bool {
 	return prefix == "" || strings.IndexByte(`'"-/`, prefix[0]) >= 0 ||
 		slices.Contains([]string{"@", "text:", "base64:"}, prefix)

@@ -151,9 +151,10 @@ func (g *znodeCommands) create(cmd *cobra.Command, f *createFlags, args []string
 	if err != nil {
 		return err
 	}
-	// Ignore an error in printing the path if a signal has caused it. If the
-	// command has created an ephemeral znode, a signal is the normal way to end
-	// the command. For other znodes, the signal makes the command fail anyway.
+	// If a signal has interrupted the printing of the path, ignore the print
+	// error, because the signal is dealt with later. For an ephemeral znode, a
+	// signal is the normal way to end this command. For other znodes, the
+	// signal makes the command fail anyway.
 	if err := g.out.printPath(r.Path, r.Stat, !g.conn.legacy); err != nil && cmd.Context().Err() == nil {
 		return err
 	}

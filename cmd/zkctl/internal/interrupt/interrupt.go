@@ -63,9 +63,11 @@ func listen() {
 }
 
 // Release removes the SIGINT handler, so that the next SIGINT kills the
-// process, unless the parent process started zkctl with SIGINT ignored. If a
-// SIGINT arrived before the call, the command's context has been canceled by
-// the time Release returns.
+// process. If the parent process started zkctl with SIGINT ignored, SIGINT is
+// ignored again instead.
+//
+// A SIGINT that arrived before the call is not lost: it has canceled the
+// command's context by the time Release returns.
 func Release() {
 	mu.Lock()
 	undo := release
@@ -89,11 +91,13 @@ func Pause() (resume func()) {
 	}
 }
 
-// Raise terminates the process with SIGINT if a SIGINT has arrived that no
-// command has accepted. This matters when a bash script runs zkctl, because
-// bash aborts its script after Ctrl-C only if the child was killed by the
-// signal. Raise does nothing on systems where a process cannot send itself that
-// signal. Call [Release] first.
+// Raise lets a bash script that runs zkctl stop on Ctrl-C. bash aborts its
+// script only if the child process was killed by the signal. If zkctl has
+// received a SIGINT, and no command has called [Accept] for it, Raise therefore
+// kills the process with SIGINT.
+//
+// Call [Release] first. Raise does nothing on systems where a process cannot
+// send itself SIGINT.
 func Raise() {
 	mu.Lock()
 	defer mu.Unlock()

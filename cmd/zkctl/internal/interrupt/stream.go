@@ -56,10 +56,10 @@ func await[T any](patient func() bool, call func() (T, error)) (none T, err erro
 	return none, ctx.Err()
 }
 
-// finishing reports whether zkctl's last command has declared that the signals
-// received so far are not a failure (see [Accept]). I/O then gets extra time
-// despite a signal, because that command may still have to print its result,
-// and zkctl may still have to read the end of the script.
+// finishing reports whether zkctl's final command has declared that the signals
+// received so far are not a failure (see [Accept]). From then on, a signal does
+// not abort I/O immediately. The extra time lets that command print its result,
+// and lets zkctl read the end of the script.
 func finishing() bool {
 	mu.Lock()
 	defer mu.Unlock()
@@ -78,11 +78,13 @@ func (r reader) Read(p []byte) (int, error) {
 	return copy(p, own[:n]), err
 }
 
-// TextReader is like [Reader], for text in which truncation cannot be detected.
-// If the text comes from a pipe, Ctrl-C might kill the program that writes to
-// the pipe, and the truncated input then seems to end normally. If the input
-// ends in the middle of a line, the reader therefore waits briefly for a
-// signal, and fails if one arrives.
+// TextReader is like [Reader], but also guards against text that Ctrl-C has
+// truncated. Use it for text whose format does not reveal a truncation.
+//
+// Ctrl-C might kill the program that writes the text to a pipe, and the input
+// then seems to end normally. If the input ends in the middle of a line, the
+// returned reader therefore waits briefly for a signal, and fails if one
+// arrives.
 func TextReader(r io.Reader) io.Reader {
 	if IsRegular(r) {
 		return Reader(r)

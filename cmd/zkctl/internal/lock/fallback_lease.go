@@ -51,9 +51,9 @@ func (j Job) RunFallback(ctx context.Context, c *tree.Client) error {
 //
 // A working connection does not prove that the session is alive, because a
 // server that is cut off from the leader keeps answering pings. confirmLock
-// therefore sends a sync, which has to reach the leader. The session then lasts
-// for another two thirds of its timeout, and the lease ends early enough for
-// the command to stop within that time.
+// therefore sends a sync, which has to reach the leader. After a successful
+// sync, the session can be relied on for another two thirds of its timeout. The
+// returned lease ends early enough for the command to stop within that time.
 func confirmLock(ctx context.Context, c *tree.Client, me string, token zk.Zxid) (supervisor.Lease, error) {
 	sent, timeout := time.Now(), c.Timeout()
 	if err := c.Sync(ctx); err != nil {

@@ -72,9 +72,10 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 	return me, token, err
 }
 
-// awaitFirst waits until the znode me is first in the lock's wait queue. It
-// watches only the znode directly ahead of me, so that releasing the lock wakes
-// only one waiter. If try is set, it returns errHeld instead of waiting.
+// awaitFirst waits until the caller's znode, whose path is the argument me, is
+// first in the lock's wait queue. It watches only the znode directly ahead of
+// the caller's, so that releasing the lock wakes only one waiter. If the
+// argument try is true, it returns errHeld instead of waiting.
 func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) error {
 	name := zkpath.Base(me)
 	mine := layout.LockNumber(name)

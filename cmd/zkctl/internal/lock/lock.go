@@ -122,10 +122,11 @@ func (j Job) acquire(ctx context.Context, s *zk.Session) (*recipes.Held, error) 
 	return held, err
 }
 
-// awaitOthers waits until no contender from another lock implementation is
-// ahead of held in the wait queue. recipes.Lock ignores some znode names that
-// zkctl lock treats as contenders, such as the plain lock-0000000001 from
-// ZooKeeper's manual.
+// awaitOthers is called after recipes.Lock has acquired the lock. It waits
+// until no contender from another lock implementation is ahead of this holder
+// in the wait queue. The extra wait is needed because recipes.Lock ignores some
+// znode names that zkctl lock treats as contenders, such as the plain
+// lock-0000000001 from ZooKeeper's manual.
 func (j Job) awaitOthers(ctx context.Context, held *recipes.Held) error {
 	ctx, cancel := held.Context(ctx)
 	defer cancel()
@@ -193,9 +194,10 @@ func followLease(ctx context.Context, held *recipes.Held, leases chan<- supervis
 	}
 }
 
-// supervise runs the command through package supervisor, with the fencing token
-// in $ZK_TOKEN and first as the initial lease. It runs renew in a goroutine,
-// which must send further leases until its context is canceled.
+// supervise runs the command through package supervisor, and passes it the
+// fencing token in $ZK_TOKEN. The command starts under the given lease. The
+// function renew runs in a goroutine, and must keep sending new leases until
+// its context is canceled.
 func (j Job) supervise(
 	ctx context.Context, token zk.Zxid, first supervisor.Lease, renew func(context.Context, chan<- supervisor.Lease),
 ) error {

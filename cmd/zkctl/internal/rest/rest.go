@@ -60,10 +60,10 @@ func New(address string, auth []string, files certs.Files) (*Client, error) {
 	return c, err
 }
 
-// Post sends a request to the given route below api/v1. The request body is the
-// JSON encoding of in, and the response is decoded into out. If the member
-// rejects the request, the error matches the zk.Code that the member has
-// reported.
+// Post sends a request to the given route below api/v1. It encodes the argument
+// "in" as the JSON body, and decodes the response into the argument "out". If
+// the member rejects the request, the error matches the zk.Code that the member
+// has reported.
 func (c *Client) Post(ctx context.Context, route string, in, out any) error {
 	body, err := json.Marshal(in)
 	if err != nil {

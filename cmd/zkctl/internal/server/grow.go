@@ -27,10 +27,11 @@ const (
 // awaitStandalone delays the first start of a member while another server in
 // its zoo.cfg still runs standalone. It returns false if ctx is canceled.
 //
-// The delay is needed when an operator grows a standalone server into an
-// ensemble. The standalone server has the data, but does not listen for other
-// members until it is restarted. If the new members did not wait, they would
-// bootstrap an empty ensemble without that server.
+// Suppose that an operator grows a standalone server into an ensemble, and
+// starts the new members first. The standalone server has the data, but does
+// not listen for other members until it is restarted. If the new members did
+// not wait for that restart, they would bootstrap an empty ensemble without
+// that server.
 func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 	if f.hasMemberData() {
 		return true
@@ -63,9 +64,9 @@ func (f *Config) awaitStandalone(ctx context.Context, log *slog.Logger) bool {
 }
 
 // clientAddrOf returns the address at which the server s serves clients, or ""
-// if that is unknown. If its server.N line has no client port, clientAddrOf
-// assumes this member's client port, which s would have if it used the same
-// zoo.cfg.
+// if that is unknown. The server.N line of s may have no client port.
+// clientAddrOf then assumes that s uses the same zoo.cfg as this member, and so
+// has the same client port.
 func (f *Config) clientAddrOf(s zoocfg.Server) string {
 	host, port, _ := net.SplitHostPort(s.ClientAddr)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
@@ -88,10 +89,11 @@ const builtInZnodes = 4
 // which means that other configured servers belong to a different ensemble.
 // Other errors are returned unchanged.
 //
-// New servers form a separate, empty ensemble if they start while the old
-// server that has the data is down. Both the old server and the new ones can
-// then get the mismatch error, so the advice depends on whether this member has
-// any znodes. The advice never tells the user to delete anything.
+// Suppose that new servers start while the old server that has the data is
+// down. They form a separate, empty ensemble, and both the old server and the
+// new ones can then get zk.ErrClusterMismatch. The two sides need different
+// advice, so explainOtherEnsemble checks whether this member has any znodes.
+// The advice never tells the user to delete anything.
 func (f *Config) explainOtherEnsemble(ctx context.Context, err error) error {
 	if !errors.Is(err, zk.ErrClusterMismatch) || len(f.peers) == 0 {
 		return err

@@ -38,10 +38,12 @@ type hold struct {
 // planHold decides whether the member must wait before it serves clients, and
 // sets f.hold if so. The member is held in these cases:
 //
-//   - The member has ZooKeeper's files to take over.
-//   - The member was still waiting to serve clients when it last stopped.
-//   - The member is new, and waits for zkctl migrate on --migrate-addr.
-//   - The member is new, and has peers that may have ZooKeeper's files.
+//   - The member has the files of an Apache ZooKeeper, whose data the ensemble
+//     must take over first.
+//   - The member was still being held when it last stopped.
+//   - The member is new, and is to receive its data from zkctl migrate on
+//     --migrate-addr.
+//   - The member is new, and its peers may have ZooKeeper's files to take over.
 func (f *Config) planHold() error {
 	h := hold{ask: len(f.zooDirs) > 0, quorum: f.zooQuorum, migrateAddr: f.MigrateAddr}
 	isNew := f.Dir == "" || !f.hasMemberData()

@@ -21,10 +21,10 @@ import (
 // election and for the leader's next poll.
 const listSettles = 4 * time.Second
 
-// followsList reports whether the ensemble's membership follows the configured
-// member list, so that editing the server.N lines or the --member flags adds
-// and removes members. As in ZooKeeper, that is not the case if clients may
-// change the membership (--reconfig). It is not the case with --voters either.
+// followsList reports whether the operator can add and remove members by
+// editing the configured member list, which is the server.N lines or the
+// --member flags. Two flags turn that off. One is --reconfig, which lets
+// clients change the membership, as in ZooKeeper. The other is --voters.
 func (f *Config) followsList() bool { return len(f.peers) > 0 && !f.Reconfig && f.Voters == 0 }
 
 // memberChanges returns hooks for zk.Config, and a channel on which those hooks

@@ -60,9 +60,10 @@ func (s *instance) openMigrationPort(addr string, log *slog.Logger) (*migrationP
 	return p, nil
 }
 
-// admit lets the migration port start serving. It first publishes the address
-// of the regular client port, because the migration port would otherwise
-// advertise its own address as the member's client address.
+// admit lets the migration port start serving. The member must advertise the
+// regular client port as its client address, so admit publishes that address
+// first. Without this step, the migration port would advertise its own address
+// instead.
 func (p *migrationPort) admit(ctx context.Context) error {
 	if err := p.instance.announce(ctx); err != nil {
 		return err

@@ -273,10 +273,11 @@ func isClosed(err error) bool {
 // advertise waits until the instance is ready, and then publishes its client
 // address, which may have changed since the last start.
 //
-// If the other members have recovered the quorum without this member, it
-// rejects all writes with zk.ErrClusterMismatch. The method then retries
-// instead of failing, so that the member keeps running. The operator needs this
-// member's web console to undo that recovery, or to make a backup.
+// Suppose that the other members have recovered the quorum without this member.
+// This member then rejects all writes with zk.ErrClusterMismatch, including the
+// write of its address. advertise retries that write instead of failing,
+// because the member must keep running: the operator needs its web console to
+// undo the recovery, or to make a backup.
 func (s *instance) advertise(ctx context.Context) error {
 	for {
 		if err := s.server.Ready(ctx); err != nil {

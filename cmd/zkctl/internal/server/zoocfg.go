@@ -88,9 +88,9 @@ func (r *zooReader) takeBool(key, flag string) (zoocfg.Setting, bool) {
 	return s, on
 }
 
-// takeInt is like takeFor for an integer setting. The argument least is the
-// smallest valid value. takeInt returns true only if the setting applies and
-// its value is valid.
+// takeInt is like takeFor for an integer setting. Its last argument is the
+// smallest valid value. It returns true only if zoo.cfg has the setting, no
+// flag overrides it, and its value is valid.
 func (r *zooReader) takeInt(key, flag string, least int) (int, bool) {
 	s, ok := r.takeFor(key, flag)
 	if !ok {
@@ -148,10 +148,11 @@ func (r *zooReader) readServers(dataDir string) (self zoocfg.Server) {
 	}
 	quorum, err := r.ReadQuorum(servers)
 	r.fail(err)
-	// Save ZooKeeper's quorum rule, because the takeover of ZooKeeper's files
-	// needs it. Do not save the rule if it is a plain majority and this
-	// member's ID is not that of a ZooKeeper server. The takeover then counts a
-	// majority of the members instead.
+	// Save the rule that says which ZooKeeper servers form a quorum, because
+	// the takeover of ZooKeeper's files needs it. There is an exception if the
+	// rule is a simple majority and no server.N line has this member's ID. The
+	// rule is then not saved, and the takeover counts a majority of the members
+	// instead.
 	if !alone && (self.ID != "" || !quorum.IsMajority()) {
 		f.zooQuorum = quorum
 	}
@@ -324,10 +325,10 @@ func (r *zooReader) readOptions() {
 	}
 }
 
-// alwaysSo lists the zoo.cfg settings for which a member's behaviour is fixed.
-// It maps each key to the value that describes this behaviour, followed by any
-// alternative spellings, separated by spaces. A setting with such a value is
-// accepted without a warning.
+// alwaysSo lists the zoo.cfg settings that cannot be changed on a member. It
+// maps each key to the value that matches what a member always does. If that
+// value has several spellings, they are separated by spaces. A zoo.cfg that
+// sets the key to this value causes no warning.
 var alwaysSo = map[string]string{
 	"admin.enableServer":                     "false",
 	"admin.forceHttps":                       "false",

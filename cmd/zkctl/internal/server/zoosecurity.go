@@ -23,10 +23,10 @@ func concernsSecurity(key string) bool {
 	return securityWords.MatchString(key) && key != "digest.enabled" && key != "jaasLoginRenew"
 }
 
-// replaceByFlags handles security settings of zoo.cfg for which zkctl serve
-// needs flags instead, such as Java key stores. If given is true, the user has
-// passed those flags, and each setting in list causes a warning. Otherwise each
-// setting causes an error.
+// replaceByFlags handles a list of zoo.cfg security settings, such as Java key
+// stores, that zkctl serve supports only through flags. The boolean argument
+// says whether the user has passed those flags. If so, each setting is ignored
+// with a warning. If not, each setting causes an error.
 func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags string) {
 	for _, s := range list {
 		if given {
@@ -37,9 +37,11 @@ func (r *zooReader) replaceByFlags(list []zoocfg.Setting, given bool, flags stri
 	}
 }
 
-// readClientAuth ensures that a TLS port requires client certificates wherever
-// ZooKeeper would require them, which it does by default. If the flags for that
-// are missing, it records an error. secure is the setting secureClientPort.
+// readClientAuth ensures that a TLS port requires client certificates if
+// ZooKeeper would require them there, which is ZooKeeper's default. If
+// certificates are required, but the flags that a member needs to check them
+// are missing, readClientAuth records an error. Its argument is the setting
+// secureClientPort.
 func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	hasCA := r.f.TLS.CA != ""
 	unified, on := r.takeBool("client.portUnification", "plain-too")
@@ -65,10 +67,10 @@ func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 	r.replaceByFlags(r.TakePrefix("ssl.trustStore."), hasCA || none, "--tls-ca")
 }
 
-// readIneffective ignores, with a warning, the SASL settings of zoo.cfg that
-// provide no protection by themselves. It matches only their exact keys. A
-// misspelled security setting therefore remains unsupported, and prevents the
-// member from starting.
+// readIneffective handles the SASL settings of zoo.cfg that provide no
+// protection by themselves. It ignores them with a warning. It recognizes them
+// only by their exact keys, so that a misspelled security setting is not
+// ignored too, but prevents the member from starting.
 func (r *zooReader) readIneffective() {
 	take := func(why string, keys ...string) {
 		for _, key := range keys {
@@ -105,12 +107,14 @@ func (r *zooReader) readTLS() {
 	r.readHostnameChecks()
 }
 
-// readHostnameChecks handles the settings that control whether a certificate
-// must match its host name. These settings are safe to ignore. Instead of the
-// host name, members always check that a peer's certificate names the peer's
-// ID, and ZooKeeper's settings for connections between servers cannot loosen
-// that check. The setting ssl.hostnameVerification is for clients, and has no
-// effect on ZooKeeper's servers either.
+// readHostnameChecks handles the zoo.cfg settings that control whether a
+// certificate must match its host name. They are safe to ignore:
+//
+//   - The ssl.quorum settings concern connections between servers. Members
+//     always check that a peer's certificate names the peer's ID, instead of
+//     its host name, and these settings cannot loosen that check.
+//   - ssl.hostnameVerification is for clients, and has no effect on ZooKeeper's
+//     servers either.
 func (r *zooReader) readHostnameChecks() {
 	for _, key := range [...]string{"ssl.quorum.hostnameVerification", "ssl.quorum.clientHostnameVerification"} {
 		if s, _ := r.takeBool(key, ""); s.Key != "" {

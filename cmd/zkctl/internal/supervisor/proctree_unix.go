@@ -26,9 +26,9 @@ type processTree struct {
 	// time. These processes are not part of the tree.
 	older map[int]string
 
-	// known maps the pid of each process that was in the tree at the last scan
-	// to its start time, so that the process is still found after its parent
-	// has died.
+	// known holds the processes that were in the tree at the last scan, as a
+	// map from pid to start time. It lets the next scan find a process even if
+	// its parent has died since.
 	known map[int]string
 }
 
@@ -54,9 +54,9 @@ func (t *processTree) track() {
 	}
 }
 
-// list returns the pids of the tree's live processes, parents first. Daemons,
-// meaning processes that are in a different Unix session than the current
-// process, are included only if daemons is true.
+// list returns the pids of the tree's live processes, parents first. Its
+// argument says whether to include daemons. A daemon is a process in a
+// different Unix session than the current process.
 func (t *processTree) list(daemons bool) (pids []int) {
 	table, err := listProcesses()
 	if err != nil { // fall back to the processes that were seen last

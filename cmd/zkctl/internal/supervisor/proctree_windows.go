@@ -43,9 +43,10 @@ func (t *processTree) close() { windows.CloseHandle(t.job) }
 // processes.
 func (t *processTree) track() {}
 
-// list returns the pids of the tree's live processes, at most as many as fit
-// into one query. Its argument, which asks for daemons on Unix, is ignored,
-// because a daemon has left the job object and cannot be found.
+// list returns the pids of the tree's live processes, up to the 1,024 that fit
+// into one query. On Unix, the argument says whether to include daemons.
+// Windows ignores the argument, because a daemon has left the job object and
+// cannot be found.
 func (t *processTree) list(bool) (pids []int) {
 	var info struct { // JOBOBJECT_BASIC_PROCESS_ID_LIST
 		assigned, listed uint32

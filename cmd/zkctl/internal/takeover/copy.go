@@ -22,9 +22,12 @@ import (
 )
 
 // copy replaces the ensemble's tree with the contents of this member's
-// ZooKeeper files, and verifies the result. It then waits until ZooKeeper's
-// sessions with ephemeral znodes would have expired. No member serves clients
-// yet, so copy can safely be repeated after any failure.
+// ZooKeeper files, and verifies the result. No member serves clients yet, so
+// copy can safely be repeated after any failure.
+//
+// A client of the stopped ZooKeeper may rely on its lock until its session
+// times out. Before it returns, copy therefore waits until the longest timeout
+// of the sessions with ephemeral znodes has passed since the copy began.
 func (g *Gate) copy(ctx context.Context, s sight) error {
 	began := time.Now()
 	g.report.Notef("copying ZooKeeper's znodes from %s, up to zxid %v", strings.Join(g.Dirs, ", "), g.position.Zxid)
@@ -147,9 +150,10 @@ func verify(ctx context.Context, m *zk.Member, want []*backup.Record, limits map
 	})
 }
 
-// firstDifference compares two sorted lists of znodes, and returns the path of
-// the first znode that differs, or "" if they match. Containers and TTL znodes
-// may be missing from have, because the leader may already have deleted them.
+// firstDifference compares a sorted list of expected znodes with a sorted list
+// of actual znodes. It returns the path of the first znode that differs, or ""
+// if the lists match. A container or TTL znode that is missing from the actual
+// list is not a difference, because the leader may already have deleted it.
 func firstDifference(want, have []*backup.Record) string {
 	for _, r := range want {
 		switch {

@@ -10,10 +10,11 @@ import (
 )
 
 // This file implements the end of a takeover. Copying ZooKeeper's files takes
-// time, during which an operator may stop members and go back to ZooKeeper. So
-// before any member serves, all members report again how new their files are.
-// This second offer is binding: if ZooKeeper writes to a member's files
-// afterwards, that member refuses to start.
+// time, during which an operator may stop members and go back to ZooKeeper.
+// Before any member serves, all members therefore report a second time how new
+// their ZooKeeper files are. The other members rely on this second report, so a
+// member refuses to start if ZooKeeper has written to its files after the
+// report.
 
 // askAgain starts the second round of offers, in which the members report again
 // how new their ZooKeeper files are. It is called once this member has verified
@@ -39,14 +40,15 @@ func (g *Gate) finish(ctx context.Context, s sight) error {
 	return s.store(ctx, g.Member)
 }
 
-// promise records on disk that the ensemble replaces this member's ZooKeeper
-// files, so that a later start can detect whether ZooKeeper has written to them
-// since. It writes both the [Memo] in the member's data directory and the
-// marker file next to ZooKeeper's files.
+// promise is the step that records on disk that the ensemble replaces this
+// member's ZooKeeper files. A later start uses that information to detect
+// whether ZooKeeper has written to the files since. It is stored in two places:
+// the [Memo] in the member's data directory, and the marker file next to
+// ZooKeeper's files.
 //
-// lastLog is the zxid in the name of ZooKeeper's newest log file. format is the
-// format string for the memo's text, and must be the constant vouched or the
-// constant tookOver.
+// The argument format selects the memo's text. Pass the constant "vouched" if
+// the member is still waiting, or "tookOver" if it has finished waiting.
+// lastLog is the zxid in the name of ZooKeeper's newest log file.
 func (g *Gate) promise(format string, lastLog int64) error {
 	if err := g.Memo.write(fmt.Sprintf(format, lastLog)); err != nil {
 		return err
@@ -92,9 +94,10 @@ func (g *Gate) wroteAfter(epoch, lastLog int64) (bool, error) {
 	if lastLog>>32 > epoch {
 		return true, nil
 	}
-	// If ZooKeeper's file currentEpoch shows no epoch later than the given one,
-	// do not read ZooKeeper's snapshots and logs. They are no longer needed, so
-	// damage in them should not stop the member.
+	// ZooKeeper's file currentEpoch shows whether ZooKeeper has reached an
+	// epoch later than the argument epoch. If it has not, return without
+	// reading ZooKeeper's snapshots and logs. Those files are no longer needed,
+	// so damage in them should not stop the member.
 	if current, _ := zkdata.ReadEpoch(g.Dirs); current <= epoch {
 		return false, nil
 	}

@@ -35,10 +35,11 @@ type Gate struct {
 	Memo   Memo     // Memo.Check and Memo.Begin must have been called
 	Log    *slog.Logger
 
-	// Quorum is the quorum rule of the ZooKeeper that is being replaced, or nil
-	// if it is unknown. If ZooKeeper used weights, or had more servers than the
-	// ensemble has members, the files of a majority of the members may lack
-	// acknowledged writes. The Gate uses the rule to detect that.
+	// Quorum says which sets of servers formed a quorum in the ZooKeeper that
+	// is being replaced. It is nil if that is unknown. The Gate uses it to
+	// detect that the members' files may lack acknowledged writes. That can
+	// happen even if a majority of the members have files, when ZooKeeper used
+	// weights or had more servers than the new ensemble has members.
 	Quorum zoocfg.Quorum
 
 	// Announce publishes the member's client address. The Gate calls it on a
@@ -50,10 +51,10 @@ type Gate struct {
 	// takeover.
 	Announce func(context.Context) error
 
-	// Admit opens the member's migration port to zkctl migrate. Set Admit if a
-	// new ensemble is to get its data from zkctl migrate. The Gate calls Admit
-	// as soon as the takeover record tells all members to wait for the
-	// migration, and repeats the call only if Admit has failed.
+	// Admit is a callback that opens the member's migration port. Set it if a
+	// new ensemble is to get its data from zkctl migrate. The Gate calls it as
+	// soon as the shared takeover record tells all members to wait for the
+	// migration. After one successful call, the Gate does not call it again.
 	Admit func(context.Context) error
 
 	report    *reporter
@@ -120,9 +121,10 @@ func (g *Gate) look(ctx context.Context) (sight, error) {
 	return look(ctx, g.Member)
 }
 
-// isOpen reports whether the member may serve, given the state s. That is the
-// case if the takeover is done. If no takeover has started, the member may serve
-// if the ensemble is already in use, or if there is no data to wait for.
+// isOpen reports whether the member may serve clients, given the takeover's
+// state s. Once a takeover has started, the member may serve only when the
+// takeover is done. Before that, it may serve if the ensemble is already in
+// use, or if there is no ZooKeeper data to wait for.
 func (g *Gate) isOpen(s sight) bool {
 	switch {
 	case s.Phase != "":
@@ -177,9 +179,11 @@ func (g *Gate) voters(ctx context.Context) ([]zk.MemberInfo, error) {
 }
 
 // awaitMigration opens the migration port if necessary, and reports that the
-// member is waiting for zkctl migrate. The port must not open before the record
-// is in the phase migrating. Otherwise, the first copied znode would make the
-// members think that the ensemble is already in use, and they would stop
+// member is waiting for zkctl migrate.
+//
+// Call it only once the shared takeover record has the phase "migrating". If
+// the port opened earlier, zkctl migrate could copy a znode first. The members
+// would then conclude that the ensemble is already in use, and would stop
 // waiting.
 func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 	if g.Admit != nil && !g.admitted {
@@ -195,10 +199,10 @@ func (g *Gate) awaitMigration(ctx context.Context) (awaited string, err error) {
 // other voters, so that it does not serve an empty tree before a member with
 // files has started the takeover.
 //
-// awaitOthers sets g.unopposed once all other voters have shown that they have
-// no ZooKeeper files. If only a majority of the voters is known to have no
-// files, it waits for the remaining voters before it sets g.unopposed, for at
-// most the duration of the constant patience.
+// The wait ends, and awaitOthers sets g.unopposed, once all other voters have
+// shown that they have no ZooKeeper files. Some voters may never answer. The
+// wait therefore also ends a fixed time (the constant patience) after a
+// majority of the voters is known to have no files.
 func (g *Gate) awaitOthers(ctx context.Context) (awaited string, err error) {
 	if !g.announced {
 		if err := g.Announce(ctx); err != nil {

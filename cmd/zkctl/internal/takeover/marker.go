@@ -52,10 +52,12 @@ func (m *Memo) CheckMarker(dirs []string) error {
 }
 
 // hasExpired reports whether ZooKeeper has written to dirs since the given
-// marker text was stored. A newer log file proves that. If there is none,
-// hasExpired compares the last zxid, because a ZooKeeper that has kept running,
-// for example during a rehearsal of the takeover, appends to its existing log
-// file.
+// marker text was stored. That is certain if dirs has a log file that is newer
+// than the one named in the marker.
+//
+// Otherwise hasExpired compares the last zxid in the files with the zxid in the
+// marker. This catches a ZooKeeper that has kept running, for example during a
+// rehearsal of the takeover, and has appended to its existing log file.
 func hasExpired(marker string, dirs []string) bool {
 	lastLog, ok := scan(marker, markerText)
 	if ok && zkdata.NewestLog(dirs) > lastLog {

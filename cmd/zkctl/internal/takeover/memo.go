@@ -70,9 +70,10 @@ func (m *Memo) Waiting() bool { return m.text != "" && !m.Served() }
 // it had ZooKeeper files. Such a member must be restarted with those files.
 func (m *Memo) NeedsFiles() bool { return m.Waiting() && m.text != heldWithout }
 
-// lastLog returns the zxid in the name of ZooKeeper's newest log file, as
-// recorded when this member confirmed that the ensemble's copy has all writes.
-// ok is false if the member has not confirmed that.
+// lastLog returns the zxid that the memo stores to identify ZooKeeper's newest
+// log file, whose name contains that zxid. The member stores it when it
+// confirms that the ensemble's copy has all of ZooKeeper's writes. Until then,
+// the result ok is false.
 func (m *Memo) lastLog() (zxid int64, ok bool) {
 	if zxid, ok = scan(m.text, vouched); ok {
 		return zxid, true
@@ -89,9 +90,9 @@ func scan(text, format string) (n int64, ok bool) {
 // so that the ensemble's copy lacks those writes. It detects this by the new
 // log file that a restarted ZooKeeper creates.
 //
-// Call Check before opening the member. Once the member is open, its vote alone
-// could give the other members a quorum, and they would serve an outdated copy
-// of ZooKeeper's data.
+// Call Check before opening the member, because an open member takes part in
+// Raft even while it serves no clients. Its vote could give the other members a
+// quorum, and they would then serve an outdated copy of ZooKeeper's data.
 func (m *Memo) Check(dirs []string) error {
 	lastLog, ok := m.lastLog()
 	if m.text != overtaken && (!ok || zkdata.NewestLog(dirs) <= lastLog) {
@@ -102,10 +103,11 @@ func (m *Memo) Check(dirs []string) error {
 		"with a new --dir; or delete %s to serve without ZooKeeper's later writes", strings.Join(dirs, ", "), m.file)
 }
 
-// Begin records that the member is waiting for a takeover, and whether it has
-// ZooKeeper files, which is the case if dirs is not nil. It leaves the memo
-// unchanged if the member has already confirmed a copy. Call Begin before the
-// member writes its first file.
+// Begin records that the member is waiting for a takeover. It also records
+// whether the member has ZooKeeper files: pass their directories, or nil if
+// there are none. If the member has already confirmed that the ensemble's copy
+// is complete, Begin leaves the memo unchanged. Call Begin before the member
+// writes its first file.
 func (m *Memo) Begin(dirs []string) error {
 	switch _, bound := m.lastLog(); {
 	case bound:

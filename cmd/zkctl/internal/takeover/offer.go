@@ -15,9 +15,10 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/zoocfg"
 )
 
-// load reads this member's ZooKeeper files. If the log for the newest snapshot
-// is missing, load still returns the snapshot's tree, and sets unlogged to an
-// error that tells the operator what to do.
+// load reads this member's ZooKeeper files. If the transaction log for the
+// newest snapshot is missing, load does not fail. It returns the snapshot's
+// tree, and its second result is an error that tells the operator what to do
+// about the missing log.
 func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 	files, err = zkdata.Load(g.Dirs, g.report)
 	if e, ok := errors.AsType[*zkdata.UnloggedError](err); ok {
@@ -38,10 +39,11 @@ func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
 			return g.abstain(ctx, err)
 		}
 	}
-	// Read ZooKeeper's files again for each new offer. Skip the read if this
-	// call only retries an offer whose write conflicted with another member's
-	// write. Also skip it while this member is only waiting for another member
-	// to confirm the files (see lacksWitness).
+	// Read ZooKeeper's files again for each new offer, so that the offer is
+	// current. The previous read is reused in two cases: this call only retries
+	// an offer whose write conflicted with another member's write, or this
+	// member is still waiting for another member to confirm its files (see
+	// lacksWitness).
 	if g.Dirs != nil && (g.position == nil || !g.contended && !g.lacksWitness(s)) {
 		g.lastLog = zkdata.NewestLog(g.Dirs)
 		files, unlogged, err := g.load()
@@ -88,12 +90,15 @@ func serverOf(dirs []string) string {
 	return ""
 }
 
-// lacksWitness reports whether this member's ZooKeeper files cannot be trusted
-// yet, because they have a snapshot without its log and no witness confirms
-// them. A witness is another member whose files are at exactly the same
-// position. A witness shows that the log is missing only because this server
-// was a follower that had just caught up from a snapshot. Without a witness,
-// the log might exist in a directory that the operator has not named.
+// lacksWitness reports whether this member must wait for another member to
+// confirm its ZooKeeper files. Files need confirming if they have a snapshot
+// without its transaction log.
+//
+// A missing log can have two causes. The ZooKeeper server may have been a
+// follower that had just caught up from a snapshot, which is harmless. Or the
+// log may be in a directory that the operator has not named. A witness, which
+// is another member whose files are at exactly the same position, shows that
+// the cause is the harmless one.
 func (g *Gate) lacksWitness(s sight) bool {
 	if g.unlogged == nil {
 		return false
@@ -107,9 +112,9 @@ func (g *Gate) lacksWitness(s sight) bool {
 }
 
 // abstain is called instead of making an offer if this member's ZooKeeper files
-// cannot be trusted. It returns a message that the member is waiting for the
-// other voters to do the takeover. If this member is the only voter, abstain
-// fails with reason instead.
+// cannot be trusted. The given error says why they cannot. abstain returns a
+// message that the member is waiting for the other voters to do the takeover.
+// If there are no other voters, it returns the given error, wrapped.
 func (g *Gate) abstain(ctx context.Context, reason error) (awaited string, err error) {
 	voters, err := g.voters(ctx)
 	if err != nil {

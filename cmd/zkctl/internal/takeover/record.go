@@ -78,10 +78,12 @@ func (r record) bytes() []byte {
 	return data
 }
 
-// speakerFor returns the ID of the member that has offered the files of the
-// given ZooKeeper server, or "" if no member has. If several have, it returns
-// the first ID in sort order. Files without a myid are attributed to the server
-// whose number equals the member's ID.
+// speakerFor returns the ID of the member whose offer describes the files of
+// the given ZooKeeper server, or "" if there is no such member. If there are
+// several, it returns the first ID in sort order.
+//
+// The file myid normally says which ZooKeeper server the files belong to. If
+// myid is missing, the member's ID is taken as the server's number.
 func (r record) speakerFor(server string) string {
 	for _, id := range slices.Sorted(maps.Keys(r.Offers)) {
 		if o := r.Offers[id]; o != nil && cmp.Or(o.Server, id) == server {
@@ -91,10 +93,10 @@ func (r record) speakerFor(server string) string {
 	return ""
 }
 
-// withoutFiles returns the IDs of the voters that contribute no ZooKeeper
-// files, usually because they have not offered any. If several members have
-// offered the files of the same ZooKeeper server, only one of them counts as
-// contributing (see speakerFor).
+// withoutFiles returns the IDs of the voters that contribute no ZooKeeper files
+// to the takeover. Usually those voters have reported no files. A voter is also
+// included if its files belong to a ZooKeeper server for which another member's
+// files already count (see speakerFor).
 func (r record) withoutFiles(voters []zk.MemberInfo) []string {
 	return idsOf(voters, func(v zk.MemberInfo) bool {
 		o := r.Offers[v.ID]
@@ -108,12 +110,14 @@ func (r record) hasMajority(voters []zk.MemberInfo) bool {
 	return 2*len(r.withoutFiles(voters)) < len(voters)
 }
 
-// missesQuorum reports whether the ZooKeeper servers whose files have not been
-// offered could have acknowledged a write by themselves. It checks the
-// ZooKeeper quorum rule that is stored in each offer, and also the caller's
-// rule, which is the argument own. The caller passes its rule separately
-// because a member of an earlier release may have dropped the stored rules when
-// it rewrote the record.
+// missesQuorum reports whether ZooKeeper may have acknowledged a write that is
+// in none of the members' files. That is possible if the ZooKeeper servers
+// whose files no member has offered could form a quorum by themselves.
+//
+// It checks the ZooKeeper quorum rule that is stored in each offer, and also
+// the rule that the caller passes. The caller's rule is needed because a member
+// of an earlier release may have dropped the stored rules when it rewrote the
+// record.
 func (r record) missesQuorum(own zoocfg.Quorum) bool {
 	missing := func(server string) bool { return r.speakerFor(server) == "" }
 	for _, o := range r.Offers {

@@ -66,8 +66,9 @@ func Decode(name string, b []byte) (string, error) {
 	case bytes.HasPrefix(b, []byte{0xfe, 0xff}):
 		order = binary.BigEndian
 	}
-	// A file that starts as UTF-16 may have had UTF-8 text appended to it. An
-	// odd length, or the dashes of a PEM block in UTF-8, reveal that.
+	// Reject a file that starts as UTF-16 but has had UTF-8 text appended to
+	// it. Such a file is recognized by an odd length, or by five dashes in
+	// UTF-8, as at the start of a PEM block.
 	if order != nil && len(b)%2 == 0 && !bytes.Contains(b, []byte("-----")) {
 		var whole bool
 		b, whole = decodeUTF16(b, order)

@@ -21,10 +21,10 @@ import (
 // then temporarily widens that ACL with an entry for its own session, and sets
 // the correct ACL at the end.
 //
-// An ACL is widened only if the server would otherwise reject a change, and
-// only on a znode whose ACL the copy is going to set, or that it is going to
-// delete. If a copy is killed, running it again therefore repairs any ACLs that
-// were left widened.
+// The copy widens an ACL only if the server would otherwise reject a change. It
+// also does so only on a znode that it is going to delete, or whose ACL it is
+// going to set. If a killed copy leaves an ACL widened, running the copy again
+// therefore repairs that ACL.
 
 // allowsAnyone reports whether acl grants all of the permissions in perms to
 // everybody. An empty ACL counts as open.
@@ -101,13 +101,14 @@ func (a *applier) initialACL(ctx context.Context, r *Record, needs zk.Perm) ([]b
 	return acl, err
 }
 
-// probeFilling reports whether this session would have the permissions in needs
-// on the znode r if r were created with its final ACL. It has to ask the
-// server, because only the server knows all identities of a session.
+// probeFilling reports whether this session would have the given permissions on
+// the znode r, if r were created with its final ACL. It has to ask the server,
+// because only the server knows all identities of a session.
 //
-// The probe is a transaction that creates the znode, exercises the permissions,
-// and then creates the znode again. That last operation always fails, so the
-// transaction changes nothing.
+// To ask without changing anything, probeFilling sends a transaction that
+// always fails. The transaction creates the znode, performs one operation for
+// each permission, and then creates the znode again. If only the second create
+// fails, the session has the permissions.
 func (a *applier) probeFilling(ctx context.Context, r *Record, needs zk.Perm) (bool, error) {
 	if err := a.flush(ctx); err != nil { // the pending operations may create r's parent
 		return false, err
@@ -133,10 +134,13 @@ func (a *applier) probeFilling(ctx context.Context, r *Record, needs zk.Perm) (b
 	}
 }
 
-// widenACL temporarily grants this session the permissions to write an existing
-// znode, and to create and delete its children. It reports whether it has done
-// so. This requires the admin permission on the znode, and is attempted only if
-// the plan deletes the znode or has an ACL for it.
+// widenACL temporarily changes the ACL of an existing znode, so that this
+// session may write the znode, and create and delete its children. It reports
+// whether it has changed the ACL, which requires the admin permission on the
+// znode.
+//
+// widenACL leaves the znode alone unless the plan either deletes the znode or
+// specifies its final ACL.
 func (a *applier) widenACL(ctx context.Context, path string) (ok bool, err error) {
 	r := a.plan.records[path]
 	if _, done := a.widened[path]; done || !a.plan.deletes[path] && (r == nil || len(r.ACL) == 0) {

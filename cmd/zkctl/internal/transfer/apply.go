@@ -44,9 +44,9 @@ func requestSize(r *Record) int {
 }
 
 // fitsCreate reports whether the znode r can be created together with its data
-// in one request. If not, the data is written by a separate set, which can
-// carry slightly more because it has no ACL. The margin of 16 KiB leaves room
-// for a chroot prefix.
+// in one request. It keeps 16 KiB of the request free for a chroot prefix. If
+// the data does not fit, it is written by a separate set request, which has
+// room for slightly more data because it carries no ACL.
 func fitsCreate(r *Record) bool { return requestSize(r) < tree.MaxRequest-16<<10 }
 
 // createOp returns the operation that creates the znode r with the given ACL.
@@ -211,9 +211,10 @@ func (a *applier) commit(ctx context.Context, ops []operation) (failed int, err 
 	return 0, nil
 }
 
-// send sends ops to the server in one request. A single operation is sent
-// without a transaction around it, because the largest values would not fit
-// together with a transaction's overhead.
+// send sends ops to the server in one request. Several operations are sent as a
+// transaction, but a single operation is sent by itself. A transaction adds a
+// few bytes, which would push the largest values over the size limit of a
+// request.
 func (a *applier) send(ctx context.Context, ops []operation) (failed int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.C.RequestTimeout)
 	defer cancel()

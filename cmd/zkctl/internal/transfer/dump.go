@@ -52,9 +52,9 @@ type Dump struct {
 	// were skipped.
 	ephemerals map[string]bool
 
-	// existence is set if the caller only needs to know which paths exist. A
-	// znode that the session may not read then gets an empty record instead of
-	// causing an error.
+	// existence makes the Dump tolerate znodes that the session may not read:
+	// such a znode gets an empty record instead of causing an error. Set this
+	// field if only the paths are needed.
 	existence bool
 
 	// acls, if not nil, caches the ACLs that have been read, by path. Caching
@@ -151,8 +151,11 @@ const maxUnthrottled = 1000
 
 // readConsistent reads the whole subtree, and then repeatedly reads the znodes
 // that have changed in the meantime, until the copy is a consistent snapshot.
-// It gives up after 1,000 rounds, and leaves p.Consistent false. If watch
-// events were lost, the result lost says why, and the caller must start over.
+// It then sets p.Consistent. After 1,000 rounds, it gives up without setting
+// that field.
+//
+// If watch events were lost, the first result is an error that says why, and
+// the caller must start over.
 func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (lost, err error) {
 	defer func(was *tree.Limiter) { p.limiter = was }(p.limiter)
 	dirty, lost, err := collectDuring(changes, func() error { return p.readAll(ctx) })
@@ -161,9 +164,9 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if lost != nil {
 			break
 		}
-		// Drop the rate limit if only a few znodes have changed, or if the last
-		// round has not halved their number. Otherwise the dump might never
-		// catch up with the writers.
+		// With the rate limit, the dump might never catch up with the writers.
+		// Remove the limit if only a few znodes are left to read again, or if
+		// the last round has not reduced their number by at least half.
 		if len(dirty) <= maxUnthrottled || len(dirty) > before/2 {
 			p.limiter = nil
 		}
@@ -171,9 +174,10 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		oneRequest := len(dirty) <= p.batchSize(maps.Keys(dirty))
 		var later map[string]bool
 		later, lost, err = collectDuring(changes, func() error { return p.read(ctx, slices.Collect(maps.Keys(dirty))) })
-		// If a single request has read all of the changed znodes, and no other
-		// znode has changed since, the copy is a consistent snapshot as of that
-		// request.
+		// The copy is a consistent snapshot if one request has read all of the
+		// changed znodes, and no other znode has changed in the meantime. A
+		// single request is atomic, so the copy then shows the subtree as it
+		// was at that request.
 		p.Consistent = oneRequest && lost == nil
 		for path := range later {
 			p.Consistent = p.Consistent && dirty[path] && !p.split.Load()
@@ -181,9 +185,9 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 		if len(dirty)+len(later) > maxUnthrottled {
 			clear(dirty)
 		}
-		// Read the newly changed znodes in the next round. The set dirty also
-		// keeps the znodes that have changed in earlier rounds, as long as one
-		// request can read the whole set.
+		// Add the newly changed znodes to dirty, the set that the next round
+		// reads. The znodes from earlier rounds stay in the set too, unless the
+		// set was cleared above for being too large for one request.
 		maps.Copy(dirty, later)
 	}
 	return lost, err
@@ -191,8 +195,10 @@ func (p *Dump) readConsistent(ctx context.Context, changes <-chan zk.Event) (los
 
 // collectDuring calls fn, and returns the paths of the watch events that arrive
 // while fn runs. It receives the events in a separate goroutine, because the
-// watch's buffer may be too small to hold them all. If events may have been
-// missed, lost says why. err is the result of fn.
+// watch's buffer may be too small to hold them all.
+//
+// It also returns two errors. The first is not nil if events may have been
+// missed, and says why. The second is the result of fn.
 func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bool, lost, err error) {
 	paths = map[string]bool{}
 	until, done := make(chan struct{}), make(chan error)
@@ -202,9 +208,10 @@ func collectDuring(events <-chan zk.Event, fn func() error) (paths map[string]bo
 	return paths, <-done, err
 }
 
-// collectEvents adds the path of each pending watch event to paths. If until is
-// not nil, it keeps waiting for events until that channel is closed. It returns
-// an error if events may have been lost.
+// collectEvents adds the path of each pending watch event to paths. If its last
+// argument is nil, it returns as soon as no event is pending. Otherwise it
+// keeps waiting for events until that channel is closed. It returns an error if
+// events may have been lost.
 //
 // A server sends an event before the response to any later request. After a
 // read has returned, the pending events therefore include every change that

@@ -58,12 +58,12 @@ func ReadExport(name string, stdin io.Reader) ([]*Record, error) {
 // Inspect describes a file or a data directory, like zk.Inspect, with two
 // differences:
 //
-//   - For a backup that zkctl has made, it reports the backup's own root and
-//     znodes, instead of the ensemble that would result from restoring the
-//     backup.
-//   - The argument name can be a pipe. Inspect copies the pipe to a temporary
-//     file first, because it has to read the end of a file to tell a snapshot
-//     from a backup.
+//   - For a backup that zkctl has made, it reports the root and the znodes that
+//     the file contains. zk.Inspect instead describes the ensemble that would
+//     result from restoring the backup.
+//   - The file can be a pipe. Inspect then first copies the pipe's data to a
+//     temporary file, because only the end of a file shows whether the file is
+//     a snapshot or a backup.
 func Inspect(ctx context.Context, name string) (zk.Inspection, error) {
 	if !interrupt.IsStream(name) {
 		return inspectFile(ctx, name, name)

@@ -103,10 +103,10 @@ func (f *follower) noteLoss(why error) error {
 // copyChanges copies the znodes that have changed at the source. If a sweep is
 // in progress, it also compares the sweep's next batch.
 //
-// The argument all is true in the final call of a migration. In that call,
-// copyChanges first syncs with the source's leader, so that it sees every
-// acknowledged write. It also completes any sweep (a comparison of the whole
-// subtree) that is in progress.
+// The final call of a migration passes true as the last argument, so that no
+// change is left behind. copyChanges then first syncs with the source's leader,
+// in order to see every acknowledged write. If a sweep (a comparison of the
+// whole subtree) is in progress, it also runs the sweep to its end.
 func (f *follower) copyChanges(ctx context.Context, all bool) error {
 	m := f.m
 	if f.w == nil || m.to.Err() != nil {

@@ -201,9 +201,9 @@ func (m *Migration) planQuotas(ctx context.Context) (*Plan, error) {
 }
 
 // planCopy reads the source, and plans the changes that make the destination's
-// znodes match it. If following is true, it does not try to read a consistent
-// snapshot, because the watch of migrate --follow reports whatever changes
-// during the read.
+// znodes match it. Normally it tries to read a consistent snapshot. For migrate
+// --follow, pass true as the last argument to skip that effort, because the
+// migration's watch reports whatever changes during the read.
 func (m *Migration) planCopy(ctx context.Context, following bool) (*Plan, error) {
 	list := m.Records
 	if m.from != nil {

@@ -57,9 +57,10 @@ const (
 	deleteZnode
 )
 
-// change is one step of a Plan. It is either an operation on a znode, described
-// by kind and znode, or a call to the function run, which is used for quotas.
-// text describes the step to the user.
+// change is one step of a Plan. For an operation on a znode, the fields kind
+// and znode describe the step. For a change to a quota, the field run holds a
+// function that performs the step. The field text describes the step to the
+// user.
 type change struct {
 	kind  changeKind
 	znode *Record
@@ -127,10 +128,11 @@ func (p *Plan) Blocked() error {
 		"run it again when their sessions have ended", len(p.occupied), p.occupied[0]), zk.ErrNodeExists)
 }
 
-// forgetReaped removes from the plan the creation of each childless znode that
-// matches the predicate. It is used for containers and TTL znodes. A server may
-// delete those as soon as they have been copied, so their absence does not
-// count as a difference.
+// forgetReaped keeps missing containers and TTL znodes from counting as
+// differences, because a server may delete those znodes as soon as they have
+// been copied. The given predicate selects such znodes. If the plan would
+// create a selected znode that has no children, forgetReaped removes that step
+// from the plan.
 func (p *Plan) forgetReaped(is func(*Record) bool) {
 	p.changes = slices.DeleteFunc(p.changes, func(c change) bool {
 		reaped := c.kind == createZnode && is(c.znode) && !p.parents[c.znode.Path]

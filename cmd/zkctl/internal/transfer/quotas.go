@@ -25,9 +25,10 @@ type quotas struct {
 	at string // quota.Root, followed by the chroot
 }
 
-// openQuotas returns the quotas of the ensemble that c is connected to. It
-// reuses c if the connection string servers has no chroot, and otherwise opens
-// a new session without the chroot.
+// openQuotas returns the quotas of the ensemble that c is connected to. The
+// argument servers is the connection string of c. Quotas are stored outside any
+// chroot, so if that string has a chroot, openQuotas opens a new session
+// without it. Otherwise it reuses c.
 func (m *Migration) openQuotas(ctx context.Context, c *tree.Client, servers string, auth []string) (quotas, error) {
 	hosts, chroot, _ := strings.Cut(servers, "/")
 	chroot = strings.TrimSuffix(chroot, "/")
@@ -71,9 +72,9 @@ func (q quotas) read(ctx context.Context, root string) (map[string]string, error
 	return limits, nil
 }
 
-// plan returns the changes that turn the existing quotas, have, into the wanted
-// quotas, want. Quotas that are only in have are deleted if prune is set, and
-// are kept otherwise.
+// plan returns the changes that turn the existing quotas (the first argument)
+// into the wanted quotas (the second). An existing quota that is not wanted is
+// deleted if prune is true, and is kept otherwise.
 func (q quotas) plan(have, want map[string]string, prune bool) *Plan {
 	p := &Plan{}
 	add := func(path, text string, fn func(ctx context.Context, at string) error) {

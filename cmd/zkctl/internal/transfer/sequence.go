@@ -23,9 +23,9 @@ const slowCount = 100_000
 // sequential znodes do not reuse numbers. It removes the finished entries from
 // the plan's skips.
 //
-// The method first tries to set the sequence counters directly, which only zk's
-// members support. If the server rejects that request, the method advances each
-// counter by creating and deleting one child for each number to skip.
+// skipSequenceNumbers first tries to set the counters directly, which only zk's
+// members support. If the server rejects that request, it advances each counter
+// one number at a time, by creating and deleting a child.
 func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 	if !a.C.CountsUp {
 		err := a.skipInBatches(ctx, a.advanceBatch)
@@ -46,11 +46,13 @@ func (a *applier) skipSequenceNumbers(ctx context.Context) error {
 	return a.skipInBatches(ctx, a.countingBatch)
 }
 
-// dropSlowSkips limits the work of a restore on a server that cannot set a
-// sequence counter directly. On such a server, the sequence numbers of deleted
-// znodes have to be skipped one by one, which could take hours. dropSlowSkips
-// therefore leaves at most slowCount such numbers in the plan. It warns the
-// user about each parent whose old numbers may therefore be reused.
+// dropSlowSkips keeps a restore from taking hours on a server that cannot set a
+// sequence counter directly. A restore normally skips the sequence numbers that
+// deleted znodes have used, and such a server has to skip them one by one.
+//
+// dropSlowSkips reduces the plan so that it skips at most slowCount numbers of
+// deleted znodes in total. For each parent whose numbers it drops from the
+// plan, it warns the user that those numbers may be reused.
 func (a *applier) dropSlowSkips() {
 	left := int64(slowCount)
 	for _, path := range slices.Sorted(maps.Keys(a.plan.vacant)) {
@@ -71,9 +73,10 @@ func (a *applier) noteReuse(path string, why any) {
 	a.Report.Notef("sequential znodes below %s may get numbers that were used before: %v", path, why)
 }
 
-// skipBatch builds one transaction that advances the sequence counters of a
-// prefix of paths, as many as fit. skipped says how many sequence numbers the
-// transaction skips for each path of that prefix.
+// skipBatch builds one transaction that advances the sequence counters of the
+// given znodes. It starts with the first path, and covers as many paths as fit
+// into the transaction. In the result, skipped[i] is the number of sequence
+// numbers that the transaction skips for paths[i].
 type skipBatch func(paths []string) (ops []operation, skipped []int64)
 
 // advanceBatch is the skipBatch for servers that can set a sequence counter

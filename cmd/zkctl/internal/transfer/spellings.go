@@ -15,10 +15,12 @@ import (
 // ZooKeeper. Go and Java may format a certificate's subject differently, and
 // the two kinds of server treat these spellings differently:
 //
-//   - A member accepts a certificate under every spelling of its subject. If an
-//     ACL has Go's spelling, the member hides the other spellings when it
-//     returns that ACL (DM-109).
-//   - ZooKeeper accepts only Java's spelling, and hides nothing.
+//   - A zk member accepts a certificate if the ACL has any spelling of its
+//     subject. If an ACL has Go's spelling, a client that reads the ACL from a
+//     member does not see the other spellings that have the same permissions
+//     (DM-109).
+//   - ZooKeeper accepts a certificate only if the ACL has Java's spelling. A
+//     client that reads the ACL sees every spelling.
 //
 // The copy asks a server which kind it is only if an ACL depends on the answer.
 

@@ -70,10 +70,11 @@ func (c *Client) IsMember(ctx context.Context) (bool, error) {
 			c.Member = new(false)
 		case zk.ErrNoNode, zk.ErrUnimplemented:
 			c.Member = new(true)
-		// Both a zk member and Apache ZooKeeper return this code in read-only
-		// mode. Assume that the server is a member. Otherwise a copy from a
-		// member without a quorum would lack the x509 spellings that members
-		// hide.
+		// In read-only mode, both a zk member and Apache ZooKeeper return
+		// ErrNotReadOnly, so the probe cannot tell them apart. Assume a member.
+		// A member hides some spellings of x509 subjects in its ACLs, and a
+		// copy would lack those spellings if it mistook a member without a
+		// quorum for ZooKeeper.
 		case zk.ErrNotReadOnly:
 			return true, nil
 		default:
@@ -108,14 +109,15 @@ func (c *Client) CheckPath(ctx context.Context, path string) error {
 // each znode holds 1 MiB, the response stays within the limit of a zk server.
 const DataBatch = 32
 
-// MaxReply is the size of the largest response that zkctl accepts. It has room
-// for DataBatch znodes with the largest possible values, because ZooKeeper
-// sends such a response regardless of the client's limit.
+// MaxReply is the size of the largest response that zkctl accepts. ZooKeeper
+// does not keep its responses within the client's limit, so MaxReply must have
+// room for a whole batch of DataBatch znodes with the largest possible values.
 const MaxReply = DataBatch * 33 << 20
 
-// ValuesPerRead returns how many znodes to read in one request. The result is
-// DataBatch, or less if a raised MaxFrame suggests that values are large,
-// because a server builds each response in memory.
+// ValuesPerRead returns how many znodes to read in one request. Normally that
+// is DataBatch. If c.MaxFrame is above the default size limit of a request, the
+// znodes may be large. The result is then smaller, because a server builds each
+// response in memory.
 func (c *Client) ValuesPerRead() int {
 	return max(DataBatch*MaxRequest/max(c.MaxFrame, MaxRequest), 1)
 }

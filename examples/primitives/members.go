@@ -9,8 +9,9 @@ import (
 	"github.com/zk/zk"
 )
 
-// join keeps an ephemeral znode at path while work runs. If ctx ends or the znode may
-// be gone, it cancels the context of work, and returns the reason.
+// join creates an ephemeral znode at path, and keeps it for as long as the
+// given function runs. If ctx is done or the znode may be gone, join cancels
+// the function's context, and returns the reason.
 func join(ctx context.Context, s *zk.Session, path string, work func(context.Context) error) (err error) {
 	z, err := s.Create(ctx, path, nil, zk.Ephemeral|zk.Parents)
 	if err == nil || zk.MaybeApplied(err) {

@@ -13,10 +13,11 @@ import (
 // functions. Nothing in Load's arguments or context identifies the caller, so
 // Load looks for these names on the call stack.
 //
-// If a later CertMagic renames the function in renewalCheck, this package no
-// longer compiles. If it renames the function in siteLoader, or calls Load from
-// somewhere else, Load treats those calls like any other, and a test of this
-// package fails.
+// A later version of CertMagic could make these names wrong. If the function
+// that renewalCheck refers to is renamed, this package no longer compiles. The
+// compiler cannot notice if the function that siteLoader refers to is renamed,
+// or if CertMagic calls Load from somewhere else. Load then treats those calls
+// like any other, and a test of this package fails.
 var (
 	// renewalCheck is CertMagic's periodic check for certificates to renew. It
 	// calls Load while holding the certificate cache's lock, so a slow Load can

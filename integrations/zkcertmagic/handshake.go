@@ -70,10 +70,11 @@ func (o *outage) limit(ctx context.Context, fn func(context.Context) error) erro
 
 // end records that the ensemble has answered, which ends the outage.
 //
-// Storage.get also calls this method, even outside a TLS handshake. The reason
-// is that during an outage, Exists tells handshakes that every key exists. If
-// the outage were not marked as over, Exists would keep reporting certificates
-// that Load cannot find, and CertMagic would not obtain them.
+// Storage.get calls outage.end too, even outside a TLS handshake, so that an
+// outage is not assumed for too long. During an outage, Exists tells handshakes
+// that every key exists. If it kept doing so after the ensemble was back, it
+// would report certificates that Load cannot find, and CertMagic would not
+// obtain them.
 func (o *outage) end() {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -112,10 +112,10 @@ func awaitOtherLeader(ctx context.Context, candidates *recipes.Cache, election *
 // this instance has become the leader.
 var errElected = errors.New("elected")
 
-// campaign takes part in the election, and retries after failures, until ctx is
-// canceled or the session source can provide no more sessions. It calls report
-// with errElected whenever this instance becomes the leader, and with the error
-// of each failed attempt.
+// campaign takes part in the election, and retries after failures. It returns
+// when ctx is canceled, or when the session source can provide no more
+// sessions. The report callback receives errElected whenever this instance
+// becomes the leader, and also receives the error of each failed attempt.
 func (e *Elector) campaign(ctx context.Context, election *recipes.Election, name string, report func(error)) {
 	for attempt := 0; ; attempt++ {
 		err := election.Run(ctx, []byte(name), func(ctx context.Context, l *recipes.Leadership) error {

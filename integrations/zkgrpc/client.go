@@ -58,10 +58,11 @@ func DialOptions[T any](r *recipes.Registry[T], opts ...grpc.DialOption) []grpc.
 // after it has lost its last address. The balancer ignores the resolver's more
 // helpful error at that point, so our interceptors replace the message.
 //
-// The resolver has no clean way to get its error past the balancer. If it
-// reported an endpoint without addresses, other balancers would panic. If it
-// reported a service config that selects another balancer, that config would
-// permanently replace the program's own.
+// Interceptors are needed because the resolver has no clean way to make
+// round_robin show the resolver's error. Reporting an endpoint without
+// addresses would make other balancers panic. Reporting a service config that
+// selects another balancer would permanently replace the program's own service
+// config.
 const noAddress = "no children to pick from"
 
 func explainUnary(

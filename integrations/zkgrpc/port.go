@@ -108,10 +108,11 @@ func (p *Port) LogValue() slog.Value { return slog.StringValue("REDACTED") }
 // transport credentials.
 func NewPort(server *grpc.Server, secret transport.Secret, options ...grpc.DialOption) *Port {
 	p := &Port{secret: secret, options: slices.Clone(options)}
-	// The only sign that a grpc.Server is stopping is that it closes its
-	// listeners, so give the server an extra listener that never gets a
-	// connection. This is put off until the first stream arrives, because the
-	// program cannot register any more services once Serve has been called.
+	// The Port has to notice when the grpc.Server begins to stop. The only sign
+	// is that the server closes its listeners, so call Serve with an extra
+	// listener that never gets a connection. Delay that call until the first
+	// stream arrives, because the program cannot register any more services
+	// once Serve has been called.
 	p.serving = sync.OnceValue(func() context.Context {
 		l := newListener(serviceName)
 		ctx, end := context.WithCancel(context.Background())
@@ -189,10 +190,10 @@ func (p *Port) OnStop(windDown func(context.Context)) {
 	p.windDown = windDown
 }
 
-// drain is called when the gRPC server begins to stop, and blocks for as long
-// as the members' streams must stay open. It waits for the member's windDown
-// function, and for at least drainTime, so that gRPC calls in progress can
-// still use zk.
+// drain keeps the members' streams open when the gRPC server begins to stop, so
+// that gRPC calls in progress can still use zk. It blocks until the function
+// that was set with OnStop has returned and drainTime has passed, or until the
+// server has stopped.
 func (p *Port) drain(ctx context.Context) {
 	drained := time.After(drainTime)
 	p.mu.Lock()
@@ -254,10 +255,11 @@ func (p *Port) tokens() (list []string) {
 	return list
 }
 
-// admits reports whether a caller has presented a valid token. The check keeps
+// admits reports whether any of the tokens that a caller has presented is
+// valid. A caller sends a token for each of its secrets, and one match is
+// enough, so that a secret can be rotated without downtime. The check keeps
 // unauthorized callers from starting the members' TLS handshake, because the
-// number of such handshakes is limited. One valid token is enough, so that a
-// secret can be rotated without downtime.
+// number of such handshakes is limited.
 func (p *Port) admits(shown []string) bool {
 	for _, want := range p.tokens() {
 		if slices.ContainsFunc(shown, func(token string) bool { return hmac.Equal([]byte(token), []byte(want)) }) {

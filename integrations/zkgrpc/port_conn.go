@@ -91,10 +91,11 @@ func (c *conn) receive() {
 	}
 }
 
-// run calls last and waits for it to return. last is the copy loop that
-// finishes last on this side of the stream: c.send on the server, and c.receive
-// on the client. run stops waiting when ctx is done, or when the linger time
-// has passed since Close. The caller must then end the stream.
+// run runs one of the connection's two copy loops, and waits for it to return.
+// The argument must be the loop that finishes last on this side of the stream:
+// c.send on the server, and c.receive on the client. run stops waiting when ctx
+// is done, or when the linger time has passed since Close. After run returns,
+// the caller must end the stream.
 func (c *conn) run(ctx context.Context, last func()) {
 	defer c.far.Close()
 	ctx, done := context.WithCancel(ctx)

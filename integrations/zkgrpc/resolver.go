@@ -19,9 +19,10 @@ import (
 
 const scheme = "zk"
 
-// resumePatience is how long a gRPC connection that is leaving idle mode waits
-// for the registry before it falls back on the addresses that it had before. It
-// does not use those addresses immediately, because they may be outdated.
+// resumePatience is how long a gRPC connection waits for current addresses from
+// the registry when it leaves idle mode. After that time, it falls back on its
+// old addresses. It does not use the old addresses immediately, because they
+// may be outdated.
 const resumePatience = time.Second
 
 // Resolver returns a gRPC resolver that resolves a target such as
@@ -198,11 +199,12 @@ func (w *watcher[T]) update(instances []recipes.Instance[T]) {
 		state.Addresses[i], state.Addresses[j] = state.Addresses[j], state.Addresses[i]
 	})
 	if len(newest) == 0 && !w.explained {
-		// The round_robin balancer shows callers only the errors of its
-		// endpoints, so report the missing instances through a dummy endpoint
-		// whose address is the error text. No Unix socket has this name, so the
-		// dial fails immediately with an error that quotes the text. A dummy
-		// TCP address would be sent to the proxy in HTTPS_PROXY instead.
+		// Tell callers that the service has no instances. The round_robin
+		// balancer shows them only the errors of its endpoints, so add a dummy
+		// endpoint: a Unix socket whose name is the error text. No such socket
+		// exists, so the dial fails immediately with an error that quotes the
+		// name. A dummy TCP address would not work, because gRPC would send it
+		// to the proxy in HTTPS_PROXY.
 		nowhere := resolver.Address{Addr: "unix:" + noInstance(w.service).Error()}
 		state.Endpoints = []resolver.Endpoint{{Addresses: []resolver.Address{nowhere}}}
 	}

@@ -15,9 +15,9 @@ import (
 )
 
 // drainTime is how long a server keeps accepting calls after it has
-// deregistered. A caller that has not yet seen the deregistration may not know
-// about the server's replacement either, and would have nowhere to send its
-// calls.
+// deregistered, so that its gRPC clients have time to see the change. Until
+// they do, they may not know about the server's replacement either, and would
+// have nowhere else to send their calls.
 const drainTime = 2 * time.Second
 
 // Serve runs server on ln, and keeps it registered in r as an instance of

@@ -88,10 +88,10 @@ func (s *silences) answered(addr string) {
 	s.set(addr, silence{answered: now, until: now})
 }
 
-// hangs records an unanswered wait for the instance at addr, which started at
-// the time in began. It is called when a request is abandoned by its caller, or
-// when its upload has stalled. hangs reports whether the instance should be
-// considered hung, which is the case once such waits add up to hungAfter with
+// hangs records that a request has waited in vain for the instance at addr
+// since the given time. It is called when a request is abandoned by its caller,
+// or when its upload has stalled. hangs reports whether the instance should be
+// considered hung. That is the case once such waits add up to hungAfter, with
 // no response in between.
 func (s *silences) hangs(addr string, began time.Time) bool {
 	s.mu.Lock()

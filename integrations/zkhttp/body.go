@@ -55,9 +55,10 @@ func (b *bodySource) failed() bool { return b.loan != nil && b.loan.failed.Load(
 // might otherwise never end, because a reverse proxy does not notice that its
 // caller has disconnected while part of the body is unread.
 //
-// The stalled callback returns true if it has recorded a failure of the
-// instance, and is not called again after that. watch returns a stop function,
-// which ends the watch and reports whether the callback has returned true.
+// The callback must return true if it has recorded a failure of the instance.
+// Once it has returned true, it is not called again. watch returns a function
+// that ends the watch, and that reports whether the callback ever returned
+// true.
 func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 	l := b.loan
 	if l == nil {
@@ -82,14 +83,15 @@ func (b *bodySource) watch(stalled func() bool) (stop func() bool) {
 }
 
 // waitingSince returns the time since which an attempt has been waiting for the
-// instance. began is the start of the attempt. Time spent waiting for the
-// caller to supply the body is not the instance's fault, so the wait is
+// instance, given the time at which the attempt began. Time spent waiting for
+// the caller to supply the body is not the instance's fault, so the wait is
 // normally measured from the last Read of the body.
 //
-// Time spent waiting for "100 Continue" does count against the instance, so
-// waitingSince moves its result earlier by that much. This time would otherwise
+// A request with an Expect header also waits for the instance before the first
+// Read, until "100 Continue" arrives. waitingSince includes that wait, by
+// returning a time that is earlier by the same amount. The wait would otherwise
 // never be counted, because a reverse proxy notices that its caller has
-// disconnected only afterwards, when it reads the body.
+// disconnected only later, when it reads the body.
 func (b *bodySource) waitingSince(began time.Time) time.Time {
 	if b.loan == nil {
 		return began
@@ -123,9 +125,10 @@ func (b *bodySource) release() {
 // loan wraps a request body that is lent to one attempt. Until the attempt
 // first reads from it, the body can be taken back and given to another attempt.
 //
-// Without this wrapper, a reverse proxy's request could not be retried: it has
-// no GetBody, and a RoundTripper closes the body even if it fails to dial. A
-// RoundTripper may also read or close the body after RoundTrip has returned.
+// A loan makes it possible to retry a reverse proxy's request. Such a request
+// has no GetBody, so a retry needs the original body, but a RoundTripper closes
+// the body even if it fails to dial. A RoundTripper may also read or close the
+// body after RoundTrip has returned.
 type loan struct {
 	body   io.ReadCloser
 	failed atomic.Bool

@@ -22,10 +22,11 @@ var errKeepsBreaking = errors.New("one connection after the other broke before t
 // connection breaks, net/http sends an idempotent request again on the next
 // connection, and could go through its whole pool in this way.
 //
-// After maxKeptSends sends, repeatLimiter closes each idle connection that
-// net/http picks, before the request is written to it. Giving up instead would
-// fail a request whose connections are merely stale. The last try is made on a
-// connection that is new, or that has only just become available.
+// After maxKeptSends sends, the request gets one last try, on a connection that
+// is new or has only just become available. To get such a connection,
+// repeatLimiter closes each idle connection that net/http picks, before the
+// request is written to it. Without the last try, a request would fail merely
+// because the pool's connections were stale.
 type repeatLimiter struct{ base http.RoundTripper }
 
 func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -57,11 +58,12 @@ func (l repeatLimiter) RoundTrip(req *http.Request) (*http.Response, error) {
 			case !got.Reused || sends.Load() < maxKeptSends:
 			case got.WasIdle:
 				got.Conn.Close()
-			// This connection became available before the request's own dial
-			// had finished, so use it for the last try. Closing it could cause
-			// a loop: net/http would start a second dial, and the first dial
-			// would finish before the second. That connection would then be
-			// closed for the same reason, and so on.
+			// This connection was not idle in the pool, but became available
+			// while the request's own dial was still in progress. Use it for
+			// the last try, because closing it could cause a loop. net/http
+			// would dial again, and would get the earlier dial's connection in
+			// the meantime. That connection would be closed for the same
+			// reason, and so on.
 			default:
 				spent.Store(true)
 			}

@@ -128,9 +128,10 @@ func (t *Transport[T]) RoundTrip(req *http.Request) (*http.Response, error) {
 	for in, err := range t.Provider.Picks(req.Context()) {
 		addr, ok := in.DialAddr(req.URL.Scheme == "https")
 		if err == nil && !ok {
-			// Report the unusable instance, so that the Provider tries it last
-			// for a while. Otherwise its share of the requests would be spread
-			// unevenly over the other instances.
+			// This instance has no usable address. Report it as failed, so that
+			// the Provider tries it last for a while. If it were only skipped,
+			// the requests that were meant for it would be spread unevenly over
+			// the other instances.
 			t.Provider.NoteError(in)
 			continue
 		}
@@ -200,16 +201,18 @@ func (t *Transport[T]) send(req *http.Request) (_ *http.Response, sent bool, _ e
 			refusal.Store(new(wrote.Err))
 		}
 	}}
-	// If a keep-alive connection breaks, net/http dials again for an idempotent
-	// request. If that dial fails, the dial error suggests that nothing was
-	// sent, so record separately whether the request has been written.
+	// Track whether the request has been written, because a dial error does not
+	// prove that nothing was sent. net/http may send an idempotent request on a
+	// keep-alive connection that then breaks. It dials again in that case, and
+	// returns the error of that dial.
 	var written atomic.Bool
 	base := t.baseOr(t.direct)
 	if repeatable(req) {
 		trace.WroteHeaders = func() { written.Store(true) }
-		// Use repeatLimiter only for requests without a body. It skips an idle
-		// connection by closing it, and net/http gives up instead of retrying
-		// if it cannot write a body to a connection.
+		// repeatLimiter works only for requests without a body. It closes idle
+		// connections to make net/http move on to another connection. With a
+		// body, net/http would fail to write the body to the closed connection,
+		// and would give up instead of retrying.
 		if req.Body == nil || req.Body == http.NoBody {
 			base = repeatLimiter{base}
 		}

@@ -24,10 +24,10 @@ type follower struct {
 	warned []string   // the directories that the last warning was about
 }
 
-// errOutdated means that the cache lacks a znode that an ACL used to hide from
-// the session, but that the session may read now. A member that runs an earlier
-// release does not notify the cache of such an ACL change, so the follower has
-// to start a new cache.
+// errOutdated means that an ACL change has made a znode readable, but that the
+// znode is still missing from the cache. This happens on a member that runs an
+// earlier release, which does not notify the cache of such a change. The
+// follower has to start a new cache to get the znode.
 var errOutdated = errors.New("an ACL has changed")
 
 func (f *follower) newCache() *recipes.Cache {
@@ -60,9 +60,10 @@ func (f *follower) start(ctx context.Context) (*recipes.Cache, error) {
 // run keeps the copy up to date, and calls publish with each new copy. It takes
 // ownership of cache.
 //
-// After zk.ErrNoAuth, errOutdated or zk.ErrThrottled (the session has reached a
-// limit), run waits and then continues with a new cache. It also passes
-// zk.ErrNoAuth to publish. Any other error makes run return.
+// run recovers from three errors, by waiting and then starting a new cache:
+// zk.ErrNoAuth, errOutdated, and zk.ErrThrottled (the session has reached a
+// limit). It reports zk.ErrNoAuth to the publish callback first. Any other
+// error makes run return.
 func (f *follower) run(ctx context.Context, cache *recipes.Cache, publish func([]zk.Znode, error)) error {
 	pause := recipes.Backoff{Base: time.Second, Max: 10 * time.Second}
 	attempt := 0
@@ -108,10 +109,10 @@ func (f *follower) follow(ctx context.Context, cache *recipes.Cache, copied func
 
 // read copies the contents of cache to f.last.
 //
-// The cache omits znodes below its root that the session may not read. If the
-// cache has other values, read leaves those znodes out and logs a warning. If
-// it has no value at all, read checks whether an ACL is the reason, and returns
-// an error if so.
+// The cache omits the znodes below its root that the session may not read. As
+// long as the cache has at least one value, the omitted znodes only cause a
+// warning in the log. If the cache has no value at all, this method checks
+// whether an ACL is the reason, and returns an error if so.
 func (f *follower) read(ctx context.Context, cache *recipes.Cache) error {
 	if err := cache.Err(); errors.Is(err, zk.ErrNoAuth) {
 		return err
@@ -156,9 +157,10 @@ func (f *follower) incomplete(now []zk.Znode) (parents []string) {
 	return parents
 }
 
-// explain finds out why znodes are missing from the cache's copy as of zxid,
-// which is passed in the argument named now. It checks the root, and the
-// children of each path in parents. The result depends on the missing znodes:
+// explain finds out why znodes are missing from the cache. It is given the
+// znodes that the cache had as of zxid. It checks whether the root is among
+// them, and the children of each path in the parents argument. The result
+// depends on the znodes that are missing:
 //
 //   - If the missing znodes did not exist at zxid, explain returns nil.
 //   - If one of them cannot be read, explain returns the read's error, such as

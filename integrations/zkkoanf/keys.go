@@ -29,10 +29,10 @@ type mapping struct {
 // isDirectory reports whether z only groups other znodes, and so does not
 // become a koanf key. A znode without data is a directory in these cases:
 //
-//   - The znode is the Provider's root.
-//   - The znode has children, or used to have some.
-//   - The znode's data has never been set. Such a znode may be about to get
-//     children, and treating it as an empty string would override all of the
+//   - It is the Provider's root.
+//   - It has children, or used to have some.
+//   - Its data has never been set, so it may be about to get children. If it
+//     became a koanf key with an empty string, it would override all of the
 //     program's defaults below that key.
 func (m mapping) isDirectory(z zk.Znode) bool {
 	if m.document || z.Data != "" {
@@ -70,11 +70,11 @@ const byteOrderMark = "\ufeff"
 // of digits is assumed to be a secret key or an ID, and not a number.
 const maxNumber = 24
 
-// typed removes the trailing newline and the byte order mark that echo or an
-// editor may have added to data, if the rest is a number, a bool or a duration.
-// Without this, koanf would read "8080\n" as 0. Any other text is returned
-// unchanged, because it may be a secret key that is already in use with those
-// bytes.
+// typed cleans up a number, a bool or a duration so that koanf can parse it. It
+// removes the trailing newline and the byte order mark that echo or an editor
+// may have added. For example, koanf would otherwise read "8080\n" as 0. Any
+// other kind of text is returned unchanged, because it may be a secret key that
+// is already in use with those extra bytes.
 func typed(data string) string {
 	line := strings.TrimPrefix(data, byteOrderMark)
 	if rest, ended := strings.CutSuffix(line, "\n"); ended {

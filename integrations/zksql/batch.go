@@ -22,15 +22,19 @@ const (
 	batchBytes = 512 << 10
 )
 
-// maxConflicts is how many times in a row the relay tries to enqueue a job if
-// the attempts conflict with other producers or workers that change the znodes
-// of the job's Key or ID. After that, the job is held and retried later.
+// maxConflicts limits the consecutive attempts to enqueue a job that end in a
+// conflict. A conflict happens when another producer or a worker changes the
+// znodes of the job's Key or ID at the same time. When the limit is reached,
+// the job stays in the table as a held row, and is retried later.
 const maxConflicts = 5
 
-// stayers tracks which rows of one read must stay in the outbox, so that later
-// rows do not overtake them. lanes maps a lane (see laneOf) to the seq of its
-// first rejected row. full maps a queue's ID to the seq of the first row that
-// found the queue full.
+// stayers keeps jobs in order when some of the rows that were read together
+// cannot be enqueued. It tracks the rows that must stay in the outbox, so that
+// later rows do not overtake them. Both of its maps hold a row's sequence
+// number (seq):
+//
+//   - The lanes map has the first rejected row of each lane (see laneOf).
+//   - The full map has, by queue ID, the first row that found the queue full.
 type stayers struct{ lanes, full map[int64]int64 }
 
 func (s stayers) refuse(r *row, err error) {
@@ -140,11 +144,11 @@ func (r *relay) split(ctx context.Context, rows []*row, cut *row, stay stayers) 
 // prepare builds the zk operations for the rows, and returns the rows that are
 // ready to be enqueued in one transaction.
 //
-// Earlier rows of the batch can use up the last space in a later row's queue.
-// In that case, prepare returns no ready rows, and returns the later row in the
-// result named cut. That row fits only if one of the earlier rows is rejected,
-// so the caller must split the batch at that row and send the earlier rows
-// first.
+// Suppose that a row finds its queue full after earlier rows of the same batch
+// were added to that queue. The row may still fit if the ensemble rejects one
+// of those earlier rows, which is not known yet. prepare then returns only that
+// row, as its second result. The caller must split the batch at that row, and
+// send the earlier rows first.
 func (r *relay) prepare(ctx context.Context, rows []*row, stay stayers) (ready []*row, cut *row, err error) {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *row) bool { return row.refusal != nil || stay.holds(row) })
 	errs := r.buildOps(ctx, rows)
@@ -217,9 +221,9 @@ func (r *relay) admit(ctx context.Context, b batch, row *row, stay stayers) erro
 // commit enqueues the rows' jobs and records the rows in the marker znode, in
 // one zk transaction. It then deletes the rows from the table.
 //
-// If the ensemble rejects the transaction because of the jobs in it, commit
-// returns the reason as refusal, and nothing has changed. Any other failure is
-// returned as err.
+// commit has two error results. The first is set if the ensemble has rejected
+// the transaction because of the jobs in it, in which case nothing has changed.
+// The second is set for any other failure.
 func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 	set := setOf(rows)
 	data, _ := json.Marshal(set) // encoding numbers cannot fail
@@ -255,10 +259,10 @@ func (r *relay) commit(ctx context.Context, rows []*row) (refusal, err error) {
 // and reports whether there were any.
 //
 // A failed transaction reveals only its first failing operation, so screen
-// tests each row with a separate transaction. Each ends with a check that
-// always fails, so that nothing is applied. The transactions run concurrently
-// and share their disk syncs, so a large number of bad rows takes about as long
-// as the same number of good rows.
+// tests each row in a transaction of its own. These transactions must not apply
+// anything, so screen ends each of them with a check that always fails. They
+// run concurrently and share their disk syncs. Testing many bad rows therefore
+// takes about as long as enqueuing the same number of good rows.
 func (r *relay) screen(ctx context.Context, rows []*row, stay stayers) (found bool) {
 	never := zk.OpCheckChildren(r.marker, zk.Less, 0)
 	errs := make([]error, len(rows))
@@ -282,9 +286,10 @@ func (r *relay) screen(ctx context.Context, rows []*row, stay stayers) (found bo
 	return found
 }
 
-// holdRest marks the rows of a batch that were not enqueued as held, by storing
-// the reason in their error column. It logs a warning if any of them were
-// rejected for the first time.
+// holdRest deals with the rows of a batch that were not enqueued. It marks them
+// as held, which means that they are retried later, by storing the reason in
+// their error column. It logs a warning if any of them were rejected for the
+// first time.
 func (r *relay) holdRest(ctx context.Context, rows []*row) error {
 	var changed, refused []*row
 	for _, row := range rows {

@@ -22,9 +22,10 @@ const cooldownFactor, minCooldown, maxCooldown = 9, time.Second, time.Minute
 // heldQueue schedules the retries for one queue's held rows, which are the rows
 // that the relay could not enqueue when it first read them.
 //
-// A pass goes through the held rows, oldest first, in steps of one read each.
-// If a step finds the queue full, the pass waits at that row for space, and
-// does not read further.
+// The relay retries the held rows in passes. A pass goes through all of the
+// queue's held rows, oldest first, and is divided into steps that each make one
+// read from the table. If a row finds the queue full, the pass reads no further
+// until the queue has space for that row.
 //
 // This state determines only when a row is retried. Whether the row can be
 // enqueued depends on the table and the tree alone.
@@ -121,10 +122,10 @@ func (r *relay) step(ctx context.Context, id int64, q *heldQueue) error {
 		} else {
 			q.wasted += now.Sub(began) / time.Duration(len(p.rows))
 		}
-		// A job that is rejected by a quota or a full tree may never fit, so it
-		// must not permanently block the pass over the queue's held rows. The
-		// pass stops at such a job to wait for space only if the queue has
-		// recently accepted other jobs.
+		// Decide whether to wait for space for a job that was rejected because
+		// of a quota or a full tree. Such a job may never fit, and waiting
+		// would then block the later held rows forever. So wait only if the
+		// queue has recently accepted other jobs.
 		noRoom := errors.Is(row.refusal, zk.ErrQuotaExceeded) || errors.Is(row.refusal, zk.ErrNoSpace)
 		if noRoom && now.Sub(q.active) < minCooldown {
 			q.full = true

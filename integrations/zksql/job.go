@@ -41,8 +41,9 @@ func (r *relay) queue(row *row) *recipes.Queue[[]byte] {
 // returns one error, possibly nil, for each row.
 //
 // Building the operations can require reads from the ensemble, so the rows that
-// need reads are prepared concurrently. A row without a Key or ID needs no
-// reads, except that the first row of each queue may have to prepare the queue.
+// may need reads are handled concurrently. These are the rows with a Key or an
+// ID, and the first row of each queue, for which the queue's znode may have to
+// be created.
 func (r *relay) buildOps(ctx context.Context, rows []*row) []error {
 	errs := make([]error, len(rows))
 	prepared := map[*recipes.Queue[[]byte]]bool{}

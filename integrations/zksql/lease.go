@@ -43,10 +43,11 @@ const (
 var (
 	errLeaseLost = errors.New("a relay of another ensemble has taken it")
 
-	// errLeaseLater means that the lease could not be written because SQLite is
-	// locked, but that no other ensemble has the lease. The relay continues and
-	// tries the write again later, so that committed jobs do not have to wait
-	// for a user's open transaction.
+	// errLeaseLater means that the relay may carry on although it could not
+	// write the lease. It is returned if SQLite is locked and no other ensemble
+	// has the lease. The relay tries the write again later. Waiting for the
+	// lock instead would make committed jobs wait for a user's open
+	// transaction.
 	errLeaseLater = errors.New("no other ensemble has the lease, but the database is locked")
 )
 
@@ -98,9 +99,10 @@ func (l *lease) keep(ctx context.Context, db store, s *zk.Session) error {
 }
 
 // acquire takes or renews the lease. If another ensemble holds the lease,
-// acquire asks for a renewal, and blocks for as long as that ensemble keeps
-// renewing. It returns errLeaseLost if another ensemble has taken the lease
-// during this leadership.
+// acquire tests whether that ensemble is still active, by setting a flag in the
+// lease row that asks the holder to renew. acquire blocks for as long as the
+// holder keeps renewing. It returns errLeaseLost if another ensemble has taken
+// the lease since this relay became the leader.
 func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 	var renewals int64
 	var changed, logged time.Time
@@ -115,9 +117,10 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 			renewals, changed = row.renewals, time.Now()
 		}
 		over := row.relay == 0 || row.asked && time.Since(changed) >= leaseTerm
-		// If the other ensemble is known to be active, give it more time to
-		// renew its lease before taking the lease over. Its next relay may have
-		// to wait for a restart, or for a session to expire.
+		// If the ensemble that holds the lease is known to be active, wait
+		// longer for its renewal before taking the lease over. Its relay may
+		// have stopped, and a replacement may be able to renew only after a
+		// restart, or after a session has expired.
 		if l.rival {
 			over = time.Since(changed) >= leaseTerm+2*s.Timeout()
 		}
@@ -157,14 +160,14 @@ func (l *lease) acquire(ctx context.Context, db store, s *zk.Session) error {
 	}
 }
 
-// countRetake is called after this relay has written the lease, with the
-// previous row in was. It logs an error if this relay repeatedly has to take
-// the lease back from a relay that has the same ensemble ID, but is evidently
-// not in the same election.
+// countRetake detects a second relay that has the same ensemble ID as this one,
+// but does not take part in the same election. It is called after this relay
+// has written the lease, and is given the lease row from before that write. It
+// logs an error if this relay has to take the lease back repeatedly.
 //
-// Two relays compete for the lease like this if one of them runs in a copy of
-// the ensemble, because the copy has the same ID. Nothing shows which ensemble
-// is the real one, so both relays keep running.
+// For example, a copy of an ensemble has the same ID as the original, so their
+// relays keep taking the lease from each other. Nothing shows which ensemble is
+// the real one, so both relays keep running.
 func (l *lease) countRetake(was leaseRow, db store, s *zk.Session) {
 	if l.checked.IsZero() {
 		l.retakes = 0
@@ -207,9 +210,10 @@ func (l *lease) release(ctx context.Context, db store) {
 }
 
 // changeLease runs a statement that changes the lease, and returns the number
-// of affected rows. The statement must contain the {fit} placeholder, because
-// changeLease first tries it through shortcut, and only then in a full
-// transaction.
+// of affected rows. It first tries the shortcut method, which needs only one
+// round trip, and falls back on a full transaction. The statement must
+// therefore contain the placeholder {fit}, where shortcut inserts its check of
+// the connection.
 //
 // If the database is locked, changeLease may fail with an error that isBusy
 // recognizes. It turns off SQLite's busy timeout for the statement, because

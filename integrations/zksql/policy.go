@@ -14,9 +14,10 @@ const mayHavePolicies = `(SELECT relkind = 'v' OR row_security_active(oid) FROM 
 WHERE oid = to_regclass('{table}')) IS TRUE`
 
 // securedTables is a query that lists the tables whose row-level security
-// policies apply when we read the outbox, each with the role that reads the
-// table. For a table behind a view, that role is the view's owner, unless the
-// view has the security_invoker option.
+// policies apply to a read of the outbox. With each table, it returns the role
+// as which PostgreSQL reads that table. If the outbox is a view, the tables
+// behind it are read as the view's owner, unless the view has the
+// security_invoker option.
 const securedTables = `WITH RECURSIVE reads (rel, reader) AS (
   SELECT CAST(to_regclass('{table}') AS oid), current_user
   UNION
@@ -31,14 +32,17 @@ SELECT rel, reader FROM reads JOIN pg_class c ON c.oid = rel JOIN pg_roles ON ro
 WHERE relrowsecurity AND NOT rolsuper AND NOT rolbypassrls
 AND (relforcerowsecurity OR NOT pg_has_role(reader, relowner, 'USAGE'))`
 
-// showsAllRows is a query that builds the text of a SQL condition. The query
-// takes a table as "rel" and a role as "reader". The condition is true if the
-// table's policies let that role see every row.
+// showsAllRows is a query that helps to find out whether a table's row-level
+// security policies let a role see every row. Its inputs are the table ("rel")
+// and the role ("reader"). It returns the text of a SQL condition, which is
+// true if the role sees every row.
 //
-// Two kinds of policy cannot be evaluated as part of that condition, and are
-// treated as false. The first is a policy that refers to a column, which
-// appears as a VAR node in the policy's expression tree. The second is a policy
-// with a subquery that would run with another role's privileges.
+// Two kinds of policy cannot be evaluated in advance, so the query assumes that
+// they hide rows:
+//
+//   - A policy that refers to a column. The column appears as a VAR node in the
+//     policy's expression tree.
+//   - A policy with a subquery that would run with another role's privileges.
 const showsAllRows = `SELECT
   '(' || coalesce(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false') || ') AND ' ||
   coalesce(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')
@@ -78,15 +82,18 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 	return nil
 }
 
-// errStalePlans makes onPostgres discard the connection. A statement that was
-// prepared while row-level security was hiding rows would keep hiding them,
-// even after its role has been given BYPASSRLS or has joined a group.
+// errStalePlans makes onPostgres discard the connection, and with it the
+// connection's prepared statements. If a statement was prepared while row-level
+// security was hiding rows, its cached plan keeps hiding them. That remains so
+// even after the role has gained access, through BYPASSRLS or by joining a
+// group.
 var errStalePlans = errors.New("row-level security has changed during the transaction")
 
 // recheckPolicies returns an error if row-level security has started to hide
-// rows since the transaction began. If a policy hid rows from the transaction's
-// earlier statements, this check still finds that policy. Those statements have
-// locked the table, so the policy cannot have been changed back since.
+// rows since the transaction began. It runs after the transaction's statements,
+// but cannot miss a policy that hid rows from them. The statements have locked
+// the table, so nobody can change or drop the policy until the transaction
+// ends.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil

@@ -45,9 +45,9 @@ func (d database) onPostgres(ctx context.Context, need access, fn func(txn) erro
 	}
 }
 
-// onConnection runs fn in a transaction on conn. The result named fit is false
-// if conn should be discarded. That is the case, for example, if conn is
-// broken, or if it leads to a standby although the need argument requires the
+// onConnection runs fn in a transaction on conn. Its first result reports
+// whether conn can be used again. For example, conn should be discarded if it
+// is broken, or if it leads to a standby but the transaction requires the
 // primary.
 func (d database) onConnection(
 	ctx context.Context, conn *sql.Conn, need access, fn func(txn) error,
@@ -108,9 +108,10 @@ func lockName(tx txn) error {
 	if err != nil {
 		return err
 	}
-	// The previous holder of the advisory lock may have created the table.
-	// to_regclass sees that new table only after this transaction has locked
-	// another relation, so lock one by querying pg_index.
+	// Make sure that this transaction sees the table, which the previous holder
+	// of the advisory lock may have just created. PostgreSQL's to_regclass
+	// finds such a new table only after the transaction has locked another
+	// relation. The query on pg_index serves only to take that lock.
 	return tx.exec(`SELECT FROM pg_index LIMIT 0`)
 }
 
@@ -118,9 +119,9 @@ func lockName(tx txn) error {
 // instead of the four that a full transaction takes.
 //
 // A full transaction first checks that the connection meets the requirements in
-// the need argument. With shortcut, the statement must make that check itself:
-// shortcut replaces the statement's {fit} placeholder with the check, and the
-// statement must not touch the table if {fit} is false.
+// the need argument. To save that round trip, shortcut puts the check into the
+// statement itself, in place of the placeholder {fit}. The statement must be
+// written so that it does not touch the table if the check is false.
 //
 // shortcut returns the number of rows that the statement returned or changed.
 // If the result is 0, the caller must fall back on a full transaction.
@@ -250,9 +251,10 @@ AND has_function_privilege('lo_unlink(oid)', 'EXECUTE')`).Scan(&may)
 	return tx.exec(`SELECT lo_unlink(lo_create(0))`)
 }
 
-// missingGrant returns the privilege that the current role lacks for
-// awaitStandbys to see the standbys' progress. It returns "" if nothing is
-// missing, or if commits do not wait for standbys.
+// missingGrant checks whether the current database role may see how far the
+// standbys have replicated, which awaitStandbys depends on. It returns the name
+// of the missing privilege. It returns "" if none is missing, or if commits do
+// not wait for standbys.
 func missingGrant(tx txn) (grant string, err error) {
 	if tx.on.standbys == "" {
 		return "", nil

@@ -13,10 +13,11 @@ import (
 	"time"
 )
 
-// These constants limit one read from the outbox table. A read of new rows
-// takes many rows at a time, because every such read has to skip the index
-// entries of deleted rows until they are vacuumed. A read of held rows is
-// small, because new jobs have to wait while the held rows are retried.
+// These constants limit the size of one read from the outbox table. New rows
+// are read in large numbers, because each such read has a fixed cost: it must
+// skip the index entries of deleted rows that have not been vacuumed yet. Held
+// rows are read in small numbers, because new jobs have to wait while the held
+// rows are retried.
 const (
 	newRows   = 4096
 	heldRows  = 256
@@ -36,16 +37,16 @@ type selection struct {
 	args  []any
 	limit int
 
-	// passed is the seq up to which this read skips the held rows. A skipped
-	// row blocks the rows of this read that are in the same lane, meaning that
-	// they have the same queue and order key.
+	// This read skips the held rows whose seq is at most s.passed. To keep jobs
+	// in order, a row that is read must wait if a skipped row has the same
+	// queue and order key.
 	passed int64
 }
 
 // isIdle is a cheap check that returns true if the table has no new rows, so
-// that readNew can be skipped. It does not notice if row-level security hides
-// the rows, but the relay still finds out, because its call to heldQueues then
-// fails within a second.
+// that readNew can be skipped. If row-level security hides the rows, isIdle
+// wrongly finds the table empty. The relay still notices that problem within a
+// second, because its periodic call to heldQueues fails.
 func (s store) isIdle(ctx context.Context) (bool, error) {
 	n, err := s.shortcut(ctx, readJobs,
 		`SELECT 1 WHERE CASE WHEN {fit} THEN NOT EXISTS (SELECT 1 FROM {table} WHERE error IS NULL) END`)
@@ -155,9 +156,10 @@ func (s selection) count(tx txn) (n int, more bool, err error) {
 // given rows, and sets each row's blocked, linesUp and maxItems fields
 // accordingly.
 //
-// The queries use BETWEEN instead of = to make the planner use the indexes of
-// held rows. With =, the planner could scan all rows by their primary key,
-// which is also ordered by seq.
+// The lookups compare with BETWEEN instead of =, to make the database's query
+// planner use the indexes of held rows. With =, the planner could choose to
+// scan the whole table by its primary key, because that also yields the rows in
+// the order of seq.
 func (s selection) compareWithHeld(tx txn, rows []*row) error {
 	lanes, queues := map[int64]bool{}, map[int64]bool{}
 	for _, r := range rows {

@@ -203,9 +203,10 @@ type relay struct {
 	// last enqueued batch as a rowSet.
 	marker string
 
-	// markerSize is the current size of the marker's data. Shorter data is
-	// padded to this size, so the marker never shrinks, because a quota that is
-	// used up rejects every write that changes a znode's size.
+	// markerSize is the current size of the marker znode's data. The relay pads
+	// shorter data to this size, so that most writes leave the size unchanged.
+	// This matters when a quota is used up, because the ensemble then rejects
+	// every write that changes a znode's size.
 	markerSize int
 
 	queues map[queueName]*recipes.Queue[[]byte]
@@ -250,9 +251,10 @@ func (r *relay) run(ctx context.Context, polled func()) error {
 	}
 }
 
-// finishLastBatch deletes the rows that are listed in the marker znode. The
-// previous leader has enqueued their jobs, but may have stopped before deleting
-// the rows. If the marker does not exist, finishLastBatch creates it.
+// finishLastBatch completes the last batch of the previous leader, which may
+// have stopped after enqueuing the jobs but before deleting their rows. The
+// marker znode lists the rows of that batch, and finishLastBatch deletes them.
+// If the marker does not exist, finishLastBatch creates it.
 func (r *relay) finishLastBatch(ctx context.Context) error {
 	data, _, err := r.s.Get(ctx, r.marker, zk.Linearizable)
 	if errors.Is(err, zk.ErrNoNode) {

@@ -143,10 +143,11 @@ func (s schema) createMissing(tx txn) (missing, error) {
 // block while this lock request is waiting, so if the request times out,
 // lockOutWriters pauses for a second to let them run.
 //
-// A savepoint keeps a failed LOCK TABLE from aborting the whole transaction,
-// which would release the advisory lock taken by lockName. Because
-// lockOutWriters still holds the advisory lock while it pauses, the other
-// instances have to pause too.
+// After a timeout, the other instances must not request the table lock during
+// that pause either. lockOutWriters keeps them out by holding on to the
+// advisory lock that lockName took. A failed LOCK TABLE would normally abort
+// the whole transaction and release the advisory lock, so lockOutWriters sets a
+// savepoint first.
 func lockOutWriters(tx txn) error {
 	if err := tx.exec(`SAVEPOINT named`); err != nil {
 		return err

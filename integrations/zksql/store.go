@@ -22,9 +22,10 @@ type row struct {
 	queue      string
 	layout     recipes.Layout
 
-	// maxItems is the queue limit that applies to this job. For a new row, it
-	// comes from the queue's newest row in the same read. For a held row, it
-	// comes from the queue's newest held row.
+	// maxItems is the limit on the queue's length that applies to this job. It
+	// is copied from a recent row of the same queue. A new row gets the limit
+	// of the newest row that was read together with it. A held row gets the
+	// limit of the newest held row.
 	maxItems int
 
 	payload []byte
@@ -97,9 +98,10 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 			left, err = deleteRest(tx, where, args)
 		}
 		if err == nil && deleted == 0 && tx.on.standbys != "" {
-			// An earlier transaction has already deleted the rows, but its
-			// deletion can be visible here before it has reached a standby.
-			// Write something, so that this commit waits for the standbys.
+			// This DELETE found nothing, so an earlier transaction has already
+			// deleted the rows. That deletion may not have reached the standbys
+			// yet. A commit waits for the standbys only if its transaction has
+			// written something, so make a dummy write.
 			err = writeSomething(tx)
 		}
 		return left, err
@@ -113,10 +115,11 @@ func (s store) delete(ctx context.Context, set rowSet) error {
 // deleteRest is called after a DELETE has affected fewer rows than expected,
 // and returns how many of the rows still exist.
 //
-// The rows that the DELETE missed may have been deleted earlier. However,
-// row-level security may also have hidden them briefly. The transaction's lock
-// on the table does not prevent this, because a role can be changed without
-// locking the table. In PostgreSQL, deleteRest therefore repeats the DELETE.
+// There are two reasons why a DELETE can miss rows: they were deleted earlier,
+// or PostgreSQL's row-level security hid them for a moment. The second can
+// happen although the transaction has a lock on the table, because changing a
+// role does not need that lock. In PostgreSQL, deleteRest therefore repeats the
+// DELETE before it counts the rows.
 func deleteRest(tx txn, where string, args []any) (left int, err error) {
 	if tx.dialect == PostgreSQL {
 		err = recheckPolicies(tx)

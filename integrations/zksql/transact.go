@@ -107,10 +107,11 @@ func transact[T any](ctx context.Context, d database, need access, fn func(txn) 
 	return none, fmt.Errorf("waiting for the database: %w", ctx.Err())
 }
 
-// autocommit runs fn without an enclosing transaction, so that each statement
-// commits by itself. This is the normal mode for SQLite, where an open
+// autocommit normally runs fn without an enclosing transaction, so that each
+// statement commits by itself. This is the usual mode for SQLite, where an open
 // transaction would keep the database's only write lock if this process were
-// paused. Only if need.alone is set does autocommit wrap fn in a transaction.
+// paused. There is one exception: if need.alone asks for exclusive access,
+// autocommit wraps fn in a transaction.
 func (d database) autocommit(ctx context.Context, need access, fn func(txn) error) error {
 	conn, err := d.pool.Conn(ctx)
 	if err != nil {

@@ -33,10 +33,10 @@ type Tx interface {
 // unless BEGIN has been run on them. checkTx sends extra statements to these
 // types to find out whether they are in a transaction.
 //
-// The listed types are recognized by name and not by their methods, because a
-// wrapper around a transaction might embed one of them, and so have the same
-// methods. checkTx cannot simply test every type, because its extra statements
-// would break wrappers that count statements or react to errors.
+// checkTx tests only the listed types, because its extra statements would break
+// wrappers that count statements or react to errors. It recognizes the types by
+// name. Their methods would not identify them, because a wrapper around a
+// transaction might embed a listed type, and so have the same methods.
 var poolsAndConnections = []string{
 	"database/sql.Conn",
 	"github.com/jmoiron/sqlx.DB", "github.com/jmoiron/sqlx.Conn",

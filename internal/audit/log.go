@@ -43,8 +43,8 @@ func (a *Log) Queued() *Log { return a.queued }
 // AwaitQueue applies backpressure, and is called before a write whose audit
 // record will be queued. If the slog handler has fallen behind, AwaitQueue
 // blocks until the handler has processed the records that are queued now. It
-// returns early if ctx is done, or if ended is closed because the session has
-// ended.
+// returns early if ctx is done, or if the given channel is closed, which
+// signals the end of the session.
 func (a *Log) AwaitQueue(ctx context.Context, ended <-chan struct{}) {
 	if a == nil || ctx == nil {
 		return
@@ -125,10 +125,10 @@ func (a *Log) Txn(c Caller, op string, steps []state.Op, out state.Outcome, err 
 	}
 }
 
-// Ephemerals records the deletion of the ephemeral znodes at the paths in gone,
-// which were deleted because session id ended. Only the member whose request
-// ended the session calls Ephemerals, so each deletion is recorded once, even
-// if the leader changes.
+// Ephemerals records that the ephemeral znodes at the given paths were deleted
+// because their session ended. Only the member whose request ended the session
+// calls Ephemerals, so each deletion is recorded once, even if the leader
+// changes.
 func (a *Log) Ephemerals(id state.SessionID, gone []string, out state.Outcome) {
 	if a == nil {
 		return

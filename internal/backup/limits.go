@@ -18,8 +18,9 @@ type Limits interface {
 	// znodes that have been read so far.
 	Tree(state.Cost) error
 
-	// Text is called while a zkctl backup is read, with an estimate of how many
-	// bytes of memory are needed to turn the text read so far into a state.
+	// The Text method is called while a zkctl backup is read. Its argument
+	// estimates how many bytes of memory it takes to build a state from the
+	// part that has been read so far.
 	Text(memory int64) error
 }
 
@@ -34,8 +35,8 @@ func (noLimits) Text(int64) error      { return nil }
 const recordMemory = 400
 
 // meteredText is a reader for a zkctl backup that estimates how much memory
-// restoring the backup will need, and fails as soon as limits rejects the
-// estimate. Each byte is counted twice, because paths and data exist in two
+// restoring the backup will need. Reading fails as soon as Limits.Text rejects
+// the estimate. Each byte is counted twice, because paths and data exist in two
 // copies at a time: first in the text and the records, and later in the records
 // and the state.
 type meteredText struct {

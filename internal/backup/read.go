@@ -227,9 +227,9 @@ func ReadState(r io.Reader) (*state.State, error) {
 }
 
 // Replacement converts the backup to a state that can replace the whole state
-// of a running ensemble. now is the ensemble's time. A zkctl backup does not
-// contain the [Reserved] subtree, so the caller passes the ensemble's current
-// records of that subtree in reserved, and they are kept.
+// of a running ensemble. The caller passes the ensemble's current time, and its
+// current records of the [Reserved] subtree. A zkctl backup does not contain
+// that subtree, so those records are copied into the new state.
 //
 // Replacement rejects a backup that covers only a subtree, or that lacks ACLs,
 // because the omitted znodes or ACLs would be lost.
@@ -248,9 +248,9 @@ func (b *Backup) Replacement(reserved []state.Record, now int64) (*state.State, 
 }
 
 // buildState converts the backup to a state. For a zkctl backup, the state's
-// time is the time of the backup, but no later than now. The clock of the
-// machine that ran zkctl may have been wrong, and must not move the ensemble's
-// time into the future.
+// time is the time of the backup, capped at the argument now. The cap is needed
+// because the clock of the machine that ran zkctl may have been wrong, and must
+// not move the ensemble's time into the future.
 func (b *Backup) buildState(reserved []state.Record, now int64) (*state.State, error) {
 	if b.Zxid > maxCounter {
 		return nil, &state.Fault{Code: state.ErrBadArguments, Err: errors.New(

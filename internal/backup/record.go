@@ -48,26 +48,29 @@ type Past = state.Past
 // counter overflows.
 const maxCounter = 1 << 62
 
-// maxGuess is the limit below which the digits at the end of a znode's name are
-// assumed to be a sequence number, if nothing else is known. Ten-digit dates
-// and Unix times are all higher, so they are not mistaken for sequence numbers.
+// maxGuess is used to guess whether the digits at the end of a znode's name are
+// a sequence number, when the parent's counter is unknown. Values below
+// maxGuess are assumed to be sequence numbers. Ten-digit dates and Unix times
+// are all higher, so they are not mistaken for sequence numbers.
 const maxGuess = 1_000_000
 
 // NextSequences works out where each parent's sequence counter must continue
-// after the records have been restored. next maps a parent's path to the number
-// after the highest sequence number in the names of its children.
+// after the records have been restored. Its first result maps a parent's path
+// to that number, which is one more than the highest sequence number in the
+// names of the parent's children.
 //
 // A name such as build-20261224093000 ends in digits without being sequential.
 // NextSequences tells the two cases apart as follows:
 //
 //   - The name of a queue's job always counts as sequential. This matters for
-//     backups from earlier releases, in which Creates is stored modulo 2^31.
-//   - If the parent's Creates counter is known, the digits count as a sequence
-//     number only if their value is below that counter, because the server has
-//     not assigned any higher number.
-//   - If the counter is unknown, the digits count as a sequence number if their
-//     value is below maxGuess. The paths with a higher number are returned in
-//     doubtful.
+//     backups from earlier releases, which store the Creates counter modulo
+//     2^31.
+//   - If the parent's Creates counter is known, the digits are a sequence
+//     number only if their value is below that counter. The server has not
+//     assigned any higher number.
+//   - If the counter is unknown, the digits are taken for a sequence number if
+//     their value is below maxGuess. Otherwise the znode's path is added to the
+//     second result, which lists the doubtful cases.
 func NextSequences(list []*Record) (next map[string]int64, doubtful []string) {
 	creates := map[string]int64{}
 	for _, r := range list {

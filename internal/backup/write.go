@@ -106,9 +106,10 @@ func Write(w io.Writer, h Header, list []*Record) error {
 // ReservedRecord is a znode in the [Reserved] subtree.
 type ReservedRecord = state.Record
 
-// WriteSnapshot writes a whole tree to w in the format of a member's backup. In
-// both list and reserved, parents must come before their children. Znodes whose
-// record has no Past get the given zxid and time.
+// WriteSnapshot writes a whole tree to w in the format of a member's backup.
+// The tree is given as two slices: the ordinary records, and those of the
+// [Reserved] subtree. In each slice, parents must come before their children. A
+// znode whose record does not set the Past field gets the given zxid and time.
 func WriteSnapshot(w io.Writer, list []*Record, reserved []ReservedRecord, zxid state.Zxid, at time.Time) error {
 	st, err := (&Backup{Root: "/", Zxid: zxid, Time: at, records: list}).buildState(reserved, at.UnixMilli())
 	if err == nil {

@@ -28,8 +28,9 @@ const (
 	userMappedFile   syscall.Errno = 1224
 )
 
-// Retry runs call and returns its result. On Windows, if call fails because a
-// file is in use, Retry repeats it for up to 3 s and returns the last result.
+// Retry runs the given function and returns its result. On Windows, if the
+// function fails because a file is in use, Retry repeats it for up to 3 s and
+// returns the last result.
 func Retry[T any](call func() (T, error)) (result T, err error) {
 	err = retry(runtime.GOOS, func() (err error) {
 		result, err = call()

@@ -11,10 +11,11 @@ import (
 	"time"
 )
 
-// AwaitDescriptor runs call, and repeats it for as long as it fails because the
-// process or the system has run out of file descriptors. It gives up and
-// returns that error once wanted returns false. To the caller, a shortage of
-// descriptors therefore looks like a disk that hangs.
+// AwaitDescriptor runs an operation, and retries it while the process or the
+// system is out of file descriptors. To the caller, a shortage of descriptors
+// therefore looks like a disk that hangs. Before each retry, AwaitDescriptor
+// asks the wanted callback whether to continue. If the answer is false, it
+// returns the operation's last error.
 func AwaitDescriptor(wanted func() bool, call func() error) error {
 	for {
 		err := call()

@@ -67,8 +67,9 @@ func (a *applier) ApplyBatch(logs []*raft.Log) []any {
 
 // sendCommitNotice tells the other members how far the log is committed, if
 // this member is the leader. It runs before any caller gets its outcome (D13).
-// The member that sent the batch, origin, is notified last, so that its callers
-// also find their writes when they read on other members.
+// The origin argument names the member that sent the batch of writes. That
+// member is notified last, so that by the time its callers learn of their
+// writes, they can also read them on the other members.
 //
 // The notice carries the term that this member won, so it remains true even if
 // the member has lost the leadership in the meantime.
@@ -206,9 +207,10 @@ func (a *applier) Restore(rc io.ReadCloser) (err error) {
 			n.life.fail(err)
 		}
 	}()
-	// Memory use peaks now, because the member holds both the old and the new
-	// state. Make room by evicting the cached log entries that the snapshot
-	// covers, which may fill the whole cache.
+	// Memory use peaks while a snapshot is restored, because the member holds
+	// both the old and the new state. Free some memory first, by evicting the
+	// log entries that the snapshot covers from the log's cache. Those entries
+	// may fill the whole cache.
 	raftstore.Retention{Store: n.store.Store}.Uncache(n.store.Covered())
 	st, err := readSnapshot(rc)
 	if err != nil {

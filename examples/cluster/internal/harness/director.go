@@ -146,10 +146,10 @@ func (d *director) handleNotice(t childNotice) error {
 // percent returns the percentage of files that have a result.
 func (d *director) percent() int { return d.stored * 100 / len(d.files) }
 
-// open sends the processes their settings and the list of peers, as soon as all
-// addresses are known. After a restart, it sends them only to the restarted
-// process. That process has a new address, but announces it to the other
-// members by itself.
+// open sends every process an order with its settings and the list of peers, as
+// soon as all addresses are known. When a process is restarted, only that
+// process gets the order again. Its address has changed, but it tells the other
+// members the new address by itself.
 func (d *director) open(started *child) {
 	var peers []zk.Peer
 	for _, c := range d.children {

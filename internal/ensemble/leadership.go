@@ -21,9 +21,9 @@ import (
 )
 
 // leadership represents one term in which this member is the leader. It appends
-// entries to the log, and holds the state that the parts must discard when the
-// term ends. Each piece of that state has its own lock, and is owned by one
-// part.
+// entries to the log. It also holds the data that other components of this
+// package need only during the term, and must discard afterwards. Each piece of
+// that data is owned by one component, and has its own lock.
 //
 // Invariant: the first entry that a leadership appends is its epoch, the entry
 // that marks the start of the leadership.
@@ -67,10 +67,11 @@ func newLeadership(n *node, c *clock, term uint64) *leadership {
 // and waits until the epoch has been applied. It returns false if the
 // leadership ends first.
 //
-// The leadership is published before the epoch is appended, because raft may
-// commit the epoch before this goroutine runs again. From that moment on, the
-// other members need the epoch's commit notice and resend their writes, and
-// both require a published leadership.
+// l must be stored in node.leadership before the epoch is appended, because
+// raft may commit the epoch before this goroutine runs again. As soon as the
+// epoch is committed, the other members need to be told of the commit, and they
+// resend their writes. This member can handle neither task while
+// node.leadership is unset.
 func (l *leadership) openEpoch(members []state.Member, published func()) bool {
 	n := l.node
 	data := state.AppendEpoch(nil, &state.Epoch{Cluster: newClusterID(), Members: members})
@@ -167,8 +168,9 @@ func (l *leadership) stamp() state.Stamp {
 }
 
 // committedTime returns the current time for the leader to report to the
-// members. It returns 0 while that time includes a jump of the clock that may
-// not be committed yet. The next leader might not make the same jump, and a
+// members. If the leader's clock has jumped, and the jump may not be committed
+// to the log yet, committedTime returns 0 instead. Reporting the time would be
+// unsafe then, because the next leader might not make the same jump, and a
 // member's time must never go backwards.
 func (l *leadership) committedTime() int64 {
 	var applied int64
@@ -197,10 +199,11 @@ func (l *leadership) propose(data []byte) raft.Future {
 	return l.submit(func() raft.Future { return l.node.raft.ApplyLog(entry, l.node.load.Stretch(time.Second)) })
 }
 
-// submit runs call, which passes an entry to raft. It rejects the entry instead
-// during a transfer of the leadership. It also rejects the entry once the
-// leadership has ended, because raft could otherwise append the entry in a
-// later term, ahead of that term's epoch.
+// submit passes an entry to raft by running the given function. In two cases it
+// rejects the entry without running the function: while the leadership is being
+// transferred, and after the leadership has ended. In the second case, raft
+// could otherwise append the entry in a later term, ahead of the epoch that
+// must be that term's first entry.
 func (l *leadership) submit(call func() raft.Future) raft.Future {
 	l.transfer.proposing.Add(1)
 	defer l.transfer.proposing.Add(-1)

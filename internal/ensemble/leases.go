@@ -63,10 +63,11 @@ func (s *Leases) Withheld() error {
 // write is ignored, because it is too short to matter to a session.
 const shortLag = time.Second
 
-// Lag returns how long this member has known of a committed write without
-// applying it, or 0 if that time is less than shortLag. It also considers the
-// member's own writes that are held up by a low-bandwidth link (see
-// Writer.lag), and returns the larger of the two lags.
+// Lag returns how far this member is behind, as the larger of two durations.
+// The first is how long the member has known of a committed write without
+// applying it, which counts as 0 below shortLag. The second is how much a
+// low-bandwidth link is delaying the writes that this member sends (see
+// Writer.lag).
 //
 // Before it reports an unapplied write, Lag checks with the leader. While the
 // whole ensemble cannot commit, the leader may excuse the lag (see due).
@@ -218,9 +219,9 @@ func (s *Leases) Release(id state.SessionID, attachZxid state.Zxid) {
 }
 
 // Heartbeat asks the leader to renew the given sessions, and returns the
-// sessions that the leader rejects. It gives up after interval, when the next
-// heartbeat is due. On busy hosts it waits longer for the response, because a
-// new attempt would be no faster.
+// sessions that the leader rejects. The interval argument is the time until the
+// next heartbeat is due, and is normally also the timeout of the call. On busy
+// hosts that timeout is extended, because a new attempt would be no faster.
 func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejected []state.SessionID, err error) {
 	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, max(interval, 50*time.Millisecond))
 	defer cancel()
@@ -235,9 +236,9 @@ func (s *Leases) Heartbeat(ids []state.SessionID, interval time.Duration) (rejec
 	return append(rejected, some...), err
 }
 
-// tryRenew tries to renew one session, for at most the duration limit. If it
-// succeeds, it returns the time at which it sent the successful heartbeat.
-// Otherwise it returns the argument last unchanged, and the result expired
+// tryRenew tries to renew one session, and gives up when the limit has passed.
+// On success, it returns the time at which it sent the successful heartbeat. On
+// failure, it returns the time that the caller passed in, and its second result
 // reports whether the leader rejected the session.
 func (s *Leases) tryRenew(id state.SessionID, limit time.Duration, last time.Time) (_ time.Time, expired bool) {
 	for began := time.Now(); time.Since(began) < limit; {
@@ -353,11 +354,11 @@ func (s *Leases) handleHeartbeat(ctx context.Context, from raftnet.Identity, kin
 // applied the log. A member that stays behind this zxid for too long stops
 // renewing its leases.
 //
-// While the ensemble cannot commit, members are not expected to have applied
-// the most recent writes. The reason is that when all disks stall, one of them
-// stalls first, and the member with that disk then lacks the last few writes.
-// That member is not holding up any other, so it should not be treated as
-// lagging.
+// While the ensemble cannot commit, due leaves out the most recent writes.
+// Suppose that the disks of all members stall. They do not stall at the same
+// instant, so the member whose disk stalled first lacks the last few writes.
+// That member should not be treated as lagging, because it is not holding up
+// any other member.
 func (s *Leases) due(l *leadership) state.Zxid {
 	if l.commitLag() >= shortLag/2 {
 		return l.overtaken.load()

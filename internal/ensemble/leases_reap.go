@@ -10,11 +10,13 @@ import (
 	"github.com/zk/zk/internal/wait"
 )
 
-// reapRound limits how many expired TTL znodes or empty containers the leader
-// deletes in one round, as long as no new expiring znodes are being written. It
-// is a number of znodes if they are small, and a total size in KiB if they are
-// larger. The limit matters because other writes may have to wait for one
-// round, and a change feed must be able to buffer a whole round.
+// reapRound limits how much the leader deletes in one round of deleting expired
+// TTL znodes or empty containers. Each znode counts as 1, plus 1 for each KiB
+// of its path and data. reap raises the limit while new expiring znodes are
+// being written.
+//
+// Rounds are limited because other writes may have to wait for one round, and
+// because a change feed must be able to buffer a whole round.
 const reapRound = 4096
 
 // reapWhileLeading deletes expired TTL znodes and empty containers until the
@@ -29,18 +31,20 @@ func (s *Leases) reapWhileLeading(l *leadership) {
 // awaitTTLs blocks until there may be a TTL znode. It returns false if the
 // leadership has ended.
 //
-// awaitTTLs also returns after any write, even if there is no TTL znode, so
-// that the caller sleeps for a tick. If awaitTTLs kept waiting instead, every
-// single write would wake this goroutine to check for TTL znodes.
+// Even if there is no TTL znode, awaitTTLs returns after the next write. This
+// saves work on a busy ensemble, because the caller then sleeps for a tick. If
+// awaitTTLs kept waiting instead, every single write would wake this goroutine
+// to check for TTL znodes.
 func (s *Leases) awaitTTLs(l *leadership) bool {
 	seen := s.node.zxid()
 	return l.await(l.ctx, func(st *state.State) bool { return st.HasTTLs() || st.Zxid != seen }) == nil
 }
 
-// reapContainers deletes empty containers once every ReapInterval. The first
-// interval is counted from when the oldest container became due, not from the
-// start of the leadership. Otherwise containers would never be deleted if every
-// leadership were shorter than the interval.
+// reapContainers deletes empty containers once every ReapInterval.
+//
+// A new leader shortens its first wait by the age of the oldest container that
+// is due for deletion. If each leader waited a full interval, and leaders
+// changed more often than that, containers would never be deleted.
 func (s *Leases) reapContainers(l *leadership) {
 	class, interval := state.ExpiringContainers, s.node.cfg.ReapInterval
 	pause := interval
@@ -56,10 +60,10 @@ func (s *Leases) reapContainers(l *leadership) {
 // reap deletes the expired znodes of one class. It works in rounds, and waits
 // for each round to be committed before it starts the next.
 //
-// A round may delete as much as reapRound allows, plus twice as much as writers
-// have added during the previous round. Writers therefore cannot create
-// expiring znodes faster than the leader can delete them, no matter how many
-// members they use (DM-83).
+// The limit for each round of deletions is reapRound, plus twice the amount
+// that writers have added during the previous round. Because the limit grows
+// with the writes, writers cannot create expiring znodes faster than the leader
+// can delete them, no matter how many members they use (DM-83).
 func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()
 	defer s.stats.reapingSince[class].CompareAndSwap(&began, nil)

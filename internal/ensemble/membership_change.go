@@ -161,10 +161,11 @@ func (c *changer) changeConfig(
 	if err == nil {
 		err = l.await(ctx, func(st *state.State) bool { return n.configIndex() > prev && done(st) })
 	}
-	// The write before the change was meant to give the new configuration a
-	// zxid of its own. If a member has announced its address in the meantime,
-	// that announcement uses the same zxid, so make another write to get a
-	// fresh one.
+	// Each configuration needs a zxid of its own, which the write before the
+	// change was meant to provide. However, if a member has announced its
+	// address between that write and the change, the config znode has already
+	// shown other contents under that zxid. In that case, make another write to
+	// get a fresh zxid.
 	if err == nil && n.config.Load().sharesZxid {
 		err = c.record(ctx, "reconfigure", n.self())
 	}
@@ -264,11 +265,12 @@ func (c *changer) inspect(ctx context.Context, m state.Member) (storage string, 
 	ctx, cancel := c.node.load.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	c.peers.net.HangUp(m.Addr)
-	// An empty request tells the instance at m.Addr that an operator wants it
-	// added, which makes the instance trust this ensemble. If m.Storage is set,
-	// the instance has asked to join by itself, so send the request onlyLooks,
-	// which establishes no trust. Such an instance needs no permission, and its
-	// address might lead to an instance of another installation.
+	// What to send to the instance at m.Addr depends on who has asked for the
+	// addition. If an operator has, send an empty request, which makes the
+	// instance trust this ensemble. If the instance itself has (m.Storage is
+	// set), send onlyLooks, which establishes no trust. An instance that has
+	// asked to join needs no permission, and the address that it gave might
+	// lead to an instance of another installation.
 	var request []byte
 	if m.Storage != "" {
 		request = []byte{onlyLooks}
@@ -365,9 +367,11 @@ func (c *changer) removePreviousReplica(ctx context.Context, l *leadership, m st
 	if err := c.remove(ctx, l, m.ID); err != nil {
 		return err
 	}
-	// Take the lock in order to wait for the forwarded batches of writes that
-	// are in flight. After that, each batch from the replaced member is either
-	// in the log or will never be appended.
+	// The replaced member may have forwarded batches of writes that the leader
+	// is still appending. Each of those appends holds a read lock on
+	// forwarding, so taking the write lock waits for them. After that, each
+	// batch from the replaced member is either in the log or will never be
+	// appended.
 	l.changes.forwarding.Lock()
 	defer l.changes.forwarding.Unlock()
 	c.node.log.Info("member replaced by an instance with a new data directory", "member", m.ID)
@@ -449,10 +453,11 @@ func (c *changer) expect(ctx context.Context, l *leadership, m state.Member) err
 	if err := c.checkRoom(m); err != nil {
 		return err
 	}
-	// The state does not let a removed data directory come back, and it treats
-	// two empty storage IDs as the same directory. That would block a member
-	// that was removed before it ever ran, and so had no directory. Overwrite
-	// such a member's record with a placeholder storage ID first.
+	// Suppose that this member ID was removed before it ever ran, so that its
+	// record has an empty storage ID. Adding the ID again with an empty storage
+	// ID would fail: the state would take it for the same data directory, and a
+	// removed directory may not come back. To avoid that, first overwrite the
+	// record with a placeholder storage ID.
 	if was := c.node.record(m.ID); was.Removed && was.Storage == "" {
 		if err := c.record(ctx, "expect member", state.Member{ID: m.ID, Storage: "none"}); err != nil {
 			return err

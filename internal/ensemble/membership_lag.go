@@ -16,9 +16,10 @@ func (m *Membership) Lag(ctx context.Context, committed state.Zxid) int64 {
 }
 
 // countLags returns, for each zxid in q.applied, the number of requests between
-// it and q.newest. Zxids jump whenever the leader changes, so subtracting them
-// is not enough, and only a member that has applied q.newest can count exactly.
-// If this member has not, it asks the member whose ID is given as ahead.
+// that zxid and q.newest. Subtracting the zxids would not work, because zxids
+// jump whenever the leader changes. Only a member that has applied q.newest can
+// count exactly. If this member has not applied it yet, countLags asks another
+// member, whose ID is in the ahead argument.
 func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) []int64 {
 	if m.node.zxid() < q.newest && ahead != "" && ahead != m.node.cfg.ID {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -31,10 +32,10 @@ func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) 
 	return m.knownLags(q)
 }
 
-// knownLags is like countLags, but uses only this member's own state. For the
-// zxids that this member has not applied yet, it assumes one request per zxid.
-// That overestimates the lag if the leader has changed in that range, but it
-// never makes a lagging member look up to date.
+// knownLags is like countLags, but uses only this member's own state. It cannot
+// count the requests that this member has not applied yet, so it estimates
+// their number by subtracting zxids. The estimate is too high if the leader has
+// changed in that range, but it never makes a lagging member look up to date.
 func (m *Membership) knownLags(q lagRequest) []int64 {
 	lags := make([]int64, len(q.applied))
 	m.node.machine.Read(func(st *state.State) {
@@ -53,8 +54,9 @@ func (m *Membership) handleLag(r *codec.Reader) []byte {
 	return response(nil, appendVarints(nil, m.knownLags(q)))
 }
 
-// lagRequest is the body of a kindLag call. For each zxid in applied, the
-// response has the number of requests that follow it, up to and including
+// lagRequest is the body of a kindLag call, which asks how far members are
+// behind. The response has one number for each zxid in the field applied: how
+// many requests came after that zxid, up to and including the zxid in the field
 // newest.
 type lagRequest struct {
 	newest  state.Zxid

@@ -20,9 +20,10 @@ import (
 )
 
 const (
-	// maxAppendEntries is how many entries raft reads at a time, regardless of
-	// their size. If Config.MaxValueSize is large, the number is lowered as far
-	// as minAppendEntries, to keep the total near appendBytes.
+	// maxAppendEntries is how many log entries raft reads at a time. Raft
+	// ignores their size, so if Config.MaxValueSize is large, a lower number is
+	// used, to keep the total size near appendBytes. The number is never lower
+	// than minAppendEntries.
 	maxAppendEntries = 16
 	minAppendEntries = 4
 	appendBytes      = 64 << 20
@@ -253,9 +254,10 @@ func (n *node) await(ctx context.Context, reached func(*state.State) bool) error
 	return n.machine.Wait(ctx, n.life.done(), reached)
 }
 
-// quorumAgrees calls agrees for all voters concurrently, and reports whether it
-// returned true for a majority. It returns as soon as a majority has agreed.
-// For this member's own ID, agrees runs on the caller's goroutine.
+// quorumAgrees reports whether the given function returns true for a majority
+// of the voters. It runs the function for all voters concurrently, and returns
+// as soon as it has a majority. The call for this member's own ID runs on the
+// caller's goroutine.
 func (n *node) quorumAgrees(ctx context.Context, voters []string, agrees func(id string) bool) bool {
 	answers := make(chan bool, len(voters))
 	for _, id := range voters {

@@ -24,9 +24,10 @@ var ErrBehind = errors.New("this member is behind: it does not apply what is com
 // backlog lists the writes that a leader has reported as committed, but that
 // this member has not applied yet. The zero value is an empty backlog.
 //
-// Each write has its own time of arrival. With a single time for the whole
-// backlog, a member that applies entries only in rare bursts would appear to be
-// up to date after each burst.
+// The backlog records separately for each write when this member learned of it.
+// One timestamp for the whole backlog would not be enough: a member that
+// applies entries only in rare bursts would appear to be up to date after each
+// burst.
 type backlog struct {
 	mu   sync.Mutex  // guards owed
 	owed []owedWrite // the oldest first
@@ -53,9 +54,9 @@ func (n *node) owe(zxid state.Zxid) {
 	}
 }
 
-// trimLocked removes the writes that have been applied. Among the writes that
-// are older than overdue, it keeps only the newest, which limits the length of
-// the list.
+// trimLocked removes the writes that have been applied. To keep the list short,
+// it also removes all but the newest of the overdue writes. A write is overdue
+// once it has been in the list for the given duration.
 func (b *backlog) trimLocked(applied state.Zxid, overdue time.Duration) {
 	for len(b.owed) > 0 && b.owed[0].zxid <= applied || len(b.owed) > 1 && time.Since(b.owed[1].since) >= overdue {
 		b.owed = slices.Delete(b.owed, 0, 1)
@@ -63,8 +64,8 @@ func (b *backlog) trimLocked(applied state.Zxid, overdue time.Duration) {
 }
 
 // lag returns how long this member has known of a committed write without
-// applying it. Delay that is explained by busy hosts is subtracted. Values
-// above MaxLag are not exact.
+// applying it. If the hosts are short of CPU, lag subtracts the delay that this
+// shortage explains. A result above MaxLag is not exact.
 func (n *node) lag() time.Duration {
 	b, applied := &n.backlog, n.zxid()
 	b.mu.Lock()
@@ -95,11 +96,12 @@ func (n *node) awaitBacklog(ctx context.Context) error {
 // this to count as one common stall of all disks.
 const stallTogether = 2 * time.Second
 
-// overtakenWrites helps the leader tell a lagging member from a stall of all
-// disks. It tracks the newest write after which the ensemble kept committing
-// for at least the duration stallTogether. Other disks were still working after
-// that write, so a member that lacks the write really is lagging. The zero
-// value tracks no write yet.
+// overtakenWrites helps the leader distinguish two situations: one member is
+// lagging, or all disks have stalled at about the same time. If the ensemble
+// kept committing for at least stallTogether after a write, then other disks
+// were still working, and a member that lacks that write really is lagging.
+// overtakenWrites tracks the newest such write. The zero value tracks no write
+// yet.
 type overtakenWrites struct {
 	newest atomic.Int64
 

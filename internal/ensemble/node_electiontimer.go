@@ -133,9 +133,9 @@ func (t *electionTimer) waitsForDisk() bool {
 // election timeout. A follower checks whether it has heard from a leader, and
 // if it has not, it runs a pre-vote and then campaigns.
 //
-// If the member loses an election that wake has started, it becomes a follower
-// of the winner. Had a TimeoutNow request started the election instead, the
-// member would remain a candidate until the election timed out.
+// A TimeoutNow request could start an election too, but the two differ if the
+// member loses. After wake, the member becomes a follower of the winner. After
+// TimeoutNow, it would remain a candidate until the election timed out.
 func (t *electionTimer) wake() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -41,19 +41,20 @@ func generationOf(term uint64) uint64 { return term >> generationShift }
 // entries.
 func firstTermOf(generation uint64) uint64 { return generation << generationShift }
 
-// isElected reports whether a term can have an elected leader. The first term
-// of a generation cannot, because it is used only for the recovery's promises
-// and entries.
+// isElected reports whether a term can have an elected leader. This is true of
+// every term except the first term of a generation. That term is reserved for
+// the quorum recovery that starts the generation: the survivors store it as
+// their promise to take part, and the recovery's log entries carry it.
 func isElected(term uint64) bool { return term > firstTermOf(generationOf(term)) }
 
 // generation returns this member's generation. The member accepts no raft
 // messages from other generations.
 func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 
-// committedGeneration returns the generation of the applied state. Each
-// generation begins with a recovery of the quorum, and the result is 0 until
-// this member knows that this recovery has succeeded. Before that point, the
-// members that the recovery excluded need not stop serving.
+// committedGeneration returns the generation of the applied state. It returns 0
+// until this member knows that the quorum recovery which started that
+// generation has succeeded. The members that a recovery excludes need not stop
+// serving before it has succeeded.
 func (n *node) committedGeneration() uint64 {
 	var term uint64
 	n.machine.Read(func(st *state.State) { term = st.Term })

@@ -64,10 +64,13 @@ func (n *node) loadMarkers() error {
 	return nil
 }
 
-// forgetLog clears the markers that describe a log which no longer exists, for
-// example because the data directory was only partly emptied. A changed storage
-// ID cannot be used to detect this case: with Discover, a log that has only its
-// first entry gets a new storage ID at each start.
+// forgetLog clears the markers that describe this member's log. It is called
+// when the member starts with an empty store. Markers of an earlier log can
+// still exist then, for example if the data directory was only partly emptied.
+//
+// Comparing storage IDs would not reliably show that the log is gone, because
+// the ID can change while the log remains. With Discover, a log that has only
+// its first entry gets a new storage ID at each start.
 func (all markers) forgetLog() {
 	for _, x := range all.aboutLog() {
 		x.update(func([]string) []string { return nil })
@@ -95,8 +98,9 @@ func (x *marker) get() []string {
 	return nil
 }
 
-// update passes a copy of the list to change, stores the result, and reports
-// whether the list changed. If the store fails, update stops the member and
+// update modifies the marker's list of values. It calls the given function with
+// a copy of the list, stores the list that the function returns, and reports
+// whether the two lists differ. If storing fails, update stops the member and
 // returns false.
 func (x *marker) update(change func([]string) []string) (changed bool) {
 	x.changing.lock()

@@ -56,10 +56,11 @@ func (n *node) voters() []string { return slices.Clone(n.indexServers().voters) 
 
 func (n *node) otherVoters() []string { return without(n.voters(), []string{n.cfg.ID}) }
 
-// selfAndLeader returns the IDs of this member and of its leader, if it knows
-// one. Both are members even if the local configuration does not list them. A
-// member that has only part of the log may still have a configuration from when
-// the ensemble had a single member.
+// selfAndLeader returns the ID of this member, and the ID of its leader if it
+// knows one. These two count as members of the ensemble even if this member's
+// raft configuration does not list them. That can happen while this member has
+// received only part of the log, because its configuration may then date from
+// when the ensemble had a single member.
 func (n *node) selfAndLeader() []string {
 	return union([]string{n.cfg.ID, cmp.Or(n.leader(), n.cfg.ID)})
 }

@@ -46,11 +46,10 @@ func generationIn(values []string) (generation uint64) {
 // generation, but has not yet seen the first leader of that generation commit
 // an entry.
 //
-// A recovery in progress is normally recorded in the marker named unfinished.
-// That marker can be missing, so awaitsRecovery checks the log as well. The
-// marker is missing after a crash just before it was written. It is also
-// missing if the member was running an earlier release when it promised to take
-// part in the recovery.
+// awaitsRecovery checks the log as well as markers.unfinished. That marker
+// normally records a recovery in progress, but it is missing in two cases. The
+// member may have crashed just before writing the marker, or it may have been
+// running an earlier release when it promised to take part in the recovery.
 func (n *node) awaitsRecovery() bool {
 	generation := n.generation()
 	if generation == 0 {

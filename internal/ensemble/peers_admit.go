@@ -62,8 +62,9 @@ func (p *peers) admit(remote raftnet.Identity) error {
 		return p.errOtherCluster(remote)
 	case storage != "" && storage != remote.Storage:
 		p.noteReplaced(remote.ID)
-		// The peer has a member's ID but a new data directory. It is admitted
-		// so that it can ask the leader to let it replace the old replica.
+		// The peer has the ID of an existing member, but a new data directory.
+		// Admit the peer, so that it can ask the leader for permission to
+		// replace that member.
 		return nil
 	case removed && !p.notifiesOfRemoval(remote.ID):
 		return fmt.Errorf("%w: %q was removed", state.ErrNotMember, remote.ID)
@@ -249,8 +250,9 @@ func (p *peers) admitCandidate(remote raftnet.Identity, header *raft.RPCHeader, 
 	if log.index > 1 && n.lastIndex() == 0 && !n.store.Voted() {
 		return fmt.Errorf("%w: it may have lost its data, so it only votes during bootstrap", state.ErrUnavailable)
 	}
-	// A candidate with only one log entry is trying to bootstrap. That attempt
-	// may predate an ensemble that this instance has met since, so the
+	// A candidate with only one log entry is trying to bootstrap a new
+	// ensemble. If this instance has already met an ensemble, the candidate's
+	// attempt may be left over from before that ensemble existed, so the
 	// candidate gets no vote.
 	if log.index == 1 && n.lastIndex() == 0 && len(n.markers.met.get()) > 0 {
 		return fmt.Errorf("%w: it has met an ensemble, so it does not vote for a bootstrap", state.ErrUnavailable)
@@ -291,9 +293,10 @@ func (p *peers) adoptCluster(remote raftnet.Identity, rpc any) error {
 }
 
 // connRefused is called when the peer at addr has refused a connection. It
-// stops this member if the reason shows that the member has no place in the
-// ensemble. A refusal is ignored while the member is still starting, because
-// the member will be refused again later.
+// stops this member if the peer's reason shows that this member does not belong
+// in the ensemble. While this member is still starting, connRefused does
+// nothing. It can act later, because the peer will refuse later connections
+// too.
 func (p *peers) connRefused(remote raftnet.Identity, addr string, err *raftnet.RefusedError) {
 	n, code := p.node, refusalCode(err)
 	if code != 0 && !n.life.booting() && (code != state.ErrClusterMismatch || p.hasWrongLog(remote, addr, err)) {

@@ -67,16 +67,18 @@ func (p *peers) contactWith(storage string) contact {
 	return p.contacts[storage]
 }
 
-// observe collects the evidence that depends on watching a peer over time. The
-// argument found has the peers that an address list has just linked with this
-// instance. observe sets e.Several if these are at least two distinct peers,
-// and e.Lasted if the first peer has been seen for at least staleFor.
+// observe adds to e the evidence that comes from the number of peers found, and
+// from watching one of them over time. The argument found holds the peers that
+// this instance has just found through its address list, or that have found
+// this instance through theirs. observe sets e.Several if there are at least
+// two distinct peers, and e.Lasted if found[0] has been seen for at least
+// staleFor.
 //
-// observe tracks how long it has seen the first peer only if that matters,
-// meaning that e is no proof yet, but would become one if e.Lasted were set. As
-// a result, peers that are already proven take up no room in the bounded set
-// p.sighted. Also, a call that did not come from an address list does not count
-// as the start of that time.
+// To measure how long a peer has been seen, observe records the peer in the
+// bounded set p.sighted. It does so only if e is no proof yet, but would become
+// one with e.Lasted set. Peers that are already proven therefore take up no
+// room in the set. The same condition keeps a call that did not come from an
+// address list from starting the measurement.
 func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {
 	e.Several = slices.ContainsFunc(found, func(who raftnet.Identity) bool { return who.Storage != found[0].Storage })
 	if e.NeedsTime() {
@@ -89,9 +91,9 @@ func (p *peers) observe(e *bootstrap.Evidence, found ...raftnet.Identity) {
 // contain the address.
 func (p *peers) settled() bool { return time.Since(p.began) >= staleFor }
 
-// names reports whether addr, an address from this instance's list, identifies
-// exactly the peer that responded there, so that it cannot be a stale address.
-// The rule depends on the kind of address:
+// names checks an address from this instance's list against the peer that
+// responded there. It returns true if the address identifies exactly that peer,
+// and so cannot be stale. The rule depends on the kind of address:
 //
 //   - An IP address identifies the peer if the user has configured it, or if it
 //     is the loopback address.
@@ -106,9 +108,10 @@ func (p *peers) names(addr string, who raftnet.Identity) bool {
 	return ip == "127.0.0.1" || ip == "::1" || slices.Contains(append(cfg.givenAddrs(), cfg.DiscoverNames...), addr)
 }
 
-// lists reports whether this member expects a member with the peer's ID at the
-// address that the peer announces. If a member of another ensemble matches both
-// the ID and the address, it was once a member of this ensemble.
+// lists checks a peer against the members that this member knows of. It returns
+// true if one of them has the peer's ID, and is expected at the address that
+// the peer announces. If this is true of a peer from another ensemble, that
+// peer was once a member of this ensemble.
 func (p *peers) lists(who raftnet.Identity) bool {
 	n := p.node
 	i := slices.IndexFunc(n.cfg.Peers, func(peer Peer) bool { return peer.ID == who.ID && Reachable(peer.Addr) })
@@ -123,9 +126,10 @@ func (p *peers) lists(who raftnet.Identity) bool {
 // trustsNames reports whether a matching host name counts as evidence that a
 // rival ensemble belongs to this installation.
 //
-// Unrelated installations announce the same host names if their address lists
-// omit the domain. That case can be recognized, because the rival then also
-// runs a member with this member's ID (r.twin).
+// Host names can match by accident: two unrelated installations announce the
+// same names if their address lists omit the domain. The field r.twin reveals
+// this case. It is true if the other ensemble runs a member that has the same
+// ID as this member.
 func (p *peers) trustsNames(r rival) bool {
 	cfg := p.node.cfg
 	return r.running > 0 && (!r.twin || len(cfg.givenAddrs()) == 0 && cfg.Discover == nil)

@@ -22,17 +22,18 @@ import (
 //
 // The rule depends on the phase that this instance is in:
 //
-//   - Once the instance has an ensemble, a peer belongs if its handshake has
-//     that ensemble's ID, or has the storage ID that is recorded for the peer's
-//     member ID.
-//   - During a bootstrap, a peer belongs if each of the two has dialed the
-//     other, which shows that their address lists agree. If only one list leads
-//     to the other instance, that list must be proven not to be stale.
-//   - During a join, a peer belongs if it is from an ensemble that this
-//     instance has dialed, or that an operator has told to add this instance.
-//     The instance itself asks to be added only at the addresses in
-//     Config.Join, or where its list is proven to lead to the intended
-//     ensemble.
+//   - Once this instance is in an ensemble, a peer belongs if its handshake has
+//     that ensemble's ID. A peer also belongs if it has the storage ID that is
+//     recorded for its member ID.
+//   - While this instance is bootstrapping, a peer belongs if the two have
+//     dialed each other, which shows that their address lists agree. If only
+//     one of the two has found the other through its list, that list must be
+//     proven not to be stale.
+//   - While this instance is joining, a peer belongs if this instance has
+//     dialed the peer's ensemble, or if an operator has told that ensemble to
+//     add this instance. The instance itself asks to be added only at the
+//     addresses in Config.Join, or at listed addresses that are proven to
+//     belong to the intended ensemble.
 //
 // A peer that does not belong to this ensemble by these rules is called a
 // stranger. A stranger may ask what is running at this address, and may ask to
@@ -45,10 +46,10 @@ import (
 func (p *peers) met(remote raftnet.Identity, dialed bool) {
 	if remote.Cluster == "" || p.cluster() == "" {
 		p.noteContact(remote, dialed)
-		// A peer in Config.Peers may be unable to dial this instance, so it is
-		// also accepted if it announces the IP address that Config.Peers lists
-		// for it. A matching host name proves nothing, because the name may
-		// lack its domain, and then be the same in other installations.
+		// A peer that Config.Peers lists may be unable to dial this instance.
+		// To accept it anyway, check whether it announces the IP address that
+		// Config.Peers has for it. A matching host name is not enough, because
+		// a name without its domain can be the same in other installations.
 		e := bootstrap.Evidence{Listed: p.node.cfg.inPeers(remote.ID)}
 		e.Named = e.Listed && p.lists(remote) && !raftnet.HasHostName(remote.Addr)
 		p.observe(&e, remote)

@@ -19,10 +19,12 @@ type logSummary struct {
 	members  map[string]state.Member
 }
 
-// scan adds the next log entry to the summary. The ensemble ID in the first
-// epoch entry is valid only if that entry was committed. scan accepts the ID
-// once it sees a later entry whose stamp shows that the leader had already
-// applied something.
+// scan adds the next log entry to the summary.
+//
+// The first epoch entry proposes the ensemble's ID, but the ID is valid only if
+// that entry was committed. scan therefore accepts the ID only once a later
+// entry proves the commit. The proof is in the stamp that the leader attaches
+// to an entry, which shows whether the leader had already applied anything.
 func (s *logSummary) scan(l *raft.Log) {
 	s.complete = s.complete || l.Index == 1
 	if l.Type != raft.LogCommand {

@@ -10,9 +10,10 @@ import (
 	"github.com/zk/zk/internal/raftnet"
 )
 
-// onlyLooks is the one-byte request of a probe whose address did not come from
-// the caller's address list. It tells the receiver not to count the probe as
-// evidence that the caller's list leads there.
+// onlyLooks is a one-byte request body for a probe. The receiver of a probe
+// normally takes it as evidence that its address is in the caller's address
+// list. A caller that got the address from somewhere else sends onlyLooks, so
+// that the receiver does not draw that conclusion.
 const onlyLooks = 0
 
 func identityOf(p *bootstrap.Probe) raftnet.Identity {
@@ -26,9 +27,10 @@ func identityOf(p *bootstrap.Probe) raftnet.Identity {
 // status.
 func (p *peers) probe(ctx context.Context, addr string, request []byte) bootstrap.Probe {
 	result := p.probeOnce(ctx, addr, request)
-	// An earlier release sends its ensemble ID only in the handshake, and this
-	// connection may have been opened before the peer had an ensemble. The
-	// probe therefore dials again to get a fresh handshake.
+	// If the peer has a log but reports no ensemble ID, dial again to get a
+	// fresh handshake. A peer that runs an earlier release sends its ensemble
+	// ID only in the handshake, and the existing connection may have been
+	// opened before the peer had an ensemble.
 	if result.LastIndex > 1 && result.Instance.Cluster == "" {
 		p.net.HangUp(addr)
 		if again := p.probeOnce(ctx, addr, request); again.Err == nil || again.Instance.Cluster != "" {

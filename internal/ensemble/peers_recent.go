@@ -74,9 +74,10 @@ func (r *recent) list() []string {
 	return slices.Collect(maps.Keys(r.added))
 }
 
-// every returns the elements that have kept being added over a period of at
-// least d, and restarts their periods. Repeated calls therefore return each
-// element about once every d.
+// every returns the elements whose first and latest additions to the set are at
+// least d apart. For each element that it returns, the latest addition counts
+// as the first from then on. An element that keeps being added is therefore
+// returned about once every d.
 func (r *recent) every(d time.Duration) (due []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -131,9 +131,10 @@ func (p *peers) hello(ctx context.Context, addr string) (who raftnet.Identity, _
 }
 
 // generationAt asks the instance at addr for the newest generation that it
-// knows of. It returns 0 if the instance does not say, or is not the wanted
-// one. This member needs the number because a recovery that undoes that
-// generation must choose a later one.
+// knows of. This member needs that number in case an operator undoes the
+// recovery that began the generation, because the new recovery must choose a
+// later generation. The result is 0 if the instance does not report a
+// generation, or if its storage ID differs from want.Storage.
 func (p *peers) generationAt(ctx context.Context, addr string, want raftnet.Identity) uint64 {
 	body, who, err := p.net.CallAddr(ctx, addr, kindHealth, nil)
 	if err != nil || who.Storage != want.Storage {
@@ -163,9 +164,10 @@ func (p *peers) compareGenerations(from raftnet.Identity, request []byte) (calle
 }
 
 // noteLeftOut stores the addresses of the members that a recovery of the quorum
-// leaves out, before the state drops their records. This member needs the
-// addresses to look for those members later. They may have carried out a
-// recovery of their own, and would then never call any member on this side.
+// excludes, before the state drops their records. The excluded members may have
+// carried out a recovery of their own, and would then never call the members of
+// this recovery. This member therefore has to look for them later, and needs
+// their addresses to do so.
 func (p *peers) noteLeftOut(ids []string) {
 	p.node.markers.leftOut.update(func(addrs []string) []string {
 		for _, id := range ids {

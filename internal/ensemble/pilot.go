@@ -51,9 +51,10 @@ func (p *pilot) startClock(l *leadership) bool {
 		}
 		wait.Sleep(l.ctx, retryEvery)
 	}
-	// Include the time that is known to have passed since the last write.
-	// Otherwise that time would be treated as a jump of the clock, which does
-	// not count towards the age of znodes.
+	// Start the clock no earlier than countedStamp, which includes the time
+	// that is known to have passed since the last write. Otherwise that time
+	// would be treated as a jump of the clock, and jumps do not count towards
+	// the age of znodes.
 	l.clock.begin(max(newest, p.node.countedStamp()))
 	ahead, recorded := p.node.newestAhead()
 	// If the log already records clock steps, raise the format now, because
@@ -112,9 +113,10 @@ func (p *pilot) run(l *leadership) {
 		p.steerClock(l, answers)
 		p.reportSlow(answers, failures)
 		logDue = p.logSlow(logDue)
-		// A poll can take a second. If a departure has moved votes in that time,
-		// a new voter's answer may date from before its restart, and still say
-		// that it is stopping.
+		// Skip reconcile if the voters have changed during the poll, which can
+		// take a second. For example, a stopping member may have handed its
+		// vote to a member that has just restarted. The new voter's answer may
+		// date from before that restart, and wrongly say that it is stopping.
 		if slices.Equal(voters, p.node.voters()) {
 			p.reconcile(l, answers, failures)
 		}
@@ -130,10 +132,10 @@ func (p *pilot) raiseFormat(l *leadership, answers map[string]serverStats) {
 	l.changes.unlessRunning(func() { l.raiseFormat(p.health.commonFormat(answers, "")) })
 }
 
-// steerClock moves the leader's clock towards the median of the voters' clocks.
-// The other members learn of a correction from the timestamps of writes, so
-// steerClock makes an empty write if the correction is larger than ordinary
-// drift (gapMillis).
+// steerClock corrects the leader's clock towards the median of the voters'
+// clocks. The other members learn the corrected time from the timestamps of
+// writes. If the correction is larger than ordinary drift (gapMillis),
+// steerClock therefore makes an empty write to tell them.
 func (p *pilot) steerClock(l *leadership, answers map[string]serverStats) {
 	clocks, voters := p.health.voterClocks(answers)
 	goal, ok := median(clocks, voters)
@@ -159,10 +161,10 @@ func (p *pilot) reconcile(l *leadership, answers map[string]serverStats, failure
 	n, config := p.node, p.node.configIndex()
 	servers := p.health.observe(l, answers)
 	for i, s := range servers {
-		// Mark the members at whose address another instance now answers. That
-		// instance counts as the member's replacement unless it is a voter. It
-		// counts even if it is an observer of this ensemble, because a
-		// replacement may already have joined.
+		// Mark a member as displaced if a different instance now answers at its
+		// address, and that instance is not a voter. The instance is then
+		// assumed to be the member's replacement. This includes an observer of
+		// this ensemble, because the replacement may already have joined.
 		servers[i].Displaced = displaced(failures[s.ID], n.isVoter)
 	}
 	// If the quorum was recovered without this leader, it accepts no writes,

@@ -51,9 +51,11 @@ func readList(r *codec.Reader) *autopilot.List {
 	return &autopilot.List{Voters: state.ReadIDs(r), Observers: state.ReadIDs(r), Dropped: state.ReadIDs(r)}
 }
 
-// followLists makes at most one membership change towards the list of peers on
-// which the members agree. config is the log index of the configuration that
-// servers describes. No change is made if the configuration has changed since.
+// followLists brings the membership closer to the list of peers on which the
+// members agree, by making at most one change. The servers argument describes
+// the members in one raft configuration, and the config argument is the log
+// index of that configuration. If there is a newer configuration by now,
+// followLists changes nothing.
 func (p *pilot) followLists(l *leadership, config uint64, servers []autopilot.Server, answers map[string]serverStats) {
 	n := p.node
 	lists := map[string]*autopilot.List{n.cfg.ID: p.health.ownList().List}

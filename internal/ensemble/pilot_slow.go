@@ -22,9 +22,10 @@ const (
 	slowLogEvery = time.Minute
 )
 
-// standstill records that a member answers health polls but makes no progress
-// in replication. Its log has ended at the index matched since the given time,
-// although the leader has more entries.
+// standstill describes a member that answers health polls, but whose log is not
+// growing although the leader has more entries for it. The field matched is the
+// index at which the member's log is stuck, and the field since is when the
+// leader noticed that.
 type standstill struct {
 	matched uint64
 	since   time.Time
@@ -91,9 +92,10 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 		s, answered := answers[id]
 		otherCause := max(s.write, p.health.writeTime()) >= slowWrite || s.delay >= rank.BusyDelay ||
 			!answered || s.roundTrip >= autopilot.SlowTrip || p.node.load.Allowance() > 0
-		// A member whose append requests time out does not appear in
-		// node.laggards. To cover that case, treat a member whose log does not
-		// advance as a laggard that has received no bytes.
+		// node.laggards lists the members that are catching up, but it misses a
+		// member whose append requests time out. To detect such a member, check
+		// whether its log has stopped growing. If so, treat it as a member that
+		// is catching up and has received no bytes.
 		lag, lags := p.node.laggards.get(id)
 		matched := p.peers.net.Matched(id)
 		stuck := !otherCause && !lags && matched < p.node.raft.LastIndex()
@@ -107,17 +109,18 @@ func (p *pilot) findLowBandwidthLinks(answers map[string]serverStats) (list []Sl
 			}
 			lag.since, lags = m.still.since, true
 		})
-		// The members of the quorum never fall far behind, because writers wait
-		// for them. For those members, a low-bandwidth link shows only in the
-		// transfer rate of the last append request.
+		// A member that is needed for the quorum never falls far behind, even
+		// on a low-bandwidth link, because writers wait for it. To detect that
+		// its link is slow, look at the transfer rate of the last append
+		// request instead.
 		bytes, sending := p.peers.net.LastAppend(id)
 		if lags && !otherCause && sending >= slowAppend && float64(bytes)/sending.Seconds() < minSendRate {
 			crawling++
 		}
 		took := time.Since(lag.since)
-		// A distant member is listed as a laggard even while it keeps up, so
-		// that the leader retains the log entries that it needs. Don't report
-		// such a member.
+		// A member with a long round trip is listed in node.laggards even while
+		// it keeps up, so that the leader retains the log entries that the
+		// member needs. Don't report its link as slow while it keeps up.
 		keepsUp := !stuck && p.peers.allowedLag(id) > maxLag && p.peers.caughtUp(id)
 		if otherCause || !lags || keepsUp || took < slowLogAfter {
 			continue
@@ -149,9 +152,10 @@ func (p *pilot) findSlowSenders(answers map[string]serverStats) (list []Slow) {
 	return list
 }
 
-// logSlow logs each reported slow disk or link whose time in wasDue has come.
-// It returns the time at which each current finding is to be logged next, which
-// the caller passes as wasDue in the next call.
+// logSlow logs warnings about slow disks and links. Each finding is first
+// logged when it has lasted for slowLogAfter, and then once every slowLogEvery.
+// logSlow returns the time of the next warning for each current finding. The
+// caller passes that map as wasDue in the next call.
 func (p *pilot) logSlow(wasDue map[Slow]time.Time) map[Slow]time.Time {
 	now, due := time.Now(), map[Slow]time.Time{}
 	for _, s := range p.health.reportedSlow() {

@@ -33,10 +33,10 @@ type Table struct {
 	expiring  map[state.SessionID]bool // the sessions whose expiry the leader has proposed
 }
 
-// deadline is the time at which a session expires. It applies only to the
-// attachment of the session that began at the zxid attached. If a new owner has
-// attached the session since then, that owner's lease began later, and needs a
-// new deadline.
+// deadline is the time at which a session expires. It is valid for only one
+// owner of the session: the field attached holds the zxid at which that owner
+// opened or attached the session. If a new owner has attached the session since
+// then, the new owner's lease began later, and needs a new deadline.
 type deadline struct {
 	at       time.Time
 	attached state.Zxid
@@ -78,9 +78,9 @@ func (t *Table) Grant(st *state.State, now time.Time) {
 }
 
 // deadlineLocked returns the deadline of s. If s has been opened or attached
-// since the table last saw it, s gets a full timeout from now. An expiry that
-// was proposed for an earlier attachment is then forgotten, because the state
-// will ignore it too.
+// since the table last saw it, s gets a full timeout from now. The leader may
+// already have proposed to expire s before it was attached again. The state
+// will ignore that proposal, so the table forgets it.
 func (t *Table) deadlineLocked(s *state.Session, now time.Time) deadline {
 	d, ok := t.deadlines[s.ID]
 	if !ok || d.attached != s.AttachZxid {
@@ -126,12 +126,12 @@ func (t *Table) Renew(st *state.State, ids []state.SessionID, received time.Time
 // A session's deadline is extended only if the stall was longer than the margin
 // of its lease. These rules then apply:
 //
-//   - The duration of the stall does not count against the session.
-//   - The session does not expire before its next heartbeat can arrive. That
-//     takes a third of the session's timeout, plus the lease's margin for
-//     network delays.
-//   - The deadline is never later than it would be after a heartbeat that
-//     arrived just now.
+//   - The deadline is postponed by the duration of the stall.
+//   - The deadline is postponed further if the session would otherwise expire
+//     before its next heartbeat can arrive. That takes a third of the session's
+//     timeout, plus the lease's margin for network delays.
+//   - Despite the first two rules, the new deadline is at most one session
+//     timeout from now, as it would be after a heartbeat.
 func (t *Table) ExtendAfterStall(st *state.State, last, now time.Time, marginOf func(time.Duration) time.Duration) {
 	gap := now.Sub(last)
 	if gap <= Tick {

@@ -30,9 +30,9 @@ type Config struct {
 	Send func(batch []byte) error // sends a batch to the leader; nil does not mean that it was applied
 	Go   func(func())             // starts a goroutine that the member waits for
 
-	// RoundTrip returns the network latency that a batch incurs, if several
-	// batches should be in flight at once. It returns 0 if batches should be
-	// sent one at a time. RoundTrip may be nil.
+	// RoundTrip tells the proposer whether to keep several batches in flight at
+	// once. If so, it returns the network latency that a batch incurs. It
+	// returns 0 if batches should be sent one at a time. RoundTrip may be nil.
 	RoundTrip func() time.Duration
 
 	// Gate keeps writes out of the log when space is short. It may be nil.
@@ -55,9 +55,9 @@ type Gate interface {
 	// into a batch. If n is 0 and err is not nil, the first call fails with
 	// err. If n is 0 and err is nil, the proposer asks again.
 	//
-	// The proposer calls Admit only if no batch was in flight at the most
-	// recent call of Ample, so Ample has seen the effect of all earlier
-	// batches.
+	// Admit need not allow for batches in flight. Before the proposer calls
+	// Admit, it has called Ample at a time when all earlier batches had been
+	// applied, so the Gate has already seen their effect.
 	Admit(calls []*Call) (n int, err error)
 }
 
@@ -226,9 +226,10 @@ func (p *Proposer) Abandon(c *Call, late func(state.Outcome, error)) bool {
 		return false
 	default:
 	}
-	// The caller has already tried to withdraw the call, and found that it is
-	// no longer in the queue. If the call is not in a batch either, the Gate is
-	// rejecting it, so its result is about to be available.
+	// By now the call has left the queue, because the caller has already tried
+	// to withdraw it from there and failed. If the call is not in a batch
+	// either, the Gate is in the middle of rejecting it, and the call will have
+	// its result shortly.
 	if p.closed != nil || !c.batched {
 		return false
 	}
@@ -364,9 +365,11 @@ func (p *Proposer) Applied(number uint64, first int, outcomes []state.Outcome, g
 
 // Skipped tells the proposer that a snapshot has been installed. The argument
 // applied is the number of this member's last batch that the snapshot covers.
-// If a covered batch is still in flight, the snapshot did not contain its
-// results, so Skipped fails its calls. The state discards such results only
-// when it removes this member.
+//
+// A snapshot normally contains the results of the batches that it covers,
+// because the state discards pending results only when it removes this member.
+// If a covered batch is still in flight, its results were missing, and Skipped
+// fails its calls.
 func (p *Proposer) Skipped(applied uint64) {
 	p.mu.Lock()
 	n := 0

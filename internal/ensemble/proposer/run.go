@@ -25,10 +25,11 @@ const (
 // Run packs queued calls into batches and sends them, until the member stops.
 func (p *Proposer) Run() {
 	p.cfg.Go(p.supervise)
-	// A Pairing learns whether it pays to hold a single call back until a
-	// second call arrives. A call that arrives while the proposer is idle and a
-	// call that has waited behind a batch come from different write patterns,
-	// so each kind has its own Pairing.
+	// When only one call is queued, it can pay to wait briefly for a second
+	// call, so that both share a batch. A wait.Pairing decides this from recent
+	// history. There is one for calls that arrive while the proposer is idle,
+	// and one for calls that have waited behind a batch, because the two kinds
+	// come from different write patterns.
 	var afterPause, afterBatch wait.Pairing
 	for p.awaitQueued(1, nil) {
 		for pairing := &afterPause; p.queued(1) && p.life.Err() == nil; pairing = &afterBatch {

@@ -125,10 +125,11 @@ func (b *bootstrapper) status() bootstrap.Status {
 		for _, m := range b.node.servers() {
 			members = append(members, Peer{ID: string(m.ID), Voter: hasVote(m)})
 		}
-		// If the answer lists a single member, the caller takes that as proof
-		// that it has found the right ensemble (see Status.Alone and D70). The
-		// configuration may be out of date, so add this member and its leader
-		// if they are missing from it.
+		// Don't report a single-member ensemble by mistake, because the caller
+		// would take that as proof that it has found the right ensemble (see
+		// Status.Alone and D70). This member's copy of the configuration may be
+		// out of date, so add this member and its leader if they are missing
+		// from it.
 		if s.LastIndex > 1 && len(members) == 1 {
 			for _, id := range without(b.node.selfAndLeader(), []string{members[0].ID}) {
 				members = append(members, Peer{ID: id})
@@ -414,8 +415,8 @@ func firstConfiguration(members []Peer) (c raft.Configuration) {
 }
 
 // electFirstLeader starts the first election of a new ensemble without waiting
-// for raft's election timeout. The voters campaign in the order in which they
-// appear in voters, firstElectionSpacing apart.
+// for raft's election timeout. The voters campaign in the order of the given
+// slice, each one firstElectionSpacing after the previous one.
 func (b *bootstrapper) electFirstLeader(voters []string) {
 	n := b.node
 	rank := time.Duration(slices.Index(voters, n.cfg.ID))
@@ -432,11 +433,11 @@ const firstAsks = 8
 // was recovered without them. If several of them restart together, they could
 // elect a leader of their own.
 //
-// To prevent such an election, a voter that has not heard from a leader soon
-// after its start asks some of its peers for their generation, before raft
-// would campaign. Each recovery of the quorum raises the generation. If a peer
-// has a later generation, this voter has therefore missed a recovery, and it
-// stops.
+// Each recovery of a lost quorum raises the ensemble's generation number, so an
+// old voter can find out that it has missed one. If a voter has not heard from
+// a leader soon after its start, it asks some of its peers for their
+// generation, before raft would campaign. If a peer has a later generation, the
+// voter stops.
 func (b *bootstrapper) checkNotLeftBehind() {
 	n := b.node
 	running := wait.Sleep(n.life.ctx, n.cfg.Heartbeat/2)

@@ -91,10 +91,11 @@ func (b *bootstrapper) tryJoin(ctx context.Context, addr string) error {
 		return err
 	}
 	if n.cfg.expectsVote() {
-		// The response can arrive before the log entry that gives this member
-		// its vote, so wait for the entry. The wait is bounded because the
-		// entry may never come if Config.Voters is set on the leader but not on
-		// this member.
+		// The response to the join request can arrive before the log entry that
+		// gives this member its vote, so wait for that entry. Limit the wait,
+		// because the entry may never come. This member may expect a vote that
+		// the leader does not give, if Config.Voters is set on the leader but
+		// not on this member.
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Heartbeat)
 		defer cancel()
 		n.await(ctx, n.hasOwnVote)
@@ -134,10 +135,11 @@ const oneAddressOnly = "only one address leads to an ensemble, and that may be a
 	"waiting for a second member to answer, or until that one has run for a minute; " +
 	"to start sooner, list more members, or write their IP addresses into Peers or discover.Names"
 
-// joinPeers joins the ensemble that was found at some of the entries of
-// Config.Peers, whose IDs are given in members. Typically that ensemble has run
-// with a single member and is now being grown. If the given members belong to
-// different ensembles, joinPeers joins none of them and returns an error.
+// joinPeers joins an ensemble that some of the peers in Config.Peers already
+// belong to. The first argument has the IDs of those peers. Typically, that
+// ensemble has run with a single member and is now being grown. If the peers
+// belong to different ensembles, joinPeers joins none of them and returns an
+// error.
 func (b *bootstrapper) joinPeers(members []string, probes map[string]peerProbe) error {
 	cluster, through := "", ""
 	for _, id := range members {
@@ -171,8 +173,9 @@ const seedsAfter = 20
 // ensemble. A member has to ask, because no leader contacts a member that has
 // been removed. The round number selects the peer and one of its addresses.
 //
-// All of the peers that this member knows may have left the ensemble while this
-// member was down. For that reason, later rounds also ask at the addresses
+// Suppose that all of the peers that this member knows have left the ensemble
+// while this member was down. None of them can then answer the question. From
+// round seedsAfter on, checkMembership therefore also asks at the addresses
 // through which a new member would join.
 func (b *bootstrapper) checkMembership(round int) {
 	others := b.peers.others()
@@ -188,9 +191,10 @@ func (b *bootstrapper) checkMembership(round int) {
 	}
 }
 
-// askMembership calls one of the addresses that lookUp returns, selected by
-// pick, in the background. If the peer there does not list this member,
-// askMembership asks to join again.
+// askMembership checks in the background whether a peer still lists this
+// member, and sends a join request if it does not. The lookUp function returns
+// the addresses to choose from. The pick argument is an index into those
+// addresses, and wraps around.
 func (b *bootstrapper) askMembership(pick int, lookUp func(context.Context) ([]string, error)) {
 	life := b.node.life
 	life.run(func() {

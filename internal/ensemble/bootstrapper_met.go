@@ -12,11 +12,12 @@ import (
 // one (D26). It stores the IDs of that ensemble's members, and keeps them until
 // all of those members answer that they have no log.
 //
-// The ensemble that the instance has seen might belong to another installation.
-// Its members would then never answer, and the instance would wait forever. So
-// until the ensemble is proven to be of this installation, the instance stores
-// only those member IDs that are also in Config.Peers. discovery_met.go has the
-// corresponding logic for Config.Discover.
+// Suppose, however, that the instance has seen an ensemble of another
+// installation. The members of that ensemble would never answer that they have
+// no log, so the instance would wait forever. To avoid this, it stores only the
+// member IDs that are also in Config.Peers, until the ensemble is proven to be
+// of this installation. discovery_met.go has the corresponding logic for
+// Config.Discover.
 
 // ensembleExists begins the reasons that an instance gives for waiting for an
 // ensemble. Other instances parse this text, so it must not change.
@@ -32,9 +33,10 @@ const awaitsEnsemble = ensembleExists + "its members do not answer: start them; 
 // seen, and that may still have the data.
 func (b *bootstrapper) met() []string { return b.node.markers.met.get() }
 
-// noteEnsemble updates the stored IDs that met returns from one round of
-// answers. confirmed is true if the ensemble in the answers is proven to be of
-// this installation. noteEnsemble does nothing once this instance has a log.
+// noteEnsemble takes the answers from one round of probes, and updates the
+// stored IDs of the ensemble members that this instance has seen. The second
+// argument is true if the ensemble in the answers is proven to be of this
+// installation. noteEnsemble does nothing once this instance has a log.
 func (b *bootstrapper) noteEnsemble(answers map[string]bootstrap.Status, confirmed bool) {
 	n := b.node
 	if n.lastIndex() > 0 {

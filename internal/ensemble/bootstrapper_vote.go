@@ -39,20 +39,22 @@ func (n *node) hasOwnVote(st *state.State) bool {
 	return voter && r != nil && r.Storage == n.store.StorageID
 }
 
-// copiesFounder reports whether this member is joining as the replacement of a
-// member that was once the only voter, and has so far copied only the part of
-// the log from that time. Such a member must not campaign, because raft would
-// see it as the only voter and elect it without asking anyone.
+// copiesFounder reports whether this member must not campaign because its
+// partly copied log shows it as the only voter. This happens when it joins as
+// the replacement of a member that once was the only voter, and has so far
+// copied only the entries from that time. Raft would then elect this member
+// without asking anyone.
 func (n *node) copiesFounder() bool {
 	id := n.cfg.ID
 	return n.joinIs(joinAsked) && !n.life.booting() &&
 		slices.Equal(n.voters(), []string{id}) && string(n.raftAddress(id)) != n.store.StorageID
 }
 
-// reviewJoin decides, when a member with Config.Join starts, whether the member
-// has to send a join request, and records that in the join marker. A member
-// that already has a log asks again if it wants a vote and has never had one,
-// for example after Config.NonVoter was switched off.
+// reviewJoin is called when a member with Config.Join starts. It decides
+// whether the member has to send a join request, and stores the decision in the
+// join marker. A member without a log has to. A member with a log sends another
+// request if it wants a vote and has never had one, for example after
+// Config.NonVoter was switched off.
 func (n *node) reviewJoin(fresh bool) {
 	switch cfg := n.cfg; {
 	case len(cfg.Join) == 0 || n.joinIs(joinAsked):

@@ -49,9 +49,9 @@ func (c *clock) raise(newest int64) {
 	c.with(func(line *timeline, now int64) { line.raise(now, newest) })
 }
 
-// steer moves the timestamps towards goal, the median of the voters' clocks,
-// and reports whether they jumped forward. fastest is the time on the voter's
-// clock that is furthest ahead.
+// steer moves the timestamps towards the voters' clocks, and reports whether
+// they jumped forward. Its arguments are the median of the voters' clocks,
+// which is the target, and the reading of the clock that is furthest ahead.
 func (c *clock) steer(goal, fastest int64) (jumped bool) {
 	c.with(func(line *timeline, now int64) {
 		line.spread = fastest - goal
@@ -72,9 +72,11 @@ func (c *clock) restored(taken, newest int64) {
 }
 
 // stamp returns a Stamp with the time fields for an entry that is proposed now.
-// applied is the latest timestamp that the state has applied. If the clock has
-// jumped forward, each Stamp also describes the latest jump, until the state
-// has applied a timestamp from after that jump.
+// Its argument is the latest timestamp that the state has applied.
+//
+// The state has to learn of each forward jump of the clock. Every Stamp
+// therefore describes the latest jump, until the state has applied a timestamp
+// from after that jump.
 func (c *clock) stamp(applied int64) (stamp state.Stamp) {
 	c.with(func(line *timeline, now int64) {
 		stamp.Now, stamp.Ahead = line.at(now), line.ahead(now)

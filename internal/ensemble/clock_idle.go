@@ -27,9 +27,10 @@ const (
 	idleMarkerEvery = time.Minute
 )
 
-// idleTime is a member's record of how long the ensemble has been idle. newest
-// is the latest timestamp in the log, and counted is that timestamp plus the
-// idle time, as of the moment at.
+// idleTime is a member's record of how long the ensemble has been idle. The
+// newest field is the latest timestamp in the log. The counted field is that
+// timestamp plus the idle time. The at field says when the idle time was
+// measured.
 type idleTime struct {
 	newest, counted int64
 	at              time.Time
@@ -46,10 +47,10 @@ func (n *node) loadIdleTime(started time.Time) *idleTime {
 	return &idleTime{newest, counted, started}
 }
 
-// countedStamp returns the timestamp that this member has counted up to by
-// itself. Unlike presentStamp, it includes the time for which the ensemble was
-// idle before this member's restart, and the time that the member has waited
-// for an election since the restart.
+// countedStamp returns the ensemble's time as far as this member has counted it
+// by itself. It differs from presentStamp after a restart of this member, when
+// it includes two more periods: the ensemble's idle time before the restart,
+// and the wait for an election since the restart.
 func (n *node) countedStamp() int64 {
 	if idle := n.idleAtStart.Load(); idle != nil && idle.newest != 0 && idle.newest >= n.appliedStamp() {
 		return idle.counted + time.Since(idle.at).Milliseconds()

@@ -30,8 +30,9 @@ type timeline struct {
 	seen  bool  // whether the latest jump happened after the voters' clocks were known
 
 	// A new leader may inherit timestamps that are ahead of the voters' clocks,
-	// without knowing when they jumped ahead. Znodes whose mtime is less than
-	// suspect may have been written before that jump. suspect is 0 if there is
+	// without knowing when they jumped ahead. This field is then the time on
+	// the voters' clocks at which the leader noticed that. A znode with a lower
+	// mtime may have been written before the jump. The field is 0 if there is
 	// no such jump.
 	suspect int64
 }
@@ -101,17 +102,21 @@ func (t *timeline) steer(now, goal int64) (jumped bool) {
 }
 
 // resume advances a new leader's timestamps by the time for which the ensemble
-// had no leader. It is needed if the timestamps were ahead of the voters'
-// clocks, because the method steer then does not add that time. The argument
-// ahead is how far ahead the timestamps were. The argument witnessed is the
-// latest timestamp that any voter has reached by counting the elapsed time
-// itself.
+// had no leader. Normally the steer method adds that time, when it catches up
+// with the voters' clocks. resume is needed if the timestamps were ahead of
+// those clocks, so that steer has nothing to catch up with. It takes these
+// values:
 //
-// Only the voters' clocks show how much time has passed after the timestamp
-// witnessed. resume therefore restores the lead that the timestamps had over
-// those clocks. It does not restore the lead if half of it or more is gone,
-// because the clocks may then have been slow before, and have been corrected
-// since.
+//   - goal: the median of the voters' clocks.
+//   - ahead: how far the timestamps were ahead of the clocks.
+//   - witnessed: the latest timestamp that any voter has reached by counting
+//     the elapsed time itself.
+//
+// The time that no voter has counted shows only on the voters' clocks. To add
+// that time too, resume puts the timestamps as far ahead of the clocks as they
+// were before. It skips this step if the timestamps have lost half of their
+// lead or more. In that case the clocks may have been slow before, and have
+// been corrected since.
 func (t *timeline) resume(now, goal, ahead, witnessed int64) {
 	t.raise(now, min(witnessed, goal+ahead))
 	if goal+ahead-t.stamp < ahead/2 {
@@ -167,11 +172,12 @@ func (t *timeline) skip(from, to int64) {
 }
 
 // effectiveNow returns the time to use as the present when deciding whether a
-// znode that was written at mtime has expired. This is the current timestamp,
-// minus any forward jumps that the timestamps have made since mtime. A jump
-// that was not recorded cannot be subtracted. If the znode may be older than
-// such a jump, the result is therefore capped at the time on the voters'
-// clocks.
+// znode that was written at mtime has expired. A forward jump of the timestamps
+// must not make a znode older. The result is therefore the current timestamp
+// minus the jumps since mtime.
+//
+// Only recorded jumps can be subtracted. If an unrecorded jump may have
+// happened since mtime, the result is capped at the time on the voters' clocks.
 func (t *timeline) effectiveNow(now, mtime int64, past pastGaps) int64 {
 	stamp, goal := t.at(now), t.goal+now-t.since
 	recorded := past.Explain(mtime, stamp-goal)

@@ -24,9 +24,10 @@ const (
 	drainEvery = 10 * time.Second
 
 	// drainRounds is how many times restore.drain kills all sessions. The
-	// second pass catches the sessions that were being opened during the first.
-	// There are no further passes, because new sessions may keep arriving
-	// forever if the leader and other members run a release before f698658.
+	// second round catches the sessions that were being opened during the
+	// first. Repeating until no session is left might never end: if the leader
+	// and other members run a release before commit f698658, they may keep
+	// opening new sessions.
 	drainRounds = 2
 
 	// oldMaxEntries is how many log entries the releases up to 2026-12-28
@@ -35,9 +36,10 @@ const (
 )
 
 // drain kills all sessions before a restore, and waits until they have expired.
-// It is needed only before data format 6, because from that format on, the
-// state itself waits for the sessions' leases to end. Releases before commit
-// f698658 lack format 6, so drain uses only requests that those releases know.
+// It is needed only if the ensemble's data format is older than 6. From format
+// 6 on, the state itself waits for the sessions' leases to end. An ensemble
+// with an older format may have members of a release before commit f698658, so
+// drain uses only requests that those releases know.
 //
 // It first sends an empty part of the backup, which tells the members not to
 // open new sessions (see state.State.Draining).
@@ -75,9 +77,9 @@ func (r *restore) sessions() (ids []state.SessionID) {
 	return ids
 }
 
-// awaitEnd waits until the given sessions have ended. In the meantime it keeps
-// sending empty parts of the backup, because the state discards a restore that
-// makes no progress.
+// awaitEnd waits until the given sessions have ended. The state discards a
+// restore that makes no progress, so awaitEnd keeps the restore alive in the
+// meantime, by sending restore requests that contain no data.
 func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
 	gone := func(st *state.State) bool {
 		for len(ids) > 0 && st.Session(ids[0]) == nil {

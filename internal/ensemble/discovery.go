@@ -134,9 +134,10 @@ func (d *discovery) run() {
 				wait.Sleep(d.node.life.ctx, time.Duration(len(d.covers))*cooldownPerAddr)
 			}
 		case d.node.hadLeader.Load() && d.peers.skipsDial():
-			// Skip this round, to limit the dials in a large fleet. This member
-			// has had a leader while at its current address, so the next leader
-			// can reach it without a probe.
+			// Skip this round of probes, to limit the number of dials in a
+			// large fleet. This member has had a leader since it got its
+			// current address. The ensemble therefore knows that address, and
+			// the next leader can reach this member without a probe.
 			wake = nil
 		default:
 			overdue := d.peers.cluster() == "" && time.Since(waitingSince) > electedWithin
@@ -146,9 +147,10 @@ func (d *discovery) run() {
 				d.endorseSelf()
 				attempt, pause = 0, 0
 			}
-			// Don't start a round early when a new instance calls. Its
-			// handshake has already told us its address, and our probes would
-			// in turn make the other members start rounds.
+			// Don't start the next round of probes early when a new instance
+			// calls. There is no need, because the caller's handshake has
+			// already told us its address. Early rounds would also spread,
+			// because our probes would wake the other members in the same way.
 			wake = nil
 		}
 		if pause == 0 {
@@ -164,10 +166,12 @@ func (d *discovery) run() {
 	}
 }
 
-// step carries out the decision for one round of probes, which v summarizes.
-// members has the probes of the ensemble to join, if a proven one was found. If
-// step has changed something, it returns true and the pause before the next
-// round. Otherwise it logs why this instance is still waiting.
+// step decides what to do after a round of probes, and does it. v summarizes
+// the round. If the round has found an ensemble that is proven to be of this
+// installation, the members argument has the probes of its members.
+//
+// If step has changed something, it returns the pause before the next round,
+// and true. Otherwise it logs why this instance is still waiting.
 func (d *discovery) step(v bootstrap.View, members []bootstrap.Probe, lookUpErr error) (_ time.Duration, acted bool) {
 	cfg := d.node.cfg
 	d.lead = ""
@@ -264,11 +268,13 @@ func (d *discovery) setReason(why string) {
 	d.reason = why
 }
 
-// endorsedSilence returns the time since this instance last changed its
-// endorsement, or since the endorsed instance last started or stopped
-// answering. A probe from the endorsed instance also restarts that time,
-// because the response to the probe repeats our endorsement, on which that
-// instance may then rely.
+// endorsedSilence returns the time that counts towards giving up on the
+// endorsed instance. The time restarts in these cases:
+//
+//   - This instance changes its endorsement.
+//   - The endorsed instance starts or stops answering.
+//   - The endorsed instance probes this one. The response repeats the
+//     endorsement, so the endorsed instance may rely on it again.
 func (d *discovery) endorsedSilence(answered bool) time.Duration {
 	if d.own.Ticket != d.lastTicket || answered != d.lastAnswered {
 		d.lastTicket, d.lastAnswered, d.silentSince = d.own.Ticket, answered, time.Now()
@@ -415,9 +421,10 @@ func (d *discovery) unchanged(last uint64) func() bool {
 	return func() bool { return d.node.leader() == "" && d.node.lastIndex() == last }
 }
 
-// bootstrapFailed reports whether this instance's log, which ends at the index
-// last, is left over from a failed bootstrap. That is the case if the log has
-// no writes of clients, and can no longer become the log of an ensemble.
+// bootstrapFailed reports whether this instance's log is left over from a
+// failed bootstrap. That is the case if the log has no writes of clients, and
+// can no longer become the log of an ensemble. The first argument is the index
+// of the log's last entry.
 func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool {
 	if d.peers.cluster() != "" {
 		return false
@@ -431,24 +438,26 @@ func (d *discovery) bootstrapFailed(last uint64, probes []bootstrap.Probe) bool 
 			return false
 		}
 	}
-	// A leader has two entries in its log before any other member receives one.
-	// A log with only the first entry therefore shows that no leader was
-	// elected.
+	// A log that has only its first entry shows that no leader was elected. A
+	// leader would have had two entries in its own log before it sent any entry
+	// to another member.
 	return last == 1 || bootstrap.Abandoned(d.node.cfg.ID, d.node.voters(), probes)
 }
 
-// abortBootstrap discards the log of a failed bootstrap, which ends at the
-// index last, and reports whether it has done so. It does nothing if a leader
-// has appeared.
+// abortBootstrap discards the log of a failed bootstrap, and reports whether it
+// has done so. Its argument is the index of the log's last entry. It does
+// nothing if a leader has appeared.
 //
-// Raft has no way to empty a log, but it does overwrite entries that conflict
-// with entries of another term. So this instance sends its own raft a first
-// entry of term 0, which the entries of any real leader will overwrite in turn.
+// Raft has no way to empty a log, but it does overwrite an entry when it
+// receives one with the same index and another term. abortBootstrap therefore
+// sends this instance's own raft an append request with an entry of index 1 and
+// term 0. The entries of any real leader will later overwrite that placeholder
+// in the same way.
 //
-// Before it sends the entry of term 0, abortBootstrap sends an empty append
-// request, which turns raft from a candidate back into a follower. If raft
-// campaigns again between the two requests, it moves to a newer term, and
-// rejects the entry.
+// Raft may be a candidate at this point, so abortBootstrap first sends an empty
+// append request, which turns raft back into a follower. If raft campaigns
+// again between the two requests, it moves to a newer term and rejects the
+// second request. abortBootstrap then returns false.
 func (d *discovery) abortBootstrap(last uint64) bool {
 	n, net := d.node, d.peers.net
 	term, voters := n.store.Term(), n.voters()

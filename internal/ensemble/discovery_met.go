@@ -14,11 +14,11 @@ import (
 // be the last member that has this service's data. The instance therefore
 // stores the address at which it saw the member, and does not bootstrap.
 //
-// An unproven member keeps blocking the bootstrap even if it stops answering at
-// the stored address. The instance concludes that the member is of another
-// installation only if two things are true after any stale result of Discover
-// must have expired: the member still runs at that address, and Discover no
-// longer returns the address.
+// Such an unproven member keeps blocking the bootstrap even if it stops
+// answering at the stored address. To conclude that the member is of another
+// installation, the instance first waits until any stale result of Discover
+// must have expired. It then requires that the member still runs at the stored
+// address, and that Discover no longer returns that address.
 
 // unprovenMember is an ensemble member that this instance has seen, but that
 // may be of another installation. It is stored as one value of the unproven
@@ -66,10 +66,10 @@ func (d *discovery) noteEnsembles(probes []bootstrap.Probe, complete bool) {
 		}
 	}
 	d.boot.noteEnsemble(bootstrap.Answers(ours), true)
-	// This instance stores the members that it has seen but that are not proven
-	// to be of this installation. Those records only serve to block a
-	// bootstrap. If this round has found an ensemble, no bootstrap can follow
-	// anyway, so look for obsolete records only if it has found none.
+	// Drop the obsolete records of members that were seen earlier, but never
+	// proven to be of this installation. The records only serve to block a
+	// bootstrap. It is therefore enough to check them in a round that has found
+	// no ensemble, because no other round can lead to a bootstrap.
 	if len(ensembles) == 0 {
 		answers := bootstrap.Answers(probes)
 		answers[d.node.cfg.ID] = bootstrap.Status{}
@@ -90,8 +90,9 @@ func (d *discovery) isStranger(u unprovenMember) bool {
 	p := d.peers.probe(ctx, u.addr, []byte{onlyLooks})
 	e := bootstrap.Evidence{Listed: p.Instance.Cluster == u.cluster, Settled: p.Settled}
 	d.peers.observe(&e, identityOf(&p))
-	// If the member has had this address for longer than a lookup can be stale,
-	// it is of another installation. Had it been one of ours, Discover would
-	// return its address by now.
+	// Discover does not return the member's address. If the member has had that
+	// address for longer than a lookup can be stale, it is of another
+	// installation. If it were one of ours, Discover would have listed it by
+	// now.
 	return e.Proves()
 }

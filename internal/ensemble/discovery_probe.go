@@ -192,11 +192,13 @@ func (d *discovery) deduplicate(probes []bootstrap.Probe, discovered []string) [
 // Its purpose is the handshakes, which tell both ends the current address of
 // the other.
 //
-// If all is true, or there are only a few addresses, search probes every
-// address. Otherwise it probes one address per round, in rotation, and also the
-// leader if an answer names one. A voter that has just started does more,
-// because it may have a new address and an election needs the voters: it probes
-// each address in every round until that address has answered.
+// search probes every address if its argument is true, or if there are only a
+// few addresses. Otherwise it probes one address per round, in rotation. If an
+// answer names a leader, it probes the leader too.
+//
+// A voter that has just started probes more, because it may have a new address
+// and an election needs the voters. In every round, it probes all addresses
+// that have not answered yet.
 func (d *discovery) search(all bool) []bootstrap.Probe {
 	discovered, addrs, _ := d.lookUp() // if the lookup fails, the next round tries again
 	known := len(addrs)

@@ -21,10 +21,11 @@ import (
 // facts for a bootstrap.Evidence. Discover does not have to return every
 // instance, so it is possible that only one of two instances finds a proof.
 //
-// Each probe carries a hash of the caller's discovered addresses, so that the
-// receiver can compare them with its own. Whichever instance has a proof tells
-// the other one, in a probe or in the response. A proof for a peer also covers
-// the instance that the peer endorses.
+// One proof that two instances are of the same installation is that they
+// discover the same addresses. Each probe therefore carries a hash of the
+// caller's addresses, which the receiver compares with its own. An instance
+// that has found a proof tells the other one, in a probe or in the response.
+// Once a peer is proven, so is the instance that the peer endorses.
 
 // caller is an instance that probes this one.
 type caller struct {
@@ -81,13 +82,15 @@ type discoveryRequest struct {
 // callsSeed reports whether the request comes from a leader that has discovered
 // the receiver, and has found that the receiver has no ensemble.
 //
-// Discover may return only a few instances, called seeds. The receiver may be
-// one of the calling leader's seeds that has restarted with an empty directory.
-// But it may also be a seed of another installation that has the same address
-// list, and was reached through a stale address. Equal lists would normally
-// count as proof that caller and receiver are of one installation. The leader
-// therefore omits the two hashes by which lists are compared, and the receiver
-// trusts the leader only after a minute of such calls.
+// Discover may return only a few instances, called seeds. Suppose that a leader
+// finds a seed that has no ensemble. It may be one of the leader's own seeds
+// that has restarted with an empty directory. But a stale address may also have
+// led to a seed of another installation that uses the same address list.
+//
+// Equal lists normally prove that two instances are of one installation, but
+// they must not do so here. The leader therefore omits the two hashes by which
+// lists are compared. The seed trusts the leader only after the leader has kept
+// calling for a minute.
 func (q discoveryRequest) callsSeed() bool { return q.plain == 0 && q.withOwn == 0 }
 
 // awaitsLeader is logged by a seed that does not bootstrap because the leader
@@ -150,9 +153,10 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	// A member that has a leader runs no rounds of probes, so its list may be
-	// out of date. Refresh the list in the background and report no match for
-	// now. The caller will probe again.
+	// A member that has a leader runs no rounds of probes, so its list of
+	// discovered addresses may be too old to compare. In that case, call
+	// Discover in the background, and report that the lists differ. The caller
+	// will probe again.
 	if d.node.leader() != "" && time.Since(d.listedAt) > 2*probeEvery {
 		if !d.renewing {
 			d.renewing = d.node.life.Spawn(func() { d.discover() })
@@ -162,12 +166,13 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 	return len(d.list) > 0 && (q.plain == plain || q.plain == withOwn || q.withOwn == withOwn)
 }
 
-// listsOnlySeeds is called when the leader of an ensemble has sent the request
-// q because it assumes that this instance is one of its seeds. It reports
-// whether Discover on this instance returns either the same addresses as on
-// that leader, or at most one address. The second case covers leaders of
-// earlier releases, which send no hash of their addresses, and make this call
-// only if they have discovered a single address.
+// listsOnlySeeds checks the assumption of a calling leader that this instance
+// is one of its seeds (see callsSeed). It returns true in two cases:
+//
+//   - Discover returns the same addresses on this instance as on the leader.
+//   - Discover returns at most one address on this instance. This case is for
+//     leaders of earlier releases, which send no hash of their addresses. They
+//     make such a call only if they have discovered a single address.
 func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()
@@ -180,9 +185,10 @@ func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 // an empty request is trusted. It either runs an earlier release, or is a
 // leader that an operator has told to add this instance.
 func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (proven bool) {
-	// The only one-byte request is onlyLooks. It means that the caller did not
-	// get this address from its own address list, so the call is no evidence
-	// that both instances are of the same installation.
+	// A request of one byte can only be the constant onlyLooks. A caller sends
+	// it when it did not get this instance's address from its own address list.
+	// Such a call is no evidence that both instances are of the same
+	// installation.
 	if request.Len() == 1 {
 		return false
 	}
@@ -196,10 +202,10 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 	}
 	e := bootstrap.Evidence{
 		Vouched: !sent || d.peers.contactWith(from.Storage).proven || q.proven == d.node.store.StorageID,
-		// Let a caller count as proven to be of this installation once it has
-		// kept calling for long enough. A caller that has a proof normally
-		// tells this instance so, but two kinds of caller never do: a leader,
-		// and an instance of the earlier release 19b5a3e6.
+		// A caller that keeps calling for long enough is accepted as being of
+		// this installation. This fallback is for callers that never pass on a
+		// proof, as other callers do. Those are leaders, and instances of the
+		// earlier release 19b5a3e6.
 		Calls: d.node.lastIndex() == 0,
 	}
 	// Compare the lists only if necessary, because doing so may cost a call of
@@ -236,11 +242,14 @@ func (d *discovery) dropOldLocked() {
 	maps.DeleteFunc(d.named, func(_ string, at time.Time) bool { return time.Since(at) > callerTTL })
 }
 
-// awaitedCallers returns the addresses of the instances that probe this one,
-// but that are neither proven nor discovered, and so are not probed in return.
-// This instance must not bootstrap while there are any. They may be of another
-// installation, but they may also have this service's data, or know an instance
-// that has it.
+// awaitedCallers returns the addresses of the unknown instances that probe this
+// one. An instance is unknown if Discover does not return it and it is not
+// proven to be of this installation, so this instance does not probe it in
+// return.
+//
+// This instance must not bootstrap while there are unknown callers. They may be
+// of another installation, but they may also have this service's data, or know
+// an instance that has it.
 func (d *discovery) awaitedCallers() (addrs []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -269,9 +278,10 @@ func (d *discovery) vet(probes []bootstrap.Probe) []bootstrap.Probe {
 	})
 }
 
-// confirms reports whether the ensemble of the given members is proven to be
-// the one that Discover means, and not another installation's ensemble at a
-// stale address. only is true if this instance knows of no other ensemble.
+// confirms reports whether the ensemble of the given members is proven to be of
+// this installation. Without a proof, it could be another installation's
+// ensemble, for which Discover has returned a stale address. The second
+// argument is true if this instance knows of no other ensemble.
 func (d *discovery) confirms(members []bootstrap.Probe, only bool) bool {
 	var found []raftnet.Identity
 	e := bootstrap.Evidence{Listed: true, Only: only}

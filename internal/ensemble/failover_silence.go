@@ -25,9 +25,9 @@ type silence struct {
 	resumed time.Time  // when this member's last pause ended
 }
 
-// measure returns how long the leader has been silent, given that it was last
-// heard from at the time heard. The count restarts after a pause of this
-// process.
+// measure returns how long the leader has been silent, given the time at which
+// it was last heard from. If this process has been paused since then, only the
+// time after the pause counts.
 func (s *silence) measure(heard time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -48,20 +48,22 @@ func (s *silence) sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // silenceLeft returns how much longer the leader must remain silent before the
-// given voter may try to replace it. votes is false if that member is not a
-// voter.
+// given voter may try to replace it. The second result is false if that member
+// is not a voter.
 //
-// A leader must be silent for longer than raft's leader lease before it is
-// replaced. That lease is how long a leader stays in office without hearing
-// from a quorum, and is Config.Heartbeat on idle hosts. If a quorum confirms
-// such a silence, the leader has therefore lost its quorum, and will step down
-// anyway if it is still running. The silence must exceed the lease by a fifth,
-// because it is counted from the last heartbeat, which arrived some time before
-// the fault.
+// The leader must be silent for longer than raft's leader lease, which is how
+// long a leader stays in office without hearing from a quorum. If a quorum
+// confirms such a silence, the leader has lost its quorum, and will step down
+// anyway if it is still running.
 //
-// The voter's campaignDelay is added to the required silence, and the voters
-// that confirm the silence apply the same delay. This keeps the campaigns
-// staggered even if the voters last heard from the leader at different times.
+// On idle hosts, the lease is Config.Heartbeat, and the required silence is 1.2
+// times as long. The margin is needed because the silence is counted from the
+// last heartbeat, which arrived some time before the fault.
+//
+// Each voter must wait for a different length of silence, because its
+// campaignDelay is added. When the other voters confirm the silence for it,
+// they add that same delay. The voters therefore campaign one after another,
+// even if they last heard from the leader at different times.
 func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes bool) {
 	allowance := f.silenceAllowance(voter, leader)
 	delay, votes := f.campaignDelay(voter, leader, allowance)
@@ -72,11 +74,11 @@ func (f *failover) silenceLeft(voter, leader string) (left time.Duration, votes 
 // hosts rather than to a failure (D73). Only this host and the leader's host
 // can delay a heartbeat, so the load of other voters is ignored.
 //
-// Another voter may be asking this member to confirm that the leader is silent.
-// In that case, this member makes a smaller allowance for its own host, just
-// enough to read a heartbeat that is waiting. The asking voter has already
-// waited as long as the load on its host requires. A busy member thus does not
-// hold up an idle voter, which campaigns first.
+// When this member only confirms the silence for another voter, it allows less
+// time for the load on its own host: just enough to read a heartbeat that has
+// already arrived. The other voter has already waited as long as the load on
+// its own host requires. This way, a busy member does not delay the campaign of
+// an idle voter.
 func (f *failover) silenceAllowance(voter, leader string) time.Duration {
 	n := f.node
 	if n.load.Allowance() == 0 { // the usual case, which avoids the cost of building a view
@@ -104,19 +106,22 @@ func (f *failover) silentFor(voter, leader string) bool {
 //
 // A voter tries to replace the leader once in each period of silence, and then
 // leaves the election to raft. If the voters kept trying, they would all
-// campaign at the same moment when a partition heals. The exception is a voter
-// that turns out to be the only one that can win, which tries once more. Its
-// first attempt may have come too early, if a broken link made it notice the
-// silence before the other voters did.
+// campaign at the same moment when a partition heals.
+//
+// A voter gets a second attempt if it learns that its log makes it the only
+// voter that can win. Its first attempt may have failed only because it came
+// too early. For example, a broken link may have made it notice the silence
+// before the other voters did.
 func (f *failover) watchLeader() {
 	n, net := f.node, f.peers.net
 	var tried time.Time // the start of the last silence during which this voter made an attempt
 	var triedAhead bool
 	for {
-		// Sleep longer if the leader was heard recently. The method measure
-		// detects a pause of this process by a sleep that ends late. That still
-		// works with the longer sleep, because any pause that is long enough to
-		// be mistaken for a silent leader makes this sleep end late too.
+		// If the leader was heard recently, sleep for longer than the usual
+		// tick. These sleeps also serve to detect a pause of this process:
+		// silence.measure assumes a pause if a sleep ends late. The longer
+		// sleep does not defeat that check. Any pause that is long enough to be
+		// mistaken for a silent leader makes the longer sleep end late too.
 		heard := net.LeaderHeard()
 		pause := max(wait.UntilTick(n.cfg.tick()), time.Until(heard.Add(3*n.cfg.tick())))
 		leader, incarnation, term := net.Leader()

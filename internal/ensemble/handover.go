@@ -20,9 +20,10 @@ import (
 // These limits are counted in rounds of probes rather than in time, so that a
 // pause of the voter's own process does not count towards them.
 const (
-	// patience is how many rounds a finding must persist before the leader
-	// steps down or a veto takes effect. The leader waits twice as long if its
-	// successor would only be faster.
+	// patience is for how many rounds of probes the leader must look worse than
+	// another voter before it steps down. It is also for how many rounds a
+	// voter must look degraded before it is vetoed. The leader waits twice as
+	// long if the only advantage of its successor is speed.
 	patience = 8
 
 	// replaceAfter is how many rounds the healthy voters wait before they
@@ -198,9 +199,10 @@ func (h *handover) view() rank.View {
 // writeTime returns how long a write to this voter's disk takes, for use in its
 // rank. A single slow write is ignored once it has finished.
 //
-// A slow write that is still in progress does count towards the result. On the
-// leader, it counts only once it has been running for shortLag. On any other
-// voter, it counts as soon as it has run long enough to be slow.
+// A slow write that is still in progress is not ignored: writeTime returns at
+// least the time for which that write has been running. On the leader, this
+// applies only once the write has run for shortLag. On any other voter, it
+// applies as soon as the write has run long enough to be slow.
 func (h *handover) writeTime() time.Duration {
 	if h.health.diskStalled() {
 		return rank.StalledWrite
@@ -260,10 +262,10 @@ func (h *handover) publish(v rank.View) {
 // testDisk starts a test write when one is due, because an idle disk gives no
 // measurements. There are two cases:
 //
-//   - A disk that was fast gets a test write before the leadership moves
-//     (beforeMove), because cloud volumes tend to stall at the same time, and
-//     this disk may have stalled too.
-//   - A disk that was slow gets a test write because it may have recovered.
+//   - If the disk was fast, it is tested when the leadership is about to move,
+//     which the beforeMove argument indicates. Cloud volumes tend to stall at
+//     the same time, so this disk may have stalled too.
+//   - If the disk was slow, it is tested because it may have recovered.
 func (h *handover) testDisk(v rank.View, beforeMove bool) {
 	due := beforeMove
 	if v.Own.Write >= slowWrite {

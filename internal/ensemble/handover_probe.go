@@ -145,10 +145,12 @@ func (p *prober) grade(k link) rank.Peer {
 	return peer
 }
 
-// round sends a probe to each member in ids that has none pending, and discards
-// the results for all other members. If alarm is set, the probed members start
-// probing too. If test is set, round also tests the bandwidth of the links to
-// voters.
+// round runs one round of probes. It sends a probe to each of the given
+// members, unless an earlier probe to that member is still pending. It discards
+// the stored results for all other members.
+//
+// The alarm argument tells the probed members to start probing too. The test
+// argument adds a bandwidth test of the links to voters.
 func (p *prober) round(ids []string, alarm, test bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

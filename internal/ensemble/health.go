@@ -337,8 +337,9 @@ func (h *health) callPoll(id string, timeout time.Duration, body pollBody) (serv
 type pollBody func(id string, expectedList uint64) []byte
 
 // pollBodies returns a function that builds the request of a health poll for
-// each member. Receivers ignore the news in the request unless this member is
-// the leader.
+// each member. The request carries a pollNews, which says for example which
+// members are absent. Receivers ignore the pollNews unless this member is the
+// leader.
 //
 // In a large fleet, hundreds of members may be listed as absent for an hour. To
 // keep polls small, that list is not sent again to an observer that already has
@@ -485,10 +486,10 @@ func (h *health) voterClocks(answers map[string]serverStats) (clocks []int64, of
 	return clocks, len(voters)
 }
 
-// commonFormat returns the newest data format that all members support,
-// ignoring the member whose ID is given as except. A member that has not
-// answered might support only the first format, so the result is 0 if an answer
-// is missing.
+// commonFormat returns the newest data format that all members support. The
+// second argument is the ID of a member to ignore. The result is 0 if any other
+// member has not answered, because that member might support only the first
+// format.
 func (h *health) commonFormat(answers map[string]serverStats, except string) uint64 {
 	format := uint64(state.NewestFormat)
 	for _, s := range h.node.servers() {
@@ -524,9 +525,10 @@ func (h *health) loadList() error {
 	before, err := n.store.Listed()
 	for _, s := range n.servers() {
 		id := string(s.ID)
-		// If no list was stored yet, infer the earlier list from the
-		// configuration. A member whose raft address equals its ID dates from
-		// the bootstrap, and so was in Peers.
+		// If no earlier Config.Peers is stored, infer from raft's configuration
+		// who was in it. The bootstrap gives each member its ID as its raft
+		// address. A member with such an address is therefore taken to be one
+		// of the initial members, which were all in Config.Peers.
 		first := before == nil && string(s.Address) == id
 		if (first || slices.Contains(before, id)) && !slices.Contains(listed, id) {
 			list.Dropped = append(list.Dropped, id)

@@ -18,11 +18,14 @@ const tieBreak = 100 * time.Millisecond
 // leader needs the current time because its zxids are derived from its first
 // timestamp (D10), which therefore must not come from an old log.
 //
-// Unlike poll, pollClocks does not wait for a voter that is down. It waits up
-// to tieBreak for more answers only if the clocks disagree, if the log's
-// timestamps are ahead of the clocks, or if the timestamps would have to jump
-// forward. One of the remaining voters may know how much time has really passed
-// since the last write.
+// Unlike poll, pollClocks does not wait for a voter that is down, and normally
+// returns as soon as a quorum has answered. If the time is in doubt, it waits
+// up to tieBreak longer, because another voter may know how much time has
+// really passed since the last write. The time is in doubt in these cases:
+//
+//   - The clocks disagree.
+//   - The log's timestamps are ahead of the clocks.
+//   - The timestamps would have to jump forward.
 func (h *health) pollClocks(ctx context.Context, ahead bool) map[string]serverStats {
 	for ctx.Err() == nil {
 		if answers, ok := h.askVoters(ctx, ahead); ok {

@@ -16,12 +16,13 @@ type Departure struct {
 
 // Depart returns the next change that is needed before a member can shut down
 // without costing the ensemble its quorum. It returns an Action of kind None
-// once the member may stop. want is the desired number of voters.
+// once the member may stop. The last argument is the desired number of voters.
 //
-// A voter normally gives up its vote, because it cannot know whether it will
-// come back. The last three members with disks are an exception and keep their
-// votes. They could only hand the votes to each other, and the ensemble could
-// then not restart without the member that stopped last.
+// A voter that shuts down normally gives up its vote, because it cannot know
+// whether it will come back. The exception is the last three members that store
+// their data on disk, which keep their votes. If they handed their votes to
+// each other, the member that stopped last would end up as the only voter, and
+// the ensemble could not restart without it.
 func Depart(servers []Server, d Departure, want int) Action {
 	i := slices.IndexFunc(servers, func(s Server) bool { return s.ID == d.ID })
 	if i < 0 || !servers[i].Voter {

@@ -34,10 +34,12 @@ type Contact struct {
 	degraded time.Time // since when the member has reported Degraded; zero if it does not
 }
 
-// Record adds the result of one health poll to c, and returns the resulting
-// description of the member. r is nil if the member did not answer. A member
-// that has never answered counts as silent since its first poll. The caller
-// must fill in the Voter, Leader and CaughtUp fields of the result.
+// Record adds the result of one health poll to c, and returns an updated
+// description of the polled member. The caller must fill in its Voter, Leader
+// and CaughtUp fields.
+//
+// Pass a nil Report if the member did not answer. If a member has never
+// answered, its silence is measured from the first poll.
 func (c *Contact) Record(now time.Time, id string, r *Report) Server {
 	switch {
 	case r == nil:

@@ -46,9 +46,9 @@ func (t Trips) Reaches(id string) bool {
 }
 
 // SlowLinks returns the members whose links are slow, with their round-trip
-// times, given that t was measured by the leader. If t has several members and
-// all of them are slow, the leader's own link is the likely cause, so SlowLinks
-// returns only the leader.
+// times. The times in t must have been measured by the leader. If t has several
+// members and all of them are slow, the leader's own link is the likely cause,
+// so SlowLinks returns only the leader.
 func (t Trips) SlowLinks(leader string) Trips {
 	slow := maps.Clone(t)
 	maps.DeleteFunc(slow, func(_ string, trip time.Duration) bool { return trip < SlowTrip })

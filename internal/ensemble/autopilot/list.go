@@ -21,8 +21,8 @@ func has(sorted []string, id string) bool {
 }
 
 // Follow returns the next change that makes the ensemble match the list of
-// peers on which its members agree (D58). lists has the list of each member
-// that answers, by member ID.
+// peers on which its members agree (D58). The second argument maps the ID of
+// each member that answers to that member's list of peers.
 //
 // Follow first promotes the observers that the agreed list names as voters. It
 // then demotes the voters that the list no longer names as voters, in this
@@ -34,10 +34,12 @@ func has(sorted []string, id string) bool {
 //     list keeps its majority.
 //  3. Finally it demotes the rest.
 //
-// In each of these steps, the leader is demoted after the other voters. A
-// member that was dropped from the list of peers remains an observer for as
+// If the leader is among the voters that a step demotes, it is demoted last in
+// that step.
+//
+// A member that was dropped from the list of peers remains an observer for as
 // long as it runs, and is then removed. A member that was never on a list has
-// joined in another way, and is left alone.
+// joined in another way, so Follow leaves it alone.
 func Follow(servers []Server, lists map[string]*List) Action {
 	want := agreed(servers, lists)
 	if want == nil {

@@ -13,11 +13,13 @@ package autopilot
 // the ensemble would lose its quorum if the new voter failed right after its
 // promotion.
 //
-// If one voter is lost and no observer can take over its vote, the lost voter
-// is not demoted. Demoting it would leave an even number of voters, which could
-// not tolerate any more failures than the ensemble can now. If two voters are
-// lost, both are demoted. A voter that is stopping counts as lost, but it keeps
-// its vote as long as the other working voters would not form a quorum.
+// A single lost voter keeps its vote if no observer can take it over. Demoting
+// it would gain nothing: the resulting even number of voters could not tolerate
+// any more failures than the ensemble can now. If two voters are lost, both are
+// demoted.
+//
+// A voter that is shutting down also counts as lost. It is demoted only once
+// the other working voters can form a quorum without it.
 //
 // # Zones
 //

@@ -15,10 +15,11 @@ import (
 // addresses (see round.go). If it finds an ensemble, it joins that ensemble.
 // Otherwise, the instance that has waited longest bootstraps a new one.
 //
-// To agree on which instance bootstraps, each instance endorses one candidate
-// at a time, starting with itself. After it has endorsed another instance, it
-// switches only if that instance withdraws or has been silent for Timeout, and
-// it then never votes for the abandoned instance.
+// To agree on which instance bootstraps, each instance endorses (supports) one
+// candidate at a time, starting with itself. Once it has endorsed another
+// instance, it switches only if that instance withdraws or has been silent for
+// Timeout. After such a switch, it never votes for the abandoned instance in a
+// raft election.
 //
 // An instance may bootstrap only if every instance that it discovers endorses
 // it, and there are enough endorsers to fill the configured number of voters.
@@ -96,9 +97,9 @@ type Probe struct {
 	Misadvertised string // what is wrong with the address that it advertises; "" if nothing is
 }
 
-// These strings are parts of the reason why an instance does not bootstrap,
-// which it passes on to other instances. They parse the reason, so the strings
-// must not change.
+// An instance that does not bootstrap sends the other instances a message that
+// explains why. The receivers search that message for these strings, so the
+// strings must not change.
 const (
 	withholdsText    = "waits for an address that only it has found: see its log"
 	InstallationText = "of another installation"
@@ -129,9 +130,10 @@ func (p *Probe) endorsesItself() bool {
 	return p.Err == nil && p.Endorses.Ticket != "" && strings.HasSuffix(p.Endorses.Ticket, p.Instance.Storage)
 }
 
-// reportOfOthers returns p.Report with p.Addr removed from Covers. The
-// endorsers of the probed instance skip the addresses in Covers, but they must
-// keep probing the instance at p.Addr, because the address that it advertises
+// reportOfOthers returns p.Report with p.Addr removed from Covers. Covers lists
+// the addresses that an instance can skip if it endorses the probed instance.
+// The endorser must keep probing p.Addr, however. That address is known to
+// reach the probed instance, whereas the address that the instance advertises
 // may not work.
 func (p *Probe) reportOfOthers() Report {
 	r := p.Report
@@ -142,10 +144,11 @@ func (p *Probe) reportOfOthers() Report {
 // Deduplicate reduces probes to one probe per instance, drops any probe of
 // self, and sets Duplicate on instances that share an ID.
 //
-// An instance may answer at one address, but advertise another address that is
-// silent. Deduplicate drops the probe of such a silent address, unless that
-// address was discovered. The instance has been reached, so its silent address
-// need not block a bootstrap.
+// Suppose that an instance answers at one address, but advertises another
+// address at which nothing answers. An unanswered probe normally blocks a
+// bootstrap, which is needless here because the instance has been reached.
+// Deduplicate therefore drops the probe of the advertised address, unless that
+// address was also discovered.
 func Deduplicate(self Instance, probes []Probe, discovered []string) []Probe {
 	ids, announced := map[string]bool{self.ID: true}, map[string]bool{}
 	for i := range probes {
@@ -214,13 +217,14 @@ func Observe(own Endorsement, probes []Probe) (v View) {
 }
 
 // Links reports whether this instance is the only link between its own group of
-// instances and another group. own is this instance's endorsement, and covered
-// has the addresses that the endorsed instance probes.
+// instances and another group. Its arguments are this instance's endorsement,
+// and the addresses that the endorsed instance probes.
 //
-// This instance links two groups if it has probed an address that the endorsed
-// instance does not probe, and has found an ensemble, no answer, or an instance
-// that endorses a different candidate. This instance must then withhold its
-// endorsement, or both groups could bootstrap.
+// This instance is such a link if it has found an obstacle at an address that
+// the endorsed instance does not probe. An obstacle is an ensemble, an address
+// that does not answer, or an instance that endorses a different candidate.
+// This instance must then withhold its endorsement, because both groups could
+// otherwise bootstrap.
 func (v *View) Links(own Endorsement, covered []string) bool {
 	return slices.ContainsFunc(v.probes, func(p Probe) bool {
 		apart := p.Instance.Cluster != "" || p.Endorses.Storage() != own.Storage()
@@ -241,10 +245,12 @@ const (
 	Bootstrap          // bootstrap an ensemble with the instances in View.Agreeing
 )
 
-// Decide returns the next step for an instance whose current endorsement is
-// own. self is true if the instance endorses itself, and timedOut is true if
-// the endorsed instance has been silent for Timeout. voters is the number of
-// voters that a new ensemble needs.
+// Decide returns the next step for this instance. Its arguments are:
+//
+//   - own: the instance's current endorsement.
+//   - self: whether the instance endorses itself.
+//   - timedOut: whether the endorsed instance has been silent for Timeout.
+//   - voters: the number of voters that a new ensemble needs.
 func (v *View) Decide(own Endorsement, self, timedOut bool, voters int) Step {
 	switch {
 	case len(v.Established) > 0:
@@ -278,10 +284,13 @@ func (v *View) JoinThrough() (addrs []string) {
 const maxObstacles = 10
 
 // Reason returns a message that explains why this instance is still waiting. It
-// prefers the reason that the endorsed instance reports, because that instance
-// probes all others. The exception is when the endorsed instance is waiting for
-// a withheld endorsement, which means that an endorser has found an obstacle
-// that only the endorser can describe.
+// normally repeats the reason that the endorsed instance reports, because that
+// instance probes all others.
+//
+// There is one exception. An instance withholds its endorsement if it has found
+// an obstacle that the endorsed instance cannot see (see Links). If the
+// endorsed instance reports that it is waiting for such an endorsement, Reason
+// describes this instance's own findings instead.
 func (v *View) Reason(voters int) string {
 	if v.EndorsedStands && v.EndorsedReport.Reason != "" && !strings.Contains(v.EndorsedReport.Reason, withholdsText) {
 		return v.EndorsedReport.Reason
@@ -315,10 +324,11 @@ func Ensembles(probes []Probe) map[string][]Probe {
 	return members
 }
 
-// Abandoned reports whether the bootstrap that gave the instance self its log
-// can no longer succeed. That is the case if so many of the initial voters have
-// no log, or belong to an ensemble without self, that the remaining voters
-// cannot form a quorum.
+// Abandoned reports whether a bootstrap can no longer succeed. It is given the
+// ID of an instance that got its log from that bootstrap, and the initial
+// voters. A voter is lost to the bootstrap if it has no log, or if it belongs
+// to an ensemble that does not include the instance. The result is true if the
+// remaining voters cannot form a quorum.
 func Abandoned(self string, voters []string, probes []Probe) bool {
 	lacking := 0
 	for _, p := range probes {
@@ -330,10 +340,11 @@ func Abandoned(self string, voters []string, probes []Probe) bool {
 	return lacking > (len(voters)-1)/2
 }
 
-// Largest returns the ID of the ensemble with the most members. The size of an
-// ensemble is the number of its addresses in members, or the size that it has
-// reported for itself if that is larger. A tie goes to the lowest ID, so that
-// both sides of a split brain pick the same ensemble.
+// Largest returns the ID of the ensemble with the most members. Both arguments
+// are keyed by ensemble ID: the first has the members' addresses, and the
+// second has the size that each ensemble reports for itself. The larger of the
+// two counts is used. A tie goes to the lowest ID, so that both sides of a
+// split brain pick the same ensemble.
 func Largest(members map[string][]string, reported map[string]int) (largest string) {
 	size := func(id string) int { return max(len(members[id]), reported[id]) }
 	for id := range members {

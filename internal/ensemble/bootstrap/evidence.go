@@ -36,9 +36,11 @@ func (e Evidence) Proves() bool {
 	case e.Listed:
 		return e.Named || e.Settled || e.Lasted || e.Several || e.Only
 	}
-	// If the peer's address list leads to this instance but not the reverse,
-	// the only proof is that the peer has kept calling for long enough. Nothing
-	// that a caller says about itself can show that its list is not stale.
+	// This instance has not found the peer through its own address list, but
+	// the peer may have found this instance. The only proof in that case is
+	// that the peer has kept calling for longer than an address list can be
+	// stale. Nothing that the peer says about itself can show that its list is
+	// current.
 	return e.Calls && e.Lasted
 }
 

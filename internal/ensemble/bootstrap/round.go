@@ -9,12 +9,11 @@ import "slices"
 // instance therefore probes in batches of growing size, called waves, and skips
 // the addresses that the instance that it endorses probes anyway.
 //
-// An instance endorses the instance that it wants to bootstrap, and can safely
-// skip the addresses that the endorsed instance probes. If an ensemble runs at
-// such an address, the endorsed instance finds it too. If another instance runs
-// there, the endorsed instance cannot bootstrap without that instance's
-// endorsement. The instance that does bootstrap endorses only itself, and so
-// skips no address.
+// To endorse an instance is to support it as the one that bootstraps. Suppose
+// that A endorses B. A can then safely skip the addresses that B probes. If an
+// ensemble runs at such an address, B finds it. If a third instance runs there,
+// B cannot bootstrap unless that instance endorses B too. The instance that
+// does bootstrap endorses only itself, and so skips no address.
 
 const (
 	// Few is the number of addresses up to which an instance simply probes all
@@ -106,9 +105,11 @@ func (r *Round) take() (wave []string) {
 	return wave
 }
 
-// takeLeads removes from r.Pending, and returns, the addresses that other
-// instances have pointed to: the address of an ensemble's leader, or of an
-// endorsed instance that has waited longer than our own candidate.
+// takeLeads picks the most promising addresses from the answers to earlier
+// probes. An answer may name the leader of an ensemble, or a candidate for the
+// bootstrap that has waited longer than the one that this instance endorses. If
+// such an address is in r.Pending, takeLeads removes it from there and returns
+// it.
 func (r *Round) takeLeads(probes []Probe) (leads []string) {
 	for _, p := range probes {
 		lead := p.Leader

@@ -325,9 +325,12 @@ func (r *ReadIndex) awaitApplied(ctx context.Context, l *leadership, committed u
 	return zxid, err
 }
 
-// callLeader asks the leader for the committed zxid. If the previous call was
-// slow, it uses a longer timeout. A timeout closes the connection, so on a slow
-// link every later call would have to dial again, and would time out as well.
+// callLeader asks the leader for the committed zxid.
+//
+// If the previous call was slow, callLeader extends its timeout. This matters
+// because a call that times out closes its connection. On a slow link, the next
+// call would have to dial first, and would time out too, as would all later
+// calls.
 func (r *ReadIndex) callLeader(ctx context.Context) (state.Zxid, error) {
 	began := time.Now()
 	timeout := min(max(roundTimeout, 3*time.Duration(r.lastCall.Load())), 3*roundTimeout)

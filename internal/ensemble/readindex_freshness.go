@@ -17,9 +17,9 @@ import (
 // have waited in a buffer, and the member may not have applied what it has
 // received.
 
-// recordCurrentAt records that this member's state was up to date as of began.
-// That is the start of a successful barrier, or of a write that this member has
-// sent and applied.
+// recordCurrentAt records that this member's state was up to date at the given
+// instant. Callers pass the time at which they started a barrier that has
+// succeeded, or a write that this member has since applied.
 func (r *ReadIndex) recordCurrentAt(began instant) {
 	r.currentMu.Lock()
 	defer r.currentMu.Unlock()

@@ -10,11 +10,12 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// witness is a member that has included its current term in a request to the
-// leader. The member read that term after the start of the call that the
-// request serves, such as a linearizable read. The term therefore proves that
-// the member still follows this leader, just as its answer in a read-index
-// round would. The proof is valid only for this one request (D15).
+// witness is a member whose request to the leader also confirms the leadership,
+// because the request includes the member's current term. For example, a
+// follower that serves a linearizable read looks up its term after the read has
+// begun, and sends the term with its request. This proves that the follower
+// still follows this leader, just as its answer in a read-index round would.
+// The proof is valid only for that one request (D15).
 //
 // Members of earlier releases send no term, and term is then 0.
 type witness struct {

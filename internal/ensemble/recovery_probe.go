@@ -117,9 +117,10 @@ func refusal(code state.Code, format string, args ...any) error {
 	return &remoteError{code, fmt.Sprintf(format, args...)}
 }
 
-// pickVoters chooses at most want survivors as the new voters, and returns
-// their sorted IDs. The survivor with the newest log is always chosen, because
-// it has to become the leader. The other voters are spread over the zones.
+// pickVoters chooses the new voters among the survivors, up to the given
+// number, and returns their sorted IDs. The survivor with the newest log is
+// always chosen, because it has to become the leader. The other voters are
+// spread over the zones.
 func (v *probeRound) pickVoters(want int) []string {
 	voters, inZone := []string{v.survivors[0].id}, map[string]int{v.survivors[0].zone: 1}
 	left := slices.DeleteFunc(slices.Clone(v.survivors[1:]), func(s survivor) bool { return !s.mayVote })
@@ -148,11 +149,12 @@ func (v *probeRound) clock() int64 {
 // nextTerm picks a new generation that is later than the generation of every
 // survivor, and returns its first term.
 //
-// If both sides of a partition recover, they must not pick the same generation,
-// or neither side would yield to the other. Each member therefore picks only
-// generations whose remainder, modulo the number of members, equals its
-// position among the sorted member IDs. The random step matters only if the two
-// sides have different lists of members.
+// If both sides of a partition recover, they must pick different generations,
+// or neither side would yield to the other. Each member therefore has its own
+// set of generations to pick from. With n members, the member at position i
+// among the sorted IDs picks a generation that equals i modulo n. nextTerm also
+// skips a random number of generations, which matters only if the two sides
+// have different lists of members.
 func (v *probeRound) nextTerm(random uint64) uint64 {
 	newest := slices.MaxFunc(v.survivors, func(a, b survivor) int { return cmp.Compare(a.generation, b.generation) })
 	ids := slices.Concat(v.silent, v.gone)

@@ -36,10 +36,11 @@ func Replay(ctx context.Context, s *Store) (st *state.State, term, index uint64,
 // ReplayEach is like Replay, but also calls visit for every entry in the log,
 // including the entries that precede the snapshots. visit may be nil.
 //
-// If visit is not nil, ReplayEach applies as many entries as possible, by
-// starting from the oldest usable snapshot, or from an empty state if the log
-// is complete. If no snapshot matches the log, it still visits all entries, and
-// returns the error afterwards.
+// When it is given a visit function, ReplayEach applies as many entries as
+// possible. It starts from an empty state if the log is complete, and otherwise
+// from the oldest usable snapshot. If it has no starting point because no
+// snapshot matches the log, it still calls the function for all entries, and
+// then returns an error.
 func ReplayEach(
 	ctx context.Context, s *Store, visit func(*Entry) error,
 ) (st *state.State, term, index uint64, err error) {

@@ -37,9 +37,9 @@ func (t *RoleTracker) endOutage() {
 	t.outage.next = time.Time{}
 }
 
-// explainOutage investigates why this member has had no leader for the duration
-// length, and logs a warning with advice. It does nothing on a member that has
-// no ensemble yet.
+// explainOutage investigates why this member has no leader, and logs a warning
+// with advice. The argument is how long the outage has lasted. explainOutage
+// does nothing on a member that has no ensemble yet.
 func (t *RoleTracker) explainOutage(length time.Duration) {
 	n := t.node
 	if n.lastIndex() == 0 {

@@ -62,9 +62,10 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 		s.node.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", err)
 		return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
 	}
-	// If all members are stopping, the last voters don't try to leave. A leader
-	// cannot remove itself, so they would keep passing the leadership to each
-	// other in order to be removed.
+	// A member without a disk now has itself removed from the ensemble. The
+	// exception is the last voters when all members are stopping. A leader
+	// cannot remove itself, so each of those voters would pass the leadership
+	// to another in order to be removed, over and over.
 	if !hasDisk && (!s.node.isVoter(d.ID) || d.NeedsLeader(s.pollServers(ctx))) {
 		s.leaveThroughElections(ctx)
 	}

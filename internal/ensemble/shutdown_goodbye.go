@@ -34,9 +34,9 @@ func (s *Stopper) SayGoodbye(ctx context.Context) {
 	if n.isVoter(n.cfg.ID) {
 		others = s.peers.others()
 	}
-	// Say goodbye to all of these members except those that have said goodbye
-	// themselves. An observer that is still stopping needs our goodbye too,
-	// because it may not know that it has been demoted from voter.
+	// Skip only the members that have said goodbye themselves. An observer that
+	// is in the middle of stopping still needs our goodbye, because it may have
+	// been a voter, and may not know of its demotion.
 	others = slices.DeleteFunc(slices.Clone(others), s.isGone)
 	// Members that time out in awaitJobs get no goodbye, so that they don't
 	// cost a second timeout.
@@ -91,9 +91,10 @@ func (p *peers) newestIncarnation(id string) uint64 {
 	return max(p.lastHandshake(id).Incarnation, p.recordedIncarnation(id))
 }
 
-// countLeftAsGone marks the members in servers that have shut down gracefully
-// as having been silent for autopilot.DemoteAfter. This keeps a stopping member
-// from waiting to hand its vote to a member that has already left.
+// countLeftAsGone keeps a stopping member from waiting to hand its vote to a
+// member that has already left. It finds the members in the given list that
+// have shut down gracefully, and marks them as if they had not answered for
+// autopilot.DemoteAfter.
 func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server {
 	for i, s := range servers {
 		if !s.Responsive && h.hasLeft(s.ID) {
@@ -106,10 +107,11 @@ func (h *health) countLeftAsGone(servers []autopilot.Server) []autopilot.Server 
 // quorumHasStopped reports whether so many voters have shut down that the remaining
 // voters cannot form a quorum.
 //
-// The leader reports a voter as departed as soon as that voter begins to stop,
-// although the voter may keep running until this member's jobs have finished.
-// So while there is still a leader, a voter counts as shut down only if this
-// member has received its goodbye.
+// While there is still a leader, a voter counts as shut down only if this
+// member has received its goodbye. The leader's report that the voter has
+// departed is not enough, because it comes as soon as the voter begins to stop.
+// The voter may keep running after that, until this member's jobs have
+// finished.
 func (t *RoleTracker) quorumHasStopped() bool {
 	n, voters := t.node, t.node.voters()
 	led := time.Since(t.peers.net.LeaderHeard()) < n.load.Stretch(n.cfg.Heartbeat) && !t.health.hasLeft(n.leader())

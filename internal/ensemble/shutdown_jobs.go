@@ -52,10 +52,10 @@ func (s *Stopper) WindDown(ctx context.Context, hasDisk bool) {
 	s.windingDown.Store(true)
 	defer s.windingDown.Store(false)
 	s.SetStopping(true)
-	// Before moving any vote, give the other members that are being stopped
-	// together with this one time to report that they are stopping. Their
-	// listeners are closed too, so they can no longer dial each other, and if
-	// one of them became the leader, it could not reach the rest.
+	// Other members may be shutting down at the same time. Before handing over
+	// the vote, give them time to report that they are stopping, so that none
+	// of them becomes the leader. Their listeners are closed too, so a leader
+	// among them could not dial the rest.
 	if n.life.sleep(ctx, signalSpread) != nil {
 		return
 	}
@@ -74,9 +74,9 @@ func (s *Stopper) WindDown(ctx context.Context, hasDisk bool) {
 }
 
 // awaitJobs delays the shutdown of a voter whose stop would cost the ensemble
-// its quorum, for as long as one of the members in others is finishing jobs and
-// needs the quorum to record their results (D79). It returns the members that
-// did not answer in time.
+// its quorum. It waits for as long as any of the given members is finishing
+// jobs, and needs the quorum to record their results (D79). It returns the
+// members that did not answer in time.
 func (s *Stopper) awaitJobs(ctx context.Context, others []string) (silent []string) {
 	n, began := s.node, time.Now()
 	others = slices.Clone(others)
@@ -95,9 +95,10 @@ func (s *Stopper) awaitJobs(ctx context.Context, others []string) (silent []stri
 		}
 		now, afterStops := s.hasQuorum(answers)
 		busy := jobs == shutdown.FinishingJobs || jobs == shutdown.RunningJobs && time.Since(began) < signalSpread
-		// Also keep waiting while the leader is in WindDown. Once the listeners
-		// are closed, the leader may be the only member that can reach all
-		// others and so knows about their jobs.
+		// Keep waiting while the leader is in WindDown, even if no member has
+		// reported a job. Once the members' listeners are closed, this member
+		// may be unable to ask them about their jobs, and only the leader may
+		// still reach them all.
 		needed := busy && now || answers[n.leader()].windingDown
 		if !needed || afterStops || n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
 			break
@@ -127,10 +128,10 @@ func (s *Stopper) KeepQuorum(ctx context.Context) {
 	}
 }
 
-// hasQuorum is called on a voter that is stopping. now reports whether this
-// voter and the voters that have answered form a quorum. afterStops reports
-// whether a quorum remains once this voter and all other stopping voters are
-// gone.
+// hasQuorum is called on a voter that is stopping. Its first result reports
+// whether there is a quorum now, made up of this voter and the voters that have
+// answered. Its second result reports whether a quorum will remain once this
+// voter and all other stopping voters are gone.
 func (s *Stopper) hasQuorum(answers map[string]jobsAnswer) (now, afterStops bool) {
 	up, staying := 1, 0
 	for id, a := range answers {

@@ -18,14 +18,16 @@ const substituteTimeout = 5 * time.Second
 // listener is already closed. Such a leader promotes an observer in its place,
 // and then steps down, preferably in favour of that observer.
 //
-// A closed listener means that the program stops its server before its member.
-// In a rollout, the other voters are probably about to do the same. If one of
-// them became the leader, it could not connect to the others, and the ensemble
-// could lose its quorum permanently (D38).
+// If this member's listener is closed, the host program shuts down its network
+// server before it stops the member. In a rollout, the other voters are
+// probably about to close their listeners too. If one of them became the
+// leader, it could not connect to the others, and the ensemble could lose its
+// quorum permanently (D38).
 //
-// Every other leader transfers the leadership first, because a transfer needs
-// neither its disk nor an observer. For the same reason, PromoteSubstitute
-// leaves at least half of ctx's time for such a transfer.
+// A leader whose listener is still open begins its shutdown by transferring the
+// leadership instead. A transfer is more dependable, because it needs neither
+// the leader's disk nor an observer. PromoteSubstitute therefore uses at most
+// half of ctx's time, and leaves the rest for a transfer.
 func (s *Stopper) PromoteSubstitute(ctx context.Context, hasDisk bool) {
 	n, limit := s.node, substituteTimeout
 	if end, ok := ctx.Deadline(); ok {

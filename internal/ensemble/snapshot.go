@@ -25,11 +25,12 @@ const (
 	// state is small. For a larger state, see logLimit.
 	minLogBytes = 64 << 20
 
-	// trailingShare sets how much log is kept after a snapshot, for members
-	// that restart: the snapshot's size divided by trailingShare. The amount
-	// grows with the state, because a member with a larger state takes longer
-	// to restart, and its snapshot costs more to send. It is only a fraction,
-	// because every start reads that log, and the disk must hold it.
+	// After a snapshot, some log is kept so that a member that restarts can
+	// catch up from it. The amount is the snapshot's size divided by
+	// trailingShare. It grows with the state, because a member with a larger
+	// state takes longer to restart, and sending it a snapshot instead costs
+	// more. It is only a fraction of the snapshot's size, because every start
+	// reads that log, and the disk must hold it.
 	trailingShare = 4
 
 	// minShrinkage is the minimum by which the tree's memory must have shrunk
@@ -122,10 +123,11 @@ func (s *Snapshotter) write() error {
 // compactLog deletes the log entries that the newest snapshot covers, with two
 // exceptions:
 //
-//   - The most recent entries are kept for members that restart or are slightly
-//     behind. A follower keeps them too, because it may be the leader by the
-//     time they are needed.
-//   - A leader keeps up to lagBytes of log for members that are catching up.
+//   - Every member keeps the most recent entries, for other members that
+//     restart or are slightly behind. This includes a follower, because it may
+//     be the leader by the time the entries are needed.
+//   - A leader also keeps older entries for members that are catching up, up to
+//     lagBytes of log.
 func (s *Snapshotter) compactLog() error {
 	n, log := s.node, raftstore.Retention{Store: s.node.store.Store}
 	last, _ := n.store.LastIndex()
@@ -166,9 +168,10 @@ func (s *Snapshotter) checkRoom() error {
 // default this is the size of a snapshot, and at least minLogBytes, so that a
 // large state is not rewritten for every small change.
 //
-// For its first snapshot, each member uses a different fraction of the limit.
-// This staggers the members' snapshots from then on, so that they never slow
-// down a whole quorum at the same time.
+// If the first argument is true, logLimit returns only a fraction of that
+// amount, and a different fraction on each member. The members thus take their
+// first snapshots at different times, and stay staggered from then on, so that
+// snapshots never slow down a whole quorum at the same time.
 func (s *Snapshotter) logLimit(first bool) int64 {
 	n, limit := s.node, s.node.cfg.SnapshotBytes
 	if limit == 0 {
@@ -196,9 +199,9 @@ func (s *Snapshotter) shrunk() bool {
 	return peak-now >= max(now, minShrinkage)
 }
 
-// awaitApplied blocks until the state changes, the disk needs a snapshot, or
-// the member stops. It keeps the snapshot loop from waking up while the member
-// is idle.
+// awaitApplied lets the snapshot loop sleep while the member is idle. It blocks
+// until the state changes, a snapshot is needed to free disk space, or the
+// member stops.
 func (s *Snapshotter) awaitApplied() {
 	select {
 	case <-s.applied:
@@ -218,9 +221,10 @@ func (s *Snapshotter) run() {
 	}
 	n, store := s.node, s.node.store
 	log := raftstore.Retention{Store: store.Store}
-	// Only a member without a snapshot uses the shorter first limit of
-	// logLimit. A restarted member keeps its place in the staggered schedule,
-	// because it would otherwise write a snapshot while it replays its log.
+	// logLimit staggers the members by making each member's first snapshot come
+	// early. Ask for that only if this member has no snapshot yet. A member
+	// that restarts with a snapshot is already staggered, and the lower limit
+	// would make it write a snapshot while it replays its log.
 	for first := store.Covered() == 0; ; {
 		short := false
 		select {

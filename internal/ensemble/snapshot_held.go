@@ -153,10 +153,13 @@ func (e *encoding) Close() error {
 	return err
 }
 
-// due reports whether it is time for a new held snapshot. It is time if the
-// snapshot would free more than limit bytes, either of log or of old data that
-// only the previous snapshot still refers to. It is also time if the newest
-// snapshot came from a leader, because such a snapshot is stored in encoded form.
+// due reports whether it is time for a new held snapshot, which is so in two
+// cases:
+//
+//   - A new snapshot would free more bytes than the given limit. These are
+//     either bytes of log, or bytes of old data that only the previous snapshot
+//     still refers to.
+//   - The newest snapshot came from a leader, and so is stored in encoded form.
 func (h *heldSnapshots) due(limit int64) bool {
 	n, covered := h.node, h.node.store.Covered()
 	h.mu.Lock()
@@ -179,11 +182,11 @@ func (h *heldSnapshots) due(limit int64) bool {
 // trim deletes the log entries that the newest snapshot covers, with two
 // exceptions:
 //
-//   - The most recent entries, up to trailingBytes, are kept in case this
-//     member becomes the leader.
-//   - A leader keeps up to lagBytes for members that are behind, so that a
-//     member that installs a snapshot can continue with the entries that follow
-//     it.
+//   - Every member keeps up to trailingBytes of the most recent entries, in
+//     case it becomes the leader.
+//   - A leader keeps up to lagBytes of log for members that are behind. A
+//     member that is installing a snapshot can then continue with the entries
+//     that follow the snapshot.
 func (h *heldSnapshots) trim(trailingBytes, lagBytes int64) error {
 	n := h.node
 	last, _ := n.store.LastIndex()

@@ -48,9 +48,10 @@ const (
 	// warned.
 	warnPercent = 80
 
-	// scarceBytes is the free room below which the leader polls for budgets as
-	// often as it measures its own disk, instead of every pollEvery. It is more
-	// than the log can grow between two polls at the slower pace.
+	// scarceBytes is the threshold below which free space counts as scarce. The
+	// leader normally polls the members' budgets every pollEvery, but while
+	// space is scarce, it polls each time it measures its own disk. The
+	// threshold is more than the log can grow in one pollEvery.
 	scarceBytes = 512 << 20
 
 	seeManual = `; see "The tree is full" in docs/troubleshooting.md`
@@ -74,8 +75,8 @@ type budget struct {
 var noBudget = budget{limit: unlimited, room: unlimited, soon: unlimited, spare: unlimited}
 
 // spend returns the budget that is left after the log has grown by the given
-// number of bytes. It does not reduce the field b.soon, because compaction will
-// free those bytes again.
+// number of bytes. The field soon stays the same, because it is the room after
+// the next compaction, which will free those bytes again.
 func (b budget) spend(bytes int64) budget {
 	b.room, b.spare = b.room-bytes, b.spare-bytes
 	return b
@@ -255,8 +256,9 @@ func (v volume) reserve() int64 { return min(v.capacity/16, maxReserve) }
 // of twice the reserve.
 func (v volume) limit() int64 { return (v.capacity - 3*v.reserve()) / 2 }
 
-// fits reports whether a snapshot of the given size can be written now. The
-// safety margin is small for a small state, because taking a snapshot is the
+// fits reports whether the volume has room for a snapshot of the given size
+// now, plus a safety margin. The margin shrinks with the snapshot. A large
+// fixed margin could block even a small snapshot, and taking a snapshot is the
 // only way to free a volume that is full of log.
 func (v volume) fits(size int64) bool { return v.Free >= size+min(size, v.reserve())/8 }
 
@@ -267,9 +269,9 @@ func (v volume) trailing(size int64) int64 { return max(v.capacity-2*size-v.rese
 // measureVolume measures the disk, and returns false if its free space is
 // unknown. The caller must hold s.measuring.
 //
-// It also frees space when needed. It deletes the log's spare files once space
-// is scarce, and deletes the older snapshot once the member uses more than half
-// of the volume's capacity.
+// measureVolume also frees space when needed. Once space is scarce, it deletes
+// the log's spare files. Once the member uses more than half of the volume's
+// capacity, it deletes the older of the member's snapshots.
 func (s *Space) measureVolume(size int64) (volume, bool) {
 	s.node.store.MakeRoom(size + scarceBytes)
 	u, ok := s.node.store.Usage()
@@ -281,9 +283,10 @@ func (s *Space) measureVolume(size int64) (volume, bool) {
 		return volume{}, false
 	}
 	s.free.Store(u.Free)
-	// The capacity is not updated while a snapshot is being written. Compaction
-	// deletes files during that time, so the sizes are from different moments
-	// and their sum would be wrong.
+	// The capacity is the sum of the free space and the sizes of this member's
+	// files. Don't update it while a snapshot is being written. Compaction
+	// deletes files during that time, so the terms of the sum would be measured
+	// at different moments, and would not add up.
 	if !s.writing || s.capacity == 0 {
 		s.capacity = u.Free + u.Log + u.Newest + u.Older + u.Partial
 	}
@@ -333,8 +336,8 @@ func (s *Space) measure() (v volume, known bool) {
 }
 
 // budget returns how much more data this member and the voters can store now.
-// The result includes the combined budget that the leader has sent only if
-// relayed is true.
+// The relayed argument says whether to take into account the voters' combined
+// budget that this member has received from the leader.
 func (s *Space) budget(relayed bool) budget {
 	appended := s.node.store.AppendedBytes()
 	s.mu.Lock()
@@ -368,10 +371,11 @@ func (s *Space) monitor() {
 			polled = time.Now()
 			s.poll()
 		}
-		// While a compaction is expected, the loop runs at the short interval
-		// spaceBusyEvery. After the compaction, or after the log has grown, one
-		// more iteration follows at that interval. The extra iteration sends
-		// the other members the budgets that this iteration collects.
+		// While a compaction is expected, repeat the loop at the short interval
+		// spaceBusyEvery. Repeat it once more at that interval after the
+		// compaction, or after the log has grown. The extra iteration is needed
+		// because each poll sends the other members the budgets that the
+		// previous poll has collected.
 		if grew || b.soon > b.room {
 			grew = b.soon > b.room
 			wait.Sleep(life.ctx, spaceBusyEvery)

@@ -36,12 +36,12 @@ const (
 	// When the tree is over its size limit, a small ephemeral znode can still
 	// be created in two cases:
 	//
-	//   - The znode is admitted if the tree exceeds the limit by no more than a
-	//     margin, which is at most maxLeaseMargin.
-	//   - The znode is also admitted if the tree has few ephemerals. The
-	//     threshold is fewEphemerals plus the number of small writes that fit
-	//     into the margin. This keeps locks and workers running if the limit
-	//     has dropped far below the tree's size.
+	//   - The tree exceeds its size limit only by a small margin. That margin
+	//     is 1/32 of the limit, and at most maxLeaseMargin.
+	//   - The tree has few ephemerals, however far it exceeds the limit. There
+	//     must be fewer than fewEphemerals + margin/smallWrite of them. This
+	//     keeps locks and workers running if the limit has dropped far below
+	//     the tree's size.
 	maxLeaseMargin = 16 << 20
 	fewEphemerals  = 1000
 
@@ -74,9 +74,10 @@ func (a *allowance) ample(maxValue, inflight int) bool {
 // a request that fits, and returns an error that explains why any other request
 // does not.
 //
-// If wait is true, the caller should wait and try again, because the request
-// may fit once a compaction has finished or the budget is known. If wait is
-// true and err is nil, the caller may also send the request without waiting.
+// The boolean result is true if the caller should wait and try again, because
+// the request may fit once a compaction has finished or the budget is known.
+// Waiting is optional if the error is nil: the caller may then send the request
+// immediately instead.
 func (a *allowance) charge(st *state.State, raw []byte) (wait bool, err error) {
 	q, _ := state.ReadRequest(raw) // the state machine will reject a malformed request
 	g, bytes := st.GrowthOf(&q), int64(len(raw))

@@ -121,9 +121,10 @@ func (g *BackupGate) present() (c state.Cost) {
 // falls behind when there are many small objects.
 func peakMemory(c state.Cost) int64 { return c.Memory + max(c.Memory-c.Size, 0)/3 }
 
-// Text returns ErrNoSpace if this member cannot spare the given amount of
-// memory next to its current tree. It is called with the memory that is needed
-// to convert a zkctl backup into a state.
+// Text checks whether there is enough memory to convert a zkctl backup into a
+// state. The argument is the memory that the conversion needs. The method
+// returns ErrNoSpace if this member cannot spare that much in addition to its
+// current tree.
 func (g *BackupGate) Text(memory int64) error { return g.besideTree(&g.own, memory, 0) }
 
 func (g *BackupGate) besideTree(limits *backupLimits, memory, logged int64) error {
@@ -146,9 +147,9 @@ func noSpace(format string, args ...any) error {
 	return &zkerr.Error{Code: state.ErrNoSpace, Err: fmt.Errorf(format, args...)}
 }
 
-// Refuse returns the error for a restore that Tree or Text has rejected with
-// why, and counts the rejection in the metrics. bytes is the size that the
-// znodes take in the backup.
+// Refuse builds the error for a rejected restore, and counts the rejection in
+// the metrics. The why argument is the error that the Tree or Text method has
+// returned. The bytes argument is the size that the znodes take in the backup.
 func (g *BackupGate) Refuse(bytes int64, why error) error {
 	g.space.stats.NoSpace.Add(1)
 	g.space.stats.Failures.Add(1)

@@ -62,10 +62,10 @@ func (s *Space) memoryBudget() budget {
 	}
 	room := (s.memory.Bytes - memoryReserve) / copies
 	if s.memory.Kind == hostmemory.Machine {
-		// The only limit is the machine's total memory, because no operator has
-		// set one. In that case, no room is kept for a second copy of the tree.
-		// The memory only has to hold the tree and the garbage that its writes
-		// produce.
+		// No operator has set a memory limit, so the limit is the machine's
+		// total memory. In this case, don't reserve room for a second copy of
+		// the tree. The memory only has to hold one tree, and the garbage that
+		// writes to it produce.
 		room = s.memory.Live(s.memory.Bytes - machineReserve)
 	}
 	room = max(room, minTreeMemory)
@@ -83,9 +83,10 @@ func (s *Space) memoryBudget() budget {
 		live := max(hard.Live(max(hard.Bytes-memoryReserve, copies*minTreeMemory)), room)
 		b.backup[both] = backupLimit{live + hard.Live(restoreLoan), s.describe(hard)}
 	}
-	// Without GOMEMLIMIT, a host program with a large heap of its own would be
-	// killed before the tree reaches warnPercent of its limit. This warning
-	// therefore comes earlier, at half of the limit.
+	// If GOMEMLIMIT is not set, advise the operator to set it once the tree has
+	// reached half of its limit. The usual warning at warnPercent of the limit
+	// would come too late for a host program with a large heap of its own,
+	// which would be killed before then.
 	if s.memory.Garbage > 0 && memory >= room/2 {
 		s.goLimitAdvice.Do(func() {
 			s.node.log.Warn("the tree takes half of what the memory allows: set GOMEMLIMIT, "+

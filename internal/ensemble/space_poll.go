@@ -111,10 +111,12 @@ func (s *Space) poll() (answered []chan struct{}) {
 	return answered
 }
 
-// keepVoters forgets the budgets of members that are not voters. On a new
-// leader, it also keeps the size limit that the previous leader has sent, and
-// records it under the voter that imposed that limit. That voter may be
-// restarting, and so be unable to report its limit to the new leader.
+// keepVoters forgets the budgets of members that are not voters.
+//
+// On a new leader, it also preserves the size limit that it last received from
+// the previous leader. That limit came from one particular voter, so keepVoters
+// records it as that voter's limit. The voter may be restarting, and so be
+// unable to report the limit to the new leader itself.
 func (s *Space) keepVoters(voters []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -189,9 +191,10 @@ func (s *Space) handleExchange(ctx context.Context, from string, fromTheLeader b
 	case fromTheLeader:
 		s.noteLeader(held)
 	case s.node.leading() && held.limiter == from:
-		// The leader records the budget only if the limit in it is the caller's
-		// own. A deposed leader that is still polling may send the limit of
-		// another member.
+		// The leader records the budget under the caller's ID, so the size
+		// limit in it must be the caller's own. That need not be so if the
+		// caller is a deposed leader that is still polling, because a leader
+		// sends the voters' combined budget.
 		s.noteVoter(from, held)
 		select {
 		case <-s.learned:
@@ -217,8 +220,9 @@ func (s *Space) encode(b budget) []byte {
 }
 
 // holdBudget decodes another member's budget, and notes the position in this
-// member's log at which the budget was valid. Entries after that position will
-// be charged to the budget, because the other member has yet to store them.
+// member's log at which the budget was valid. The other member has yet to store
+// the entries after that position, so their size is subtracted from the budget
+// when it is used.
 func (s *Space) holdBudget(r *codec.Reader) (heldBudget, error) {
 	b, index, err := readBudget(r)
 	if err != nil {

@@ -51,10 +51,11 @@ func newSplitBrain(n *node, p *peers, h *health) *splitBrain {
 const splitBrainEvery = 10 * time.Second
 
 const (
-	// resumeAfter is how long an ensemble keeps yielding in a split brain after
-	// it has become the larger of the two. The other ensemble keeps granting
-	// locks until its own next check, which may come up to two periods of
-	// splitBrainEvery after this ensemble's last check.
+	// resumeAfter is how long an ensemble that has yielded in a split brain
+	// waits before it grants locks again, if it has become the larger of the
+	// two. The wait gives the other ensemble time to stop granting locks. The
+	// other ensemble stops only at its next check of the sizes, which may come
+	// up to 2 * splitBrainEvery after this ensemble's last check.
 	resumeAfter = 3 * splitBrainEvery
 
 	// callBackAfter is how long the leader waits before it calls back a member
@@ -109,10 +110,10 @@ func (b *splitBrain) watchHistories(l *leadership) {
 }
 
 // probeEnsembles looks for other ensembles of this installation. It calls only
-// the addresses that the last health poll did not reach. Both results are keyed
-// by ensemble ID and include this ensemble: members has the addresses of the
-// running members that were found, and sizes has the size that each ensemble
-// reports for itself.
+// the addresses that the last health poll did not reach. It returns two maps
+// that are keyed by ensemble ID and include this ensemble. The first holds the
+// addresses of the running members that were found, and the second holds the
+// size that each ensemble reports for itself.
 func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
 	ctx, cancel := context.WithTimeout(l.ctx, b.node.load.Stretch(5*time.Second))
 	defer cancel()
@@ -129,9 +130,10 @@ func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string,
 	// Also call back the members of other ensembles that have called us,
 	// because a rival's leader is among them if it has found this ensemble too.
 	//
-	// Until a rival is known, call back each caller from another ensemble only
-	// once a minute. With more frequent calls, two unrelated ensembles would
-	// keep calling each other back forever.
+	// As long as no split brain has been found, call back a member of another
+	// ensemble only once a minute. Each call back is itself a call from another
+	// ensemble, so with more frequent calls, two unrelated ensembles would keep
+	// calling each other back forever.
 	if cfg.Discover != nil {
 		at.members = nil
 		if len(known) == 0 && b.health.splitBrainReason() == "" {
@@ -178,11 +180,10 @@ func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string,
 // ensemble, shows that both ensembles are of one installation. That is the case
 // if one of the two lists a member of the other.
 //
-// With Discover, it is no evidence that one ensemble lists a member of the
-// other, because a member's address may be reused by another service. In that
-// case, related returns true only if the other ensemble reports that its
-// discovered addresses lead to this ensemble instead of to its own members (see
-// rival.lostSeeds).
+// With Discover, the rule is stricter, because another service may reuse a
+// member's address, and so be listed by accident. related then returns true
+// only if the other ensemble reports that it discovers this ensemble's members
+// instead of its own (see rival.lostSeeds).
 func (b *splitBrain) related(s sighting) bool {
 	return s.rival.lostSeeds != 0 || b.node.cfg.Discover == nil && b.peers.trustsNames(s.rival) &&
 		(b.peers.lists(s.who) || s.rival.listsCaller || b.wasEmptied(s))
@@ -192,11 +193,12 @@ func (b *splitBrain) related(s sighting) bool {
 // that has lost its data directory, generated a new ID, and bootstrapped an
 // ensemble of its own.
 //
-// The only evidence is that the instance has the address of one of our members,
-// and an unrelated instance could also have been given that address. wasEmptied
-// therefore returns true only while the instance runs alone and this ensemble
-// is larger. That way, a mistake can never make this ensemble stop serving in
-// favour of the instance.
+// This is a guess, which rests only on the instance having the address of one
+// of our members. An unrelated instance could also have been given that
+// address. wasEmptied therefore returns true only while the instance is the
+// sole running member of its ensemble, and this ensemble is larger. Since only
+// the smaller ensemble yields, a wrong guess cannot make this ensemble stop
+// serving.
 func (b *splitBrain) wasEmptied(s sighting) bool {
 	hadAddr := func(id string) bool { return raftstore.IsGenerated(id) && b.peers.lastAddr(id) == s.who.Addr }
 	return s.rival.running == 1 && b.running() > 1 &&
@@ -204,14 +206,16 @@ func (b *splitBrain) wasEmptied(s sighting) bool {
 }
 
 // weigh decides whether another ensemble is a rival, meaning a second ensemble
-// of this installation, or an unrelated ensemble at a stale address. found has
-// the sightings of its members by address, and mutual is true if it has found
-// this ensemble too.
+// of this installation. The alternative is that it is unrelated, and was
+// reached through a stale address. The found argument holds what this member
+// saw of the other ensemble's members, by address. The mutual argument is true
+// if the other ensemble has found this one too.
 //
-// size is the number of running members that the rival reports. That number is
-// used only if the rival has found this ensemble too or, without Discover, if
-// the two have members in common. Otherwise size is 0, because a large ensemble
-// that knows nothing of this one must not be able to stop it.
+// The size result is the number of running members that the other ensemble
+// reports, provided that it has found this ensemble too. Without Discover, it
+// is also enough that the two have members in common. In all other cases the
+// result is 0, because a large ensemble that knows nothing of this one must not
+// be able to stop it.
 func (b *splitBrain) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {
 	n := b.node
 	var members []raftnet.Identity
@@ -249,19 +253,20 @@ func logSplitBrain(log *slog.Logger, limit *logging.Limit, members map[string][]
 // it was down, so it asks the instances at all known addresses whether there
 // has been a recovery.
 //
-// bootstrapper.checkNotLeftBehind also looks for a missed recovery, but it has
-// two gaps that checkNotReplaced closes. That other check runs too late if this
-// member is the only voter, and it does not ask the members that this
-// ensemble's own recovery has left out.
+// bootstrapper.checkNotLeftBehind also looks for a missed recovery, but is not
+// enough, for two reasons. It runs too late if this member is the only voter.
+// It also does not ask the members that were excluded when this ensemble
+// recovered its own quorum.
 func (b *splitBrain) checkNotReplaced(l *leadership) {
 	n := b.node
 	lone := len(n.voters()) == 1 && len(b.peers.others()) > 0
 	if n.cfg.Transport == nil || n.applied.Load() > n.lastAtStart || !lone && n.generation() == 0 {
 		return
 	}
-	// One of the addresses may now belong to another ensemble, which rejects
-	// the connection. Set hadLeader, so that connRefused does not stop this
-	// member because of that rejection.
+	// The search below may reach an unrelated ensemble that has taken over one
+	// of the addresses, and that rejects the connection. connRefused can stop a
+	// member for such a rejection, but only if the member has never had a
+	// leader. Setting hadLeader prevents that.
 	n.hadLeader.Store(true)
 	ctx, cancel := context.WithTimeout(l.ctx, n.cfg.Election/2)
 	defer cancel()

@@ -37,9 +37,11 @@ type rival struct {
 	foundCaller bool // it regards the caller's ensemble as a rival; only its leader knows that
 	twin        bool // one of its running members has the same ID as the caller
 
-	// lostSeeds is the hash of the rejecting ensemble's discovered addresses.
-	// It is set only if those addresses lead to none of that ensemble's own
-	// members, and have led to the caller's ensemble for a minute.
+	// lostSeeds tells the caller that the rejecting ensemble's seeds are now in
+	// the caller's ensemble. It is the hash of the addresses that the rejecting
+	// ensemble discovers. It is set only if the rejecting ensemble finds none
+	// of its own members at those addresses, and has been finding the caller's
+	// ensemble there for a minute.
 	lostSeeds uint64
 }
 

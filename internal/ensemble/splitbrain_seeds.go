@@ -24,11 +24,14 @@ import (
 // Both cases take a minute, because the discovered addresses may be stale and
 // lead to another installation.
 
-// callLostSeeds handles the case in which none of the discovered addresses
-// leads to a member of this ensemble. It probes the seeds that have no
-// ensemble, and records the ensembles of the other seeds in p.withSeeds. seeds
-// has the discovered addresses, sorted. own has the addresses of the members
-// that answer, and sightings says what was found at the other addresses.
+// callLostSeeds handles the case in which none of the discovered addresses, the
+// seeds, belongs to a member of this ensemble. It probes each seed that has no
+// ensemble yet. If a seed is in another ensemble, it records that ensemble in
+// b.withSeeds.
+//
+// The seeds argument must be sorted. The own argument holds the addresses of
+// this ensemble's members that answer, and the sightings argument says what was
+// found at the other addresses.
 func (b *splitBrain) callLostSeeds(ctx context.Context, seeds, own []string, sightings map[string]sighting) {
 	isMember := func(addr string) bool {
 		return slices.Contains(own, addr) || sightings[addr].who.Cluster == b.peers.cluster()
@@ -75,26 +78,28 @@ func (l *partialList) update(addrs, own []string, sightings map[string]sighting)
 	l.addrs, l.leftOut = addrs, without(own, reached)
 }
 
-// couldBeSeeds reports whether this ensemble could have been bootstrapped by
-// the seeds that another ensemble says it has lost. lost is the hash of that
-// ensemble's discovered addresses, and l describes our own. There are two
-// reasons to reject the other ensemble's claim:
+// couldBeSeeds checks another ensemble's claim that its seeds have bootstrapped
+// this ensemble, and reports whether the claim could be true. The lost argument
+// is the hash of the addresses that the other ensemble discovers, and the
+// argument l describes the addresses that this ensemble discovers. There are
+// two reasons to reject the claim:
 //
-//   - The claim is rejected if this ensemble discovers different addresses than
-//     the other one. In that case, a member of this ensemble merely runs at an
-//     address that a seed used to have.
-//   - The claim is rejected if the discovered addresses include all members of
-//     this ensemble, because they are then not a list of a few seeds. The other
-//     ensemble may have been given these addresses by mistake.
+//   - The two ensembles discover different addresses. A member of this ensemble
+//     then merely runs at an address that one of the other ensemble's seeds
+//     used to have.
+//   - The discovered addresses include all members of this ensemble, so they
+//     are not a list of a few seeds. The other ensemble may have been given
+//     these addresses by mistake.
 func (b *splitBrain) couldBeSeeds(l partialList, lost uint64) bool {
 	// Discover may leave out the instance that calls it, so also try the list
 	// with our own address added.
 	if self := []string{b.node.cfg.Advertise}; lost != listDigest(l.addrs) {
 		l.addrs, l.leftOut = union(l.addrs, self), without(l.leftOut, self)
 	}
-	// A list counts as a list of seeds only once it has left out running
-	// members for a minute. If this ensemble already yields in a split brain, a
-	// new leader keeps yielding without waiting for that minute.
+	// Assume that Discover returns only seeds once its results have been
+	// missing some running members for a minute. Skip that wait if this
+	// ensemble already yields in a split brain, so that a new leader keeps
+	// yielding.
 	lasts := time.Since(l.since) >= staleFor || b.health.splitBrainReason() != ""
 	return lost == listDigest(l.addrs) && len(l.leftOut) > 0 && lasts
 }

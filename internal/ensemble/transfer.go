@@ -119,11 +119,13 @@ func (t *transferer) admitVote(q *raft.RequestVoteRequest) error {
 	if !leaves || n.store.Writing() == 0 || t.health.writeTime() < slowWrite {
 		return nil
 	}
-	// Wait for the pending flush, and then see whether the election is over.
-	// This adds no delay, because a vote would have to wait for the flush too.
-	// The wait uses the member's context rather than the leadership's, because
-	// the leadership's context is canceled before the network has recorded the
-	// new leader.
+	// Wait until the log has been flushed, and then see whether the election is
+	// over. This adds no delay, because a vote would have to wait for the flush
+	// too.
+	//
+	// Wait on the member's context rather than the leadership's. The
+	// leadership's context is canceled before the network has recorded the new
+	// leader, so the check below would come too early.
 	n.store.FlushedContext(n.life.ctx, n.raft.LastIndex())
 	if _, _, term := t.peers.net.Leader(); term >= q.Term {
 		return errors.New("the election is over")

@@ -72,10 +72,10 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-// quickRepeats is how many times a failed AppendEntries is retried if the
-// request extends to the leader's last log entry. Together, the retries take
-// about one commitTimeout, which is how long raft itself would wait before its
-// next attempt unless new entries arrive.
+// quickRepeats is how many times the transport itself retries a failed
+// AppendEntries that reaches to the end of the leader's log. Unless new entries
+// arrive, raft would wait for commitTimeout before it tried such a request
+// again. The retries fill that gap: together they take about one commitTimeout.
 const quickRepeats = 8
 
 // repeats reports whether a failed AppendEntries should be sent again, and
@@ -127,11 +127,12 @@ func (t *transport) batchDuringJoins(id string, args *raft.AppendEntriesRequest)
 	}
 }
 
-// addEntries adjusts the entries of a request to match the leader's rounds. A
-// round is a group of entries that the leader flushes and replicates together
-// (see raftstore.Rounds). addEntries waits until the round of the request's
-// first entry has begun, and then makes the request carry all of that round and
-// nothing of a round that has not begun.
+// addEntries adjusts which entries a request carries. The leader flushes and
+// replicates its entries in groups, called rounds (see raftstore.Rounds), and a
+// request should match those groups. addEntries first waits until the round
+// that contains the request's first entry has begun. It then adds the rest of
+// that round to the request, and removes the entries of rounds that have not
+// begun.
 //
 // It also adds entries to the request for a member that is far behind. Such a
 // member lacks thousands of entries, most of which are small.
@@ -171,9 +172,9 @@ const (
 	// member with a fast disk, however slow the link is. See also linkCarries.
 	maxAppendSmall = 8 * maxAppendEntries
 
-	// bulkWrite is the threshold for a slow disk. If a member's disk takes at
-	// least this long for a write, it may not keep up when each write has only
-	// maxAppendSmall entries.
+	// bulkWrite is the write latency from which a member's disk counts as slow.
+	// Such a member is sent larger requests, because it might not keep up if it
+	// stored only maxAppendSmall entries per write.
 	bulkWrite = 20 * time.Millisecond
 )
 
@@ -181,9 +182,10 @@ const (
 // carry, however slow the link is.
 //
 // A member with a slow disk gets its whole backlog in one request, up to the
-// protocol's limits, because such a disk takes its time per write rather than
-// per byte. Other members get less, because their backlog may be caused by a
-// low-bandwidth link.
+// protocol's limits. That is fastest, because the time that such a disk needs
+// depends on the number of writes rather than on their size. Other members get
+// smaller requests, because their backlog may be caused by a low-bandwidth
+// link.
 func (t *transport) appendLimits(id string) (entries, bytes int) {
 	stats := t.health.roster.get(id).lastAnswer()
 	if stats.write < bulkWrite {
@@ -192,12 +194,14 @@ func (t *transport) appendLimits(id string) (entries, bytes int) {
 	return int(cmp.Or(min(stats.maxEntries, raftnet.MaxEntries), oldMaxEntries)), raftnet.AppendTarget
 }
 
-// linkCarries returns the size in bytes up to which a request may have more
-// entries than appendLimits allows. A distant member needs such larger
-// requests, because it receives only one request per round trip.
+// linkCarries lets a distant member get larger requests, which it needs because
+// it receives only one request per round trip. It returns a size in bytes. As
+// long as a request is below that size, it may exceed the number of entries
+// that appendLimits allows.
 //
-// The result is the amount that the link can carry in a few round trips, at the
-// speed of the last request. It therefore stays small on a low-bandwidth link.
+// linkCarries computes the size from the transfer rate of the last request, as
+// the amount that the link can carry in a few round trips. Requests on a
+// low-bandwidth link therefore stay small.
 func (t *transport) linkCarries(id string) int {
 	net := t.health.peers.net
 	bytes, took := net.LastAppend(id)
@@ -234,10 +238,11 @@ func (t *transport) withholdConfig(id string, args *raft.AppendEntriesRequest) {
 	}
 }
 
-// votesAfter reports whether a member is a voter in the newest configuration,
-// which is the one in entry or a later one. If entry is the last entry of the
-// log, votesAfter also decodes the entry itself, because raft may send that
-// entry before it has adopted the configuration.
+// votesAfter reports whether a member is a voter in the newest configuration.
+// The entry argument is a configuration entry that raft is about to send. Raft
+// may send such an entry before it has adopted the configuration itself. So if
+// the entry is the last one in the log, votesAfter decodes it, in addition to
+// asking raft.
 func (t *transport) votesAfter(id string, entry *raft.Log) bool {
 	adopted := entry.Index < t.node.raft.LastIndex() // must be read before isVoter, which could otherwise be stale
 	return t.node.isVoter(id) && (adopted || slices.Contains(Servers(entry), state.Server{ID: id, Voter: true}))

@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fencedTransport wraps transport to keep this member's raft apart from later
-// generations, which begin when the quorum is recovered (D55). It turns a
-// response from a later generation into an error, because raft would otherwise
-// adopt the term in that response. Such a response is possible because a peer
-// may enter a new generation after it has admitted the request.
+// fencedTransport wraps transport to keep this member's raft from adopting a
+// term of a later generation. A new generation begins whenever the quorum is
+// recovered (D55). Peers reject requests from other generations, but a peer may
+// enter a new generation while it is handling a request, and then respond with
+// the new term. fencedTransport turns such a response into an error.
 //
 // fencedTransport also fails all requests for votes and pre-votes while this
 // member is not allowed to campaign.

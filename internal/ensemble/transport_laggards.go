@@ -26,10 +26,11 @@ type laggard struct {
 	bytes int64     // bytes sent to the member since then
 }
 
-// advance records that a member is still behind, that it has the log up to the
-// index has, and that it was sent the given number of additional bytes. If the
-// member is not tracked yet, began is recorded as the time at which it began to
-// catch up.
+// advance records the progress of a member that is still behind. The argument
+// named has is the index up to which the member has the log, and the bytes
+// argument is added to the total that the member was sent. If the member is not
+// tracked yet, the began argument is recorded as the time at which it started
+// to catch up.
 func (ls *laggards) advance(id string, has uint64, began time.Time, bytes int64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -23,9 +23,10 @@ const (
 	// takes up to three, and the fourth is a margin.
 	writesPerVote = 4
 
-	// headStart is how long RequestPreVote delays a granted pre-vote, so that
-	// raft notices the held election timer before it sees the response. If both
-	// events were pending, raft would choose between them at random.
+	// headStart is how long RequestPreVote waits between pausing the election
+	// timer and returning a granted pre-vote. Raft must notice the pause before
+	// it sees the response. If both events were pending at once, raft would
+	// choose between them at random.
 	headStart = time.Millisecond
 )
 
@@ -94,10 +95,11 @@ func (t *transport) awaitSlowVoter(ctx context.Context, id string, term uint64) 
 		// The probe does not use ctx, because canceling a call closes its
 		// connection.
 		stats, err := t.health.pollOne(n.life.ctx, id)
-		// If a quorum has responded and the campaign is still running, the vote
-		// is split, and a new election could succeed without the slow voter
-		// that is being polled. In that case, the election timer is paused only
-		// for as long as a vote would take on this member's own disk.
+		// Decide whether to keep the election timer paused for this slow voter.
+		// Its vote is needed until a quorum has responded. If the campaign is
+		// still running after that, the vote is split, and a new election could
+		// succeed without the slow voter. The timer then stays paused only for
+		// as long as a vote would take on this member's own disk.
 		needed := 1+n.ballots.count(term) <= len(n.voters())/2
 		inTime := time.Since(began) < writesPerVote*t.health.writeTime()
 		releaseLast := release

@@ -113,10 +113,11 @@ func (p *Proposer) drive(b *Inflight) {
 	}
 }
 
-// resendBehind resends all batches in flight except the oldest, after a new
-// leader has been elected. If each batch were resent only once it became the
-// oldest, each would cost its own round trips again. The sends are spaced
-// slightly apart, so that the batches get their connections in order.
+// resendBehind is called after a new leader has been elected. It resends all
+// batches in flight except the oldest, which its caller handles. Waiting until
+// each batch has become the oldest would be slower, because the batches would
+// make their round trips one after the other. resendBehind pauses briefly
+// between sends, so that the batches get their connections in order.
 func (p *Proposer) resendBehind(oldest *Inflight) {
 	p.mu.Lock()
 	all := slices.Clone(p.inflight.batches)

@@ -25,11 +25,14 @@ var errForgotten = fmt.Errorf("%w: the ensemble had forgotten this member, and t
 // according to the member's state. The state machine calls it after each
 // configuration and each snapshot.
 //
-// If the zxid has changed, the member has joined again, and batch numbers
-// restart at 1. What happens to a batch in flight depends on whether this
-// member has seen every log entry since it sent the batch. If it has, the batch
-// was not applied, and is sent again. If a snapshot has skipped entries, the
-// batch fails with an unknown outcome.
+// If that zxid differs from the one in the previous call, the member has joined
+// the ensemble again, and batch numbers restart at 1. A batch that is still in
+// flight is handled in one of two ways:
+//
+//   - If this member has seen every log entry since it sent the batch, it knows
+//     that the batch was not applied, and sends it again.
+//   - If this member has skipped entries by installing a snapshot, the batch
+//     fails with an unknown outcome.
 func (p *Proposer) Joined(at state.Zxid) {
 	defer p.list()
 	p.mu.Lock()

@@ -25,11 +25,11 @@ const (
 	// MaxInflight is the maximum number of batches that a member has in flight.
 	MaxInflight = 8
 
-	// The proposer limits the bytes in flight, because its batches would
-	// otherwise compete for a low-bandwidth link, and time out. It sends no
-	// further batch while more bytes are in flight than the link carries in one
-	// second, as estimated from the last applied batch. That limit is clamped
-	// to the range between these two constants.
+	// These two constants are the lower and upper bounds of the limit on the
+	// bytes in flight. Within these bounds, the limit is what the link carries
+	// in one second, as estimated from the last applied batch. The proposer
+	// sends no further batch while the limit is exceeded. Otherwise its batches
+	// would compete for a low-bandwidth link, and time out.
 	minInflightBytes = 32 << 10
 	maxInflightBytes = MaxInflight * state.MaxBatchBytes
 
@@ -113,9 +113,9 @@ func (p *Proposer) roundTrip() time.Duration {
 }
 
 // awaitRoom blocks until another batch may be sent, or the member stops. It
-// reports whether the newest batch is done by then. trip is the network
-// round-trip time. If it is 0, batches do not overlap, and awaitRoom waits
-// until the newest batch is done.
+// reports whether the newest batch is done by then. The trip argument is the
+// network round-trip time, or 0 if only one batch may be in flight. With 0,
+// awaitRoom therefore waits until the newest batch is done.
 func (p *Proposer) awaitRoom(trip time.Duration) (done bool) {
 	b := p.newest
 	if b == nil {
@@ -123,9 +123,9 @@ func (p *Proposer) awaitRoom(trip time.Duration) (done bool) {
 	}
 	var spaced <-chan time.Time
 	if trip > 0 {
-		// Spread the batches evenly over the time that one batch takes. A burst
-		// would fill the window, and the next batch would then have to wait for
-		// that whole time.
+		// Leave a gap between batches, so that MaxInflight batches are spread
+		// evenly over the time that one batch takes. If they were all sent at
+		// once, the next batch would have to wait for that whole time.
 		p.mu.Lock()
 		spaced = time.After(max(p.inflight.took/MaxInflight, minSpacing) - time.Since(b.packed))
 		p.mu.Unlock()

@@ -59,8 +59,9 @@ const (
 	Good
 )
 
-// sees reports whether p considers its own link to member id good. A peer of an
-// earlier release cannot report its links, so they are assumed to be good.
+// sees returns true if the peer p regards its link to member id as good. A peer
+// that runs an earlier release cannot report its links, so all of them are
+// assumed to be good.
 func (p Peer) sees(id string) bool { return p.Legacy || slices.Contains(p.Good, id) }
 
 // View is everything that one voter knows about itself and about the members

@@ -97,10 +97,10 @@ func (r Report) replaces(leader Report) bool {
 	return len(r.Cut) < len(leader.Cut) || notable && SpeedUp*r.cost() < leader.cost()
 }
 
-// needed reports whether the leader has to be replaced by the voter that r
-// describes, for the sake of the healthy voters. A degraded leader alone is not
-// a sufficient reason: if all voters are close to a threshold, each of them is
-// degraded from time to time.
+// needed reports whether the leader is doing so badly that it has to be
+// replaced by the voter that r describes. It is not enough that the leader is
+// degraded. If all voters are close to a threshold, each of them is degraded
+// from time to time.
 func (r Report) needed(leader Report) bool {
 	return r.Healthy && (r.Serves > leader.Serves || !leader.Commits || !leader.Healthy && 2*r.cost() < leader.cost())
 }

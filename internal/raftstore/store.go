@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// defaultCache is the default size of the entry cache. It has room for 128
-	// entries of the largest common size. While all members keep up, that is
-	// enough to replicate and apply every entry without reading it from disk.
+	// defaultCache is the default size in bytes of the entry cache. It has room
+	// for 128 entries of 256 KiB, which is the size of a full batch of
+	// requests. While all members keep up, that is enough to replicate and
+	// apply every entry without reading it from disk.
 	defaultCache = 32 << 20
 
 	// deleteChunk is how many entries a compaction deletes with one call to the
@@ -269,10 +270,13 @@ func (s *Store) scan(read func(*raft.Log)) error {
 	return s.scanStable(term)
 }
 
-// scanStable loads and verifies the current term and the vote. lastTerm is the
-// term of the last log entry. Raft stores a term before any entry or vote of
-// that term, so a current term that is older than either means that the stable
-// store has been rolled back to an older state.
+// scanStable loads the current term and the vote from the stable store, and
+// checks that the stable store has not been rolled back to an older state. The
+// lastTerm argument is the term of the last log entry.
+//
+// Raft always stores a term before it stores any entry or vote of that term. In
+// an intact store, the current term is therefore at least lastTerm, and at
+// least the term of the vote.
 func (s *Store) scanStable(lastTerm uint64) error {
 	term, err := s.getUint64(keyTerm, s.direct)
 	if err != nil && err != errNotFound {
@@ -331,9 +335,11 @@ func (s *Store) Last() (index, term uint64) {
 }
 
 // Oldest returns the index and term of the oldest entry that [Store.GetLog] can
-// return, which may be the stand-in for the entry just before the log. All
-// earlier entries are available only in a snapshot. Both results are 0 if there
-// are no such earlier entries, or if the entry cannot be read.
+// return. This may be the stand-in that GetLog makes up for the entry just
+// before the log. Anything older is available only in a snapshot.
+//
+// Oldest returns two zeros if there are no older entries, or if the oldest
+// entry cannot be read.
 func (s *Store) Oldest() (index, term uint64) {
 	now := s.currentStatus()
 	if now.hasStandIn() {
@@ -346,25 +352,26 @@ func (s *Store) Oldest() (index, term uint64) {
 	return l.Index, l.Term
 }
 
-// IsMonotonic returns true, which makes raft delete the whole log after
-// installing a snapshot, instead of leaving old entries followed by a gap.
-// Those old entries may never have been committed, and raft would send them to
-// followers. [Store.DeleteRange] still keeps the entries that come after the
-// snapshot.
+// IsMonotonic returns true, which tells raft that the log must have no gaps.
+// After installing a snapshot, raft then asks to delete the whole log. Without
+// this, raft would leave the old entries in place and send them to followers,
+// although they may never have been committed. [Store.DeleteRange] still keeps
+// the entries that come after the snapshot.
 func (s *Store) IsMonotonic() bool { return true }
 
 // GetLog reads the entry at index for raft. On a fatal error, it ends the
 // calling goroutine instead of returning.
 //
-// For the index just before the first entry of the log, GetLog returns a
-// stand-in entry that has only the index and the term. A follower's raft looks
-// up that entry when the leader resends the entries after a snapshot, and would
-// reject those entries if the lookup failed.
+// GetLog can also answer for the index just before the first entry of the log.
+// That entry is not stored, so GetLog makes up a stand-in, which has only the
+// index and the term. A follower needs the stand-in when the leader resends the
+// entries that follow a snapshot. The follower's raft looks up the entry that
+// precedes them, and would reject them if the lookup failed.
 //
-// A leader never sends a stand-in entry to a follower. To send an entry, raft
-// must also read the preceding entry, and for a stand-in that read fails. The
-// exception would be index 1, which has no preceding entry to read, so GetLog
-// never returns a stand-in for index 1.
+// A stand-in lacks the real entry's data, but there is no risk that a leader
+// sends one to a follower. Before raft sends an entry, it must also read the
+// preceding entry, and the entry before a stand-in cannot be read. Only index 1
+// is sent without that read, so GetLog never returns a stand-in for index 1.
 func (s *Store) GetLog(index uint64, out *raft.Log) error {
 	now := s.currentStatus()
 	if index == now.before.index && now.hasStandIn() {
@@ -437,10 +444,11 @@ func (s *Store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 // references to the entries' data, so the caller must not modify the data
 // afterwards.
 //
-// As a special case, StoreLogs does not store logs[0] if that is the entry at
-// which the newest snapshot ends. Instead, it deletes the existing log, and the
-// new log begins right after the snapshot. By making raft append that entry,
-// the member can tell raft that the log now ends there.
+// One special case lets the member tell raft that the log now ends where the
+// newest snapshot ends. To do so, the member makes raft append the snapshot's
+// last entry. If logs[0] is that entry, StoreLogs does not store it. Instead,
+// StoreLogs deletes the existing log, and the new log begins right after the
+// snapshot.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
@@ -549,16 +557,20 @@ func (s *Store) Applied(index uint64) {
 // Truncating an entry that has been applied is a fatal error.
 //
 // After installing a snapshot, raft asks to delete the whole log, but
-// DeleteRange keeps the entries that come after the snapshot. If the log agrees
-// with the snapshot at the snapshot's last index, they must be kept because
-// this member may already have acknowledged them. If the log has a conflicting
-// entry at that index, DeleteRange keeps the conflicting entry too. This is
-// because raft still remembers the old log's last index, and must be able to
-// read the old log until [Store.StoreLogs] replaces it.
+// DeleteRange keeps the entries that come after the snapshot. The reason
+// depends on the log's entry at the snapshot's last index:
 //
-// If a compaction fails, DeleteRange returns the error instead of ending the
-// goroutine. Raft passes the error to the caller that requested the snapshot,
-// which would otherwise wait forever. The error is still fatal for the member.
+//   - If that entry agrees with the snapshot, this member may already have
+//     acknowledged the later entries, so it must not lose them.
+//   - If that entry conflicts with the snapshot, raft still remembers the old
+//     log's last index, and must be able to read the old log until
+//     [Store.StoreLogs] replaces it. In this case DeleteRange keeps the
+//     conflicting entry too.
+//
+// On a fatal error, DeleteRange normally ends the calling goroutine. If a
+// compaction fails, it returns the error instead, because whoever requested the
+// snapshot would otherwise wait forever for raft's answer. The error is still
+// fatal for the member.
 func (s *Store) DeleteRange(from, to uint64) error {
 	now := s.currentStatus()
 	first, last, end, before := now.first, now.last, now.covered, now.before
@@ -604,9 +616,12 @@ func (s *Store) DeleteRange(from, to uint64) error {
 }
 
 // delete deletes those entries in the range from..to that are still in the log.
-// It fails if that would leave a hole in the middle of the log. If the range is
-// at the beginning of the log, delete records its last argument as the position
-// of the entry that now precedes the log. The caller must hold the write lock.
+// It fails if that would leave a hole in the middle of the log. The caller must
+// hold the write lock.
+//
+// The before argument is used if the range is at the beginning of the log. It
+// gives the index and term of the entry that will precede the remaining log,
+// which the store remembers.
 func (s *Store) delete(from, to uint64, before position) error {
 	first, last := s.bounds()
 	from, to = max(from, first), min(to, last)

@@ -100,18 +100,20 @@ const helloBytes = state.MaxSessionName + 192
 // into its Session.
 type linkOwner Session
 
-// Renewing resets the reference point from which clock jumps are detected. It
-// checks the lease first, so that a jump that has already happened does not go
-// unnoticed.
+// Renewing is called before the Link requests a new lease. It marks the current
+// time, so that Renewed can detect whether the clock has jumped while the
+// request was in flight. Setting a new mark would hide an earlier jump, so
+// Renewing first calls State, which checks the clocks.
 func (o *linkOwner) Renewing() {
 	now := o.clock.Now()
 	o.State()
 	o.clock.Mark(now)
 }
 
-// Renewed extends the session's lease. It ignores a renewal if the clock has
-// jumped since the renewal was requested, because the monotonic clock may have
-// been stopped in between, and the deadline would then be too late.
+// Renewed extends the session's lease to the given deadline. It ignores the
+// renewal if the clock has jumped since the renewal was requested. After such a
+// jump, the monotonic clock may have been stopped for a while, and the client
+// would then rely on the lease for too long.
 func (o *linkOwner) Renewed(deadline time.Time) {
 	if o.clock.Jump(o.Margin) == hostclock.None && !o.Closing() {
 		o.Extend(deadline)

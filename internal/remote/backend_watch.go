@@ -12,9 +12,9 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// call sends a request for the target znode, and waits for the reply. If r is
-// not nil, the request also sets a watch whose events go to r. Except for
-// WatchCreated, that watch ends when ctx is canceled.
+// call sends a request for the target znode, and waits for the reply. If the
+// receiver r is not nil, the request also sets a watch whose events go to r.
+// Canceling ctx ends the watch, unless the watch is of the kind WatchCreated.
 func (s *Session) call(ctx context.Context, at session.Target, q Request, r *watch.Receiver) (*Reply, error) {
 	q.Path = at.Full
 	if r == nil {

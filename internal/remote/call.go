@@ -108,9 +108,10 @@ func (l *Link) Call(ctx context.Context, q *Request) (*Reply, error) {
 	return c.reply, nil
 }
 
-// call implements Call, with two optional parameters. If w is not nil, it is
-// the watch that the request sets. If on is not nil, the request is valid only
-// on that connection, and fails if the connection has been lost.
+// call implements Call, and has two more parameters, each of which may be nil.
+// The parameter w is a watch that the request sets. The parameter named on ties
+// the request to one connection, so that the request fails if that connection
+// has been lost.
 func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (*call, error) {
 	if err := checkSize(len(q.Path)+len(q.After)+headerBytes, MaxRequest); err != nil {
 		return nil, err
@@ -141,8 +142,10 @@ func (l *Link) call(ctx context.Context, q *Request, w *Watch, on *connection) (
 }
 
 // await waits until c is complete, and returns false if ctx is canceled first.
-// In either case it makes sure that the connection is no longer delaying other
-// requests in order to batch them with this caller's next one (see gatherer).
+//
+// When a reply wakes a caller, the connection holds back other requests in case
+// that caller sends another one (see gatherer). However the wait ends, await
+// tells the connection to stop waiting for this caller.
 func (l *Link) await(ctx context.Context, c *call) (done bool) {
 	select {
 	case <-c.done:
@@ -161,10 +164,11 @@ func (l *Link) await(ctx context.Context, c *call) (done bool) {
 // gaveUpLocked returns the cause for the error of a call whose ctx is done. If
 // the Link has no connection, the cause also says why.
 //
-// If the Link has no connection because a member has rejected it, the cause
-// wraps that rejection, so that errors.Is can match it. Any other connection
-// error is included only as text. Otherwise a dial's timeout, for example,
-// could be mistaken for the deadline of the call itself.
+// If a member has rejected the Link's attempt to connect, the returned error
+// wraps the rejection, so that errors.Is can match it. Any other connection
+// error is included only as text. If such errors were wrapped too, a caller
+// could mistake a dial's timeout, for example, for the deadline of its own
+// call.
 func (l *Link) gaveUpLocked(ctx context.Context) error {
 	if l.failure == nil {
 		return wait.Cause(ctx)
@@ -175,14 +179,16 @@ func (l *Link) gaveUpLocked(ctx context.Context) error {
 	return fmt.Errorf("%w; %s", wait.Cause(ctx), l.failure.Error())
 }
 
-// callWhenRoom is like call, for kinds of request of which a member accepts
-// only a limited number at a time, each for a short while. If the member
-// responds with ErrThrottled, callWhenRoom retries with backoff.
+// callWhenRoom is like call, but retries with backoff if the member responds
+// with ErrThrottled. It is for kinds of request that occupy one of a limited
+// number of slots on the member, and that free the slot again after a short
+// while.
 //
-// callWhenRoom keeps retrying as long as other requests of the same kind are
-// getting through, which the taken parameter counts. The stuck parameter is a
-// time limit. If the count does not change for that long, the member might
-// never have room again, so callWhenRoom returns the ErrThrottled error.
+// The retries continue as long as the member is accepting other requests of the
+// same kind. The taken argument is a shared counter of the requests that were
+// not throttled. If that counter stands still for the duration in the stuck
+// argument, the member might never have a free slot again. callWhenRoom then
+// gives up, and returns the ErrThrottled error.
 func (l *Link) callWhenRoom(ctx context.Context, q *Request, taken *atomic.Uint64, stuck time.Duration) (*call, error) {
 	var seen uint64
 	var since time.Time
@@ -237,9 +243,9 @@ type View struct {
 }
 
 // OpenView pins the member's current state until Release is called. If the
-// client has too many open views, OpenView retries. The stuck parameter is a
-// time limit: OpenView gives up if no caller has been able to open a view for
-// that long.
+// client has too many open views, OpenView retries. It gives up when no caller
+// on this Link has been able to open a view for the duration in the stuck
+// argument.
 func (l *Link) OpenView(ctx context.Context, stuck time.Duration) (*View, error) {
 	c, err := l.callWhenRoom(ctx, &Request{Kind: KindOpenView}, &l.viewsTaken, stuck)
 	if err != nil {
@@ -261,10 +267,11 @@ func (v *View) Call(ctx context.Context, q *Request) (*Reply, error) {
 // Release tells the member to release the view.
 func (v *View) Release() { v.conn.Send(&Request{Kind: KindRelease, ID: v.id}) }
 
-// These constants limit the writes that a client has in flight. They keep the
-// client below both what its member accepts and what the session's record in
-// the replicated state can remember. A write that is larger than the whole
-// window is sent when no other write is in flight.
+// These constants limit the number and the total size of the writes that a
+// client has in flight. The limits keep the client within what its member
+// accepts. They also ensure that the session's record in the replicated state
+// can hold all of the outcomes. A single write that exceeds windowBytes is
+// still sent, but only when no other write is in flight.
 const (
 	windowWrites = state.MaxKeptWrites
 	windowBytes  = state.MaxKeptBytes / 2
@@ -298,12 +305,13 @@ func (w *window) remove(c *call) {
 }
 
 // Write sends a transaction and waits for its outcome. The transaction is
-// applied at most once, no matter how often the connection fails. The first
-// guards operations in ops are the checks of a guarded session.
+// applied at most once, no matter how often the connection fails. For a guarded
+// session, ops begins with the guard's checks, and the guards argument is the
+// number of those checks.
 //
-// The late callback is optional. If ctx is canceled before the transaction's
-// outcome is known, the callback gets the outcome once it is known, on a
-// separate goroutine.
+// If ctx is canceled while the transaction is in flight, Write returns without
+// the outcome. When the outcome arrives later, it is passed to the callback
+// named late, on a separate goroutine. That callback may be nil.
 func (l *Link) Write(
 	ctx context.Context, ops []state.Op, guards int, late func(state.Outcome, error),
 ) (state.Outcome, error) {
@@ -324,10 +332,14 @@ func (l *Link) Write(
 }
 
 // overtaken reports whether this write has to be sent again under a new ID.
-// That happens if a member rejected the write, the rejection was lost with the
-// connection, and a later write has since been applied. The old ID can no
-// longer be used, but the write is known not to have been applied, so it is
-// safe to resend it and get the real result for the caller.
+// That is the case after this sequence of events:
+//
+//   - A member rejects the write.
+//   - The connection is lost before the rejection reaches the client.
+//   - A later write is applied, so the old ID can no longer be used.
+//
+// The write is known not to have been applied, so it is safe to resend it and
+// get the real result for the caller.
 func (c *call) overtaken() bool { return c.reply != nil && c.reply.Code == state.ErrUnavailable }
 
 // leaveWrite is called when the context of a pending write is done. It returns

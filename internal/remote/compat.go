@@ -21,8 +21,9 @@ import (
 const oldVersion = 1
 
 // upgraded reports whether all members of the ensemble speak the current
-// protocol version. It can tell from the data format, because the ensemble
-// stays at format 5 as long as any member runs a release before f698658.
+// protocol version. Only releases before f698658 lack that version, and the
+// ensemble stays at data format 5 as long as any member runs one of them. A
+// newer format therefore proves that all members have been upgraded.
 func (e Ensemble) upgraded() bool { return e.Format >= state.FormatRanges }
 
 // sendOldHello repeats the handshake in oldVersion, for a member of a release

@@ -183,8 +183,8 @@ func (c *Conn) resume(n int) {
 }
 
 // backlogged reports whether the send queue is full because the peer is not
-// reading fast enough. If the peer is not even reading the priority frames,
-// backlogged blocks until it does.
+// reading fast enough. It can block: while more than maxAhead bytes of priority
+// frames (see SendAhead) are unsent, it waits for the peer to read them.
 func (c *Conn) backlogged() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

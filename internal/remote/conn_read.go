@@ -12,9 +12,10 @@ import (
 )
 
 // maxHeld limits the bytes of requests that a member buffers while the client
-// is not reading its replies. The member allows one request of the maximum size
-// in addition. A client that follows the protocol never reaches the limit,
-// because it must wait for an acknowledgement before it has sent that much.
+// is not reading its replies. The full limit is maxHeld plus the maximum size
+// of one request. A client that follows the protocol never reaches this limit,
+// because flow control makes it wait for an acknowledgement before it has sent
+// that much.
 const maxHeld = 2 * maxFlight
 
 // busyBuffer is the size of the read buffer that a busy connection borrows, so
@@ -115,9 +116,10 @@ func (c *Conn) readFrame(limit int) (kind frameKind, message []byte, err error) 
 	return 0, nil, ErrMalformed
 }
 
-// readBody reads a frame body of n bytes, and appends it to the earlier parts
-// of the same message. If last is true, it returns the complete message and
-// empties parts.
+// readBody reads a frame body of n bytes. A message can be split across several
+// frames, so readBody collects the bodies in the parts buffer. The last
+// argument is true for the message's final frame. For that frame, readBody
+// returns the complete message, and empties the buffer.
 func (c *Conn) readBody(parts *buffer, n, limit int, last bool) ([]byte, error) {
 	if size := len(parts.b) + n; size > limit {
 		return nil, fmt.Errorf("%w: it has %d bytes, at most %d are allowed", ErrMalformed, size, limit)

@@ -118,17 +118,18 @@ func (e Ensemble) disowns(w *Welcome) bool {
 }
 
 const (
-	// strayAnswers applies when all addresses lead to ensembles other than the
-	// client's. The client concludes that its own ensemble was replaced only
-	// after this many consecutive responses from other ensembles. One response
-	// per address is not enough, because an address may belong to a load
-	// balancer that has just one wrong backend.
+	// strayAnswers is how many consecutive responses from other ensembles make
+	// the client conclude that its own ensemble was replaced. This rule applies
+	// only if all addresses lead to other ensembles. One response per address
+	// would not be enough, because an address may belong to a load balancer
+	// that has just one wrong backend.
 	strayAnswers = 8
 
-	// strayPatience applies when most addresses lead to the same other
-	// ensemble, and the rest do not respond. The silent members may be gone
-	// permanently, or may only be restarting, so the client waits this long
-	// before it concludes that its own ensemble was replaced.
+	// strayPatience is how long most addresses must lead to the same other
+	// ensemble before the client concludes that its own ensemble was replaced.
+	// This rule is for the case in which the remaining addresses do not
+	// respond. The client waits because the members at those addresses may only
+	// be restarting, rather than gone permanently.
 	strayPatience = time.Minute
 )
 
@@ -172,9 +173,10 @@ func (s *strays) all(servers []string) bool {
 	return len(servers) > 0
 }
 
-// successor returns the other ensemble that the largest number of servers lead
-// to. replaced reports whether there is enough evidence that this ensemble has
-// replaced the client's own.
+// successor looks for an ensemble that has replaced the client's own. Its first
+// result is the best candidate, namely the foreign ensemble to which the most
+// servers lead. Its second result reports whether there is enough evidence of
+// the replacement (see strayAnswers and strayPatience).
 func (s *strays) successor(servers []string) (most Ensemble, replaced bool) {
 	all, lasting := map[string]int{}, map[string]int{}
 	for _, addr := range servers {

@@ -32,9 +32,10 @@ type Owner interface {
 	// Attached reports the identities that the session has on a new connection.
 	Attached(ids []state.Identity)
 
-	// Ended reports that the session has ended. The Link calls it before it
-	// fails any calls for that reason. cause matches ErrOtherHistory if the
-	// ensemble was rolled back or replaced, and is nil otherwise.
+	// Ended tells the Owner that the session has ended. The Link calls Ended
+	// first, and only then fails calls because the session has ended. If the
+	// ensemble was rolled back or replaced, the cause argument matches
+	// ErrOtherHistory. Otherwise it is nil.
 	Ended(cause error)
 }
 
@@ -228,17 +229,21 @@ func (l *Link) drop(cn *connection) {
 
 // renew is called by the connection's timer to request a new lease.
 //
-// If the previous renewal is still unanswered after cn.patience, renew aborts
-// the connection so that the Link moves to another member, because this member
-// is either down or unable to reach a leader. There is one exception: if the
-// renewal may not have reached the member yet and data is still arriving, the
-// network is merely slow, and renew keeps waiting.
+// The previous renewal may still be unanswered. If it has been for as long as
+// cn.patience, the member is either down or unable to reach a leader. renew
+// then aborts the connection, so that the Link moves to another member.
+//
+// There is one exception, for a network that is merely slow. renew keeps
+// waiting if the renewal may still be on its way to the member, provided that
+// data from the member is still arriving.
 func (l *Link) renew(cn *connection, interval time.Duration) {
 	l.mu.Lock()
 	if cn.renewal != 0 {
-		// Yield before judging the renewal overdue. Go runs a timer's goroutine
-		// ahead of the run queue, so on a busy host the goroutine that would
-		// read the reply may still be waiting for a CPU.
+		// The reply to the previous renewal may have arrived without having
+		// been read yet. On a busy host, the goroutine that reads replies may
+		// still be waiting for a CPU, because Go runs this timer's goroutine
+		// first. Let other goroutines run before deciding that the reply is
+		// overdue.
 		l.mu.Unlock()
 		runtime.Gosched()
 		l.mu.Lock()
@@ -397,10 +402,13 @@ func (l *Link) renewed(cn *connection, sent time.Time, p *Reply) {
 	cn.timer.Reset(l.interval() - time.Since(sent))
 }
 
-// noteLocked records the zxid and the ensemble's time from a reply. That time
-// may be in the past, if the reply was delayed or the member has been through
-// an outage or a restart. To keep Now from going backwards, noteLocked first
-// advances l.shown based on the previous reply.
+// noteLocked records the zxid and the ensemble's time from a reply.
+//
+// The Now method must never go backwards, but the reply's time can be earlier
+// than Now's current estimate. That happens if the reply was delayed, or if the
+// member has been through an outage or a restart. noteLocked therefore first
+// saves the current estimate in l.shown, which is a lower bound on what Now
+// returns.
 func (l *Link) noteLocked(zxid state.Zxid, now int64) {
 	if l.now != 0 {
 		l.advanceLocked()

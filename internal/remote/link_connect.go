@@ -41,11 +41,10 @@ func (l *Link) connect(ctx context.Context) (c *Conn, w Welcome, sent time.Time,
 				return nil, w, sent, &zkerr.Error{Code: state.ErrSessionExpired, Err: errReplaced}
 			}
 		case refused && opening && code != state.ErrThrottled && (m.confirmed() || l.ensemble.ID == ""):
-			// An error from Dial does not say which ensemble has rejected the
-			// client, so the rejection might come from a wrong address that
-			// leads to another ensemble. A client that knows its ensemble's ID
-			// therefore gives up only after as many rejections as there are
-			// servers.
+			// Dial's error says that the client was rejected, but not by which
+			// ensemble. A single wrong address could lead to another ensemble.
+			// A client that knows its ensemble's ID therefore keeps trying,
+			// until the number of rejections reaches the number of servers.
 			refusals++
 			if l.ensemble.ID == "" || refusals >= len(m.servers) {
 				l.home.noteFailure(err)
@@ -112,10 +111,12 @@ var errStray = errors.New("the address leads to another ensemble")
 
 const errReplaced = state.OtherHistory("the addresses lead to another ensemble now")
 
-// skipStray records that the address that was just tried leads to a different
-// ensemble, theirs. It returns true if the client now concludes that its own
-// ensemble has been replaced. In that case the Link and its Home switch to the
-// new ensemble.
+// skipStray is called when the address that was just tried leads to an ensemble
+// other than the client's. It records that other ensemble, which is the theirs
+// argument.
+//
+// skipStray returns true if the client now concludes that its own ensemble has
+// been replaced. In that case the Link and its Home switch to the new ensemble.
 func (l *Link) skipStray(theirs Ensemble) (replaced bool) {
 	m := &l.members
 	l.home.warn(&l.home.strayed, "skipping an address that leads to another ensemble",
@@ -163,11 +164,13 @@ func (l *Link) interval() time.Duration {
 }
 
 // patience returns how long the Link waits for a member to respond. The wait
-// doubles each time another eagerAttempts attempts have timed out, up to four
-// times its initial value, so that a slow network eventually works. The wait
-// grows faster while a new session is being opened, because the write that
-// opens the session may take seconds, and there is no lease yet that could run
-// out during the wait.
+// grows as attempts time out, so that the Link can eventually connect over a
+// slow network. It doubles after eagerAttempts timeouts, and doubles once more
+// after twice as many.
+//
+// While a new session is being opened, both doublings happen after the first
+// eagerAttempts timeouts. The write that opens the session may take seconds,
+// and there is no lease yet that could run out during the wait.
 func (l *Link) patience() time.Duration {
 	rounds := l.timeouts / eagerAttempts
 	if l.hello.Session == 0 {
@@ -176,10 +179,10 @@ func (l *Link) patience() time.Duration {
 	return max(l.interval(), 100*time.Millisecond) << min(rounds, 2)
 }
 
-// helloPatience returns how long the Link waits for a Welcome. This is normally
-// the result of l.patience. For a new session, the wait becomes four times that
-// result after repeated timeouts, because the write that opens the session can
-// take that long on busy hosts.
+// helloPatience returns how long the Link waits for a Welcome, which is
+// normally l.patience(). If the Link is opening a new session and has had
+// repeated timeouts, it waits four times as long. On busy hosts, the write that
+// opens the session can need that much time.
 func (l *Link) helloPatience() time.Duration {
 	if l.hello.Session == 0 && l.timeouts >= 2*eagerAttempts {
 		return 4 * l.patience()
@@ -188,9 +191,9 @@ func (l *Link) helloPatience() time.Duration {
 }
 
 // withPatience returns a context with the timeout d for one step of a
-// connection attempt. The caller must call done when the step has finished,
-// which cancels the context, and increments l.timeouts if the step has timed
-// out.
+// connection attempt. It also returns a function that the caller must call when
+// the step has finished. That function cancels the context and, if the step has
+// timed out, increments l.timeouts.
 func (l *Link) withPatience(ctx context.Context, d time.Duration) (_ context.Context, done func()) {
 	began := time.Now()
 	ctx, cancel := context.WithTimeoutCause(ctx, d, errSilent)
@@ -222,9 +225,10 @@ func (l *Link) greet(ctx context.Context) (c *Conn, w Welcome, sent time.Time, e
 }
 
 // prepare gets the address and the credentials for the next connection attempt.
-// An existing session can fall back on the addresses and credentials that it
-// has used before, so during its first few attempts it waits only briefly for
-// newer ones.
+// Looking them up can be slow. When an existing session reconnects, the Link
+// can fall back on the addresses and credentials that it has used before.
+// During the first few attempts to reconnect, prepare therefore waits only
+// briefly for the lookups.
 func (l *Link) prepare(ctx context.Context) error {
 	patience := l.patience()
 	if l.hello.Session != 0 && l.failures <= eagerAttempts {

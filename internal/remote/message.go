@@ -322,8 +322,9 @@ type Node struct {
 }
 
 // Reply is the member's response to a Request. If Code is not 0, the request
-// has failed and changed nothing. In that case, N is the code ErrOtherHistory
-// if that was the cause of the failure, and 0 otherwise.
+// has failed and changed nothing. The field N of such a reply is normally 0. If
+// the failure was caused by ErrOtherHistory, N holds the numeric value of that
+// code.
 type Reply struct {
 	ID     uint64
 	Zxid   state.Zxid // the member has sent all events up to this zxid
@@ -340,10 +341,10 @@ type Reply struct {
 	Changes []feed.Change
 	Stale   bool
 
-	// bytes is used instead of Node.Data if the request has asBytes set. It
-	// holds the data of the reply's only node, and is nil for null data. A
-	// caller that needs a byte slice thus avoids the extra copy of converting a
-	// string.
+	// bytes holds a znode's data for a caller that needs a byte slice, which
+	// saves the copy of converting a string. If the request has asBytes set,
+	// the data of the reply's only node is decoded into this field instead of
+	// into Node.Data. The field is nil if the data is null.
 	bytes []byte
 }
 
@@ -440,8 +441,11 @@ type End struct{}
 func (End) Append(b []byte) []byte { return append(b, tagEnd) }
 
 // ReadResponse decodes a message from a member, which is a *Reply, an *Event or
-// an End. The result shares no memory with b. The asBytes function must return
-// the asBytes field of the request with the given ID.
+// an End. The result shares no memory with b.
+//
+// How a reply's data is decoded depends on the request (see Reply.bytes). The
+// asBytes callback therefore gets a request's ID, and must return the asBytes
+// field of that request.
 func ReadResponse(b []byte, asBytes func(id uint64) bool) (m Message, err error) {
 	switch r := codec.NewReader(b); r.Byte() {
 	case tagReply:

@@ -58,10 +58,11 @@ type pacer struct {
 	at      time.Time
 }
 
-// limit returns how many bytes may be in flight, which is about as many as the
-// link has delivered during the last p.delay. As in TCP's slow start, the limit
-// doubles with each round trip on a fast link, and starts low again after an
-// idle period.
+// limit returns how many bytes may be in flight, meaning sent but not yet
+// acknowledged. The limit is about the number of bytes that the network has
+// delivered recently, in a period of length p.delay. As in TCP's slow start,
+// the limit doubles with each round trip on a fast network, and starts low
+// again after an idle period.
 func (p *pacer) limit() int {
 	if p.recent >= 1 {
 		now := time.Now()
@@ -79,10 +80,10 @@ func (p *pacer) acknowledged(n int) {
 	}
 }
 
-// room returns an upper bound on how many bytes the take method will append if
-// n bytes are queued. That method can exceed the limit on bytes in flight by
-// one part of a split message, so the bound includes one such part, and a few
-// extra frame headers.
+// room returns an upper bound on the number of bytes that p.take will append to
+// its output if n bytes are queued. p.take splits long messages into parts, and
+// the last part that it appends can exceed the limit on bytes in flight. The
+// bound therefore allows for one extra part, and for a few extra frame headers.
 func (p *pacer) room(n int) int {
 	if p.delay == 0 || n == 0 {
 		return n

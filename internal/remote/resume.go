@@ -45,10 +45,11 @@ func Missed(t *state.State, q *Request, reader []state.Identity) watch.EventType
 	return missed
 }
 
-// missedWhileAbsent handles a watch on a znode that does not exist now. The
-// znode might have existed at some time after the zxid q.Since, but only if the
-// children of its nearest existing ancestor have changed since then.
-// missedWhileAbsent returns EventOverflow if they have, and 0 otherwise.
+// missedWhileAbsent checks whether a watch on a znode that does not exist now
+// may have missed a change since the zxid q.Since. If the znode has existed at
+// any time since then, the children of its nearest existing ancestor must have
+// changed too. missedWhileAbsent therefore returns EventOverflow if that
+// ancestor's children have changed since q.Since, and 0 otherwise.
 func missedWhileAbsent(t *state.State, q *Request) watch.EventType {
 	var above *state.Znode
 	for path := q.Path; above == nil; above = t.Find(path) {

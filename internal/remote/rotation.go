@@ -16,8 +16,8 @@ import (
 )
 
 // Dialer tells a Link how to find the members and how to connect to them. Its
-// fields mirror those of zk.RemoteConfig, where the Auth field is called
-// GetAuth.
+// fields mirror those of zk.RemoteConfig. Dialer.Auth corresponds to
+// RemoteConfig.GetAuth.
 type Dialer struct {
 	Servers     func(ctx context.Context) ([]string, error)
 	Dial        func(ctx context.Context, addr string) (net.Conn, error)
@@ -29,10 +29,11 @@ type Dialer struct {
 // servers, meaning the addresses that Dialer.Servers has returned, one after
 // another.
 //
-// When all addresses from Dialer.Servers have failed, the rotation tries one
-// learned address, meaning an address that the members have announced. It then
-// starts a new round with the servers. It tries only one learned address per
-// round, because a client behind a proxy may be unable to reach any of them
+// The client also knows the addresses that the members have announced, which
+// are called learned addresses. When all addresses from Dialer.Servers have
+// failed, the rotation tries one learned address, and then starts over with
+// those from Dialer.Servers. It tries only one learned address per round,
+// because a client behind a proxy may be unable to reach any learned address
 // (RS-15).
 type rotation struct {
 	Dialer
@@ -85,10 +86,13 @@ func (r *rotation) advanceToLearned() bool {
 	return false
 }
 
-// discover refreshes the list of servers at the start of a round. It shuffles a
-// list that has changed, so that clients spread over the members. An unchanged
-// list keeps its order, because after a reshuffle the degraded members that
-// were tried last in one round could come first in the next.
+// discover refreshes the list of servers before the rotation starts a new round
+// through that list. If the list has changed, discover shuffles it, so that
+// clients spread over the members.
+//
+// An unchanged list is not shuffled again. A new shuffle could put the degraded
+// members that have just been tried, at the end of one round, at the start of
+// the next.
 func (r *rotation) discover(ctx context.Context) error {
 	found, err := r.lookUp(ctx)
 	if err == nil && len(found) > 0 {
@@ -113,10 +117,12 @@ func (r *rotation) discover(ctx context.Context) error {
 	return nil
 }
 
-// confirmed reports whether the address r.last is known to come from the
-// client's current configuration, through a recent lookup. Only such an address
-// counts as evidence that the client's ensemble was replaced, because a learned
-// or cached address may since have been reused by another ensemble.
+// confirmed reports whether a recent lookup has returned r.last, the address
+// that was tried last. If so, the address is part of the client's current
+// configuration, and finding another ensemble there is evidence that the
+// client's ensemble was replaced. An address that was cached or announced by a
+// member gives no such evidence, because another ensemble may have reused it
+// since.
 func (r *rotation) confirmed() bool { return r.current && !r.learned && !r.remembered }
 
 // notStray records that the attempt on r.last gave no evidence that the

@@ -49,10 +49,10 @@ func Serve(ctx context.Context, nc net.Conn, m *hosted.Manager, known session.Co
 // server is the member's end of a client's connection. One goroutine reads the
 // requests, and directly answers those that do not have to wait.
 //
-// Invariant: the server replies to a request only if another member would not
-// give a better answer. If the problem lies with this member, the server closes
-// the connection instead, and the client sends the request again after it has
-// reconnected.
+// Invariant: the server sends no reply if the client would do better to ask
+// another member. When a request fails because of a problem with this member,
+// the server closes the connection instead. The client then reconnects, and
+// sends the request again.
 type server struct {
 	conn    *Conn
 	ctx     context.Context // canceled when the connection ends
@@ -124,9 +124,9 @@ func (c *server) serve() error {
 		_, taken := c.open[q.ID]
 		c.mu.Unlock()
 		switch {
-		// The write could not be decoded. This fails only the request, and not
-		// the connection, because a user can build such a step, for example
-		// with an unknown Cmp.
+		// The request is a write that could not be decoded. A user of a correct
+		// client can cause this, for example by putting an unknown Cmp into a
+		// transaction. So fail only this request, and keep the connection open.
 		case err != nil:
 			c.reply(&Reply{ID: q.ID}, state.ErrMarshalling)
 		case q.Kind == KindRelease:
@@ -188,9 +188,10 @@ func (c *server) sendEnd() {
 		if writes == 0 && c.ctx.Err() == nil {
 			c.conn.Send(End{})
 			c.conn.Flush()
-			// A restore may be waiting for the client to confirm that it has
-			// given up its lease, which the client does by sending KindClose.
-			// Clients of earlier releases just close the connection.
+			// If the session has ended because a backup was restored, the
+			// restore may be waiting for the client to give up its lease. The
+			// client confirms that it has done so by sending KindClose. Clients
+			// of earlier releases just close the connection instead.
 			stop := context.AfterFunc(ctx, c.conn.Abort)
 			c.s.ReleaseClientLease(c.conn.AwaitClose)
 			stop()
@@ -279,10 +280,10 @@ func (c *server) release(id uint64) {
 	}
 }
 
-// startWait answers a request that may block, on a new goroutine. running
-// points to the field of c that counts such goroutines for this kind of
-// request. If limit of them are already running, the request fails with
-// ErrThrottled.
+// startWait answers a request that may block, on a new goroutine. The number of
+// such goroutines is limited for each kind of request. The running argument
+// points to the field of c that counts them for this kind. If that count has
+// already reached the limit argument, the request fails with ErrThrottled.
 func (c *server) startWait(q *Request, running *int, limit int) {
 	p := &Reply{ID: q.ID}
 	c.mu.Lock()

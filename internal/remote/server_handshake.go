@@ -91,9 +91,11 @@ func (c *server) host(m *hosted.Manager, hello *Hello, known session.Config) (*h
 	if err := m.CheckOpen("attach"); err != nil { // a member that is shutting down accepts no more clients
 		return nil, err
 	}
-	// A killed session cannot be attached, but it keeps its ephemeral znodes
-	// until it expires. The client must not learn that the session has ended
-	// before then, so it gets ErrUnavailable for now.
+	// A killed session cannot be attached, but it does not end until it
+	// expires, and it keeps its ephemeral znodes in the meantime. The client
+	// must not be told that the session has ended while those znodes remain.
+	// Until the session expires, the attach therefore fails with
+	// ErrUnavailable.
 	if m.Killed(hello.Session) {
 		return nil, &zkerr.Error{Op: "attach", Code: state.ErrUnavailable}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/zk/zk/internal/zkerr"
 )
 
-// write handles a KindWrite request. It proposes the transaction only if the
-// request is newer than the session's last applied write. Otherwise the client
-// is resending the request after a reconnect, and write replies with the
-// outcome from the session's record.
+// write handles a KindWrite request. If the request is newer than the session's
+// last applied write, the method proposes the transaction. Any other request is
+// one that the client is resending after a reconnect. Such a request is not
+// proposed again, but is answered from the outcomes in the session's record.
 func (c *server) write(q *Request, size int) {
 	p := &Reply{ID: q.ID}
 	if q.ID > c.history.Last {

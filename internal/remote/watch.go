@@ -60,11 +60,14 @@ func (w *Watch) establish(p *Reply) (early []*Event) {
 }
 
 // accessChanged is called when the session's identities have changed in a
-// reconnect. It sends EventOverflow to the watches that have the WatchAccess
-// flag, because the session may now be able to read different znodes (WT-54).
-// The member cannot send this event itself, because it does not know which
-// identities the client knew before: the reply to an earlier attach may have
-// been lost.
+// reconnect. The session may now be able to read different znodes, so
+// accessChanged sends EventOverflow to the watches that have the WatchAccess
+// flag (WT-54).
+//
+// The client has to generate this event, because the member cannot tell whether
+// the identities are new to the client. The client learns its identities from
+// the reply to an attach, and the reply to an earlier attach may have been
+// lost.
 func (l *Link) accessChanged(zxid state.Zxid) {
 	var events []*Event
 	l.mu.Lock()
@@ -79,11 +82,13 @@ func (l *Link) accessChanged(zxid state.Zxid) {
 	}
 }
 
-// handleEvent delivers an event to its watch. If the reply to the request that
-// sets the watch has not arrived yet, the event is held back until it does.
-// This is necessary because the reply can be lost, in which case the request
-// and its read are repeated. An event that had already been delivered would
-// then be older than the result of the repeated read.
+// handleEvent delivers an event to its watch. An event can arrive before the
+// reply to the request that sets the watch. handleEvent holds such an event
+// back until the reply has arrived.
+//
+// Suppose that the event were delivered immediately, and the reply were then
+// lost. The Link would repeat the request, including its read. The caller would
+// then have an event that is older than the result of the read.
 func (l *Link) handleEvent(ev *Event) {
 	l.mu.Lock()
 	l.newestEvent = max(l.newestEvent, ev.Zxid)

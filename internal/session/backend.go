@@ -20,17 +20,19 @@ import (
 // Results are copies or immutable strings, never pointers into the tree, and
 // the paths in them are absolute.
 //
-// Read methods avoid callbacks and buffers as parameters where they can.
-// Anything that is passed through an interface escapes to the heap, and a read
-// must not allocate.
+// A read must not allocate. Because Backend is an interface, any callback or
+// buffer that is passed to one of its methods escapes to the heap. The read
+// methods therefore avoid such parameters where they can.
 type Backend interface {
 	// Sync blocks until subsequent reads are as fresh as opt requires.
 	Sync(ctx context.Context, at Target, opt ReadOption) error
 
-	// Get, Exists and Children read a znode. If r is not nil, they also set a
-	// one-shot watch atomically with the read, so that no change is missed. If
-	// r.Once is set, r ends when ctx is canceled. On a member they also return
-	// the zxid of the state that was read, whereas on a client that zxid is 0.
+	// Get, Exists and Children read a znode. On a member they also return the
+	// zxid of the state that was read. On a client they return a zxid of 0.
+	//
+	// If the receiver r is not nil, they also set a one-shot watch that sends
+	// its event to r. The watch is set atomically with the read, so that no
+	// change is missed. If r.Once is set, canceling ctx ends the receiver.
 	Get(ctx context.Context, at Target, r *watch.Receiver) (Node, state.Zxid, error)
 	Exists(ctx context.Context, at Target, r *watch.Receiver) (st state.Stat, ok bool, z state.Zxid, err error)
 	Children(ctx context.Context, at Target, r *watch.Receiver) ([]string, state.Stat, state.Zxid, error)
@@ -41,11 +43,11 @@ type Backend interface {
 
 	GetACL(ctx context.Context, at Target) ([]state.ACL, state.Stat, state.Zxid, error)
 
-	// ScanNames and ScanNumbered read one page of a znode's children. The after
-	// parameter is a child's name, and the page has the children that follow
-	// it. An empty name selects the first page. ScanNames orders the children
-	// by name, and ScanNumbered by sequence number. The items are stored in buf
-	// or, if buf is nil, in the Page itself.
+	// ScanNames and ScanNumbered read one page of a znode's children. ScanNames
+	// orders the children by name, and ScanNumbered by sequence number. To get
+	// the first page, pass "" as the after argument. To continue, pass a
+	// child's name, and the page starts with the next child. The items are
+	// stored in buf or, if buf is nil, in the Page itself.
 	ScanNames(ctx context.Context, at Target, after string, buf []string) (Page[string], error)
 	ScanNumbered(ctx context.Context, at Target, after string, buf []Node) (Page[Node], error)
 
@@ -74,10 +76,14 @@ type Backend interface {
 	WatchEnded(r *watch.Receiver) (ended, lost bool)
 
 	// Changes reads the next page of the change feed for the subtree at the
-	// given target. If q.Wait is set, it blocks until there is a change in the
-	// subtree, or until the page's Stale flag differs from q.Stale. It also
-	// stops waiting after a few seconds if the cursor has advanced without any
-	// change in the subtree.
+	// given target. If q.Wait is set, Changes blocks until one of these things
+	// happens:
+	//
+	//   - There is a change in the subtree.
+	//   - The backend becomes stale or stops being stale, so that the page's
+	//     Stale flag differs from q.Stale.
+	//   - A few seconds have passed, and the feed's cursor has advanced
+	//     although the subtree has not changed.
 	Changes(ctx context.Context, at Target, q feed.Query) (feed.Page, error)
 
 	// AwaitTurn implements zk.Session.AwaitTurn.
@@ -126,8 +132,9 @@ type Walker interface {
 }
 
 // ReadOption says how fresh a read must be, with the same values as
-// zk.ReadOption. It is either Linearizable or, for a zk.Fresh read, the
-// negative of the maximum staleness.
+// zk.ReadOption. A value is either the constant Linearizable or a negated
+// duration. The value -d stands for a zk.Fresh read whose result may be stale
+// by at most d.
 type ReadOption time.Duration
 
 // Linearizable requires a read to reflect every write that was acknowledged

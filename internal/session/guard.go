@@ -18,11 +18,13 @@ type Guard struct {
 	Lost func(refused bool) error
 }
 
-// Reject returns the ErrRolledBack error for a write whose guard has failed. If
-// checked is true, the ensemble has run the checks and they have failed, so
-// Reject always returns an error. If checked is false, the write has not been
-// sent yet, and Reject returns nil unless Lost already knows that the checks
-// will fail.
+// Reject returns the ErrRolledBack error for a write whose guard has failed. It
+// is called at two points, which the checked argument distinguishes:
+//
+//   - Before the write is sent, the argument is false. Reject returns an error
+//     only if g.Lost already knows that the guard's checks will fail.
+//   - After the ensemble has run the checks and they have failed, the argument
+//     is true. Reject then always returns an error.
 func (g *Guard) Reject(op, path string, checked bool) error {
 	var err error
 	if g != nil && g.Lost != nil {

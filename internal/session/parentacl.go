@@ -37,11 +37,12 @@ func ParentOf(kind state.OpKind, path string) string {
 
 // Inherit returns the ACL that a new child inherits from its parent's ACL.
 //
-// The child's ACL is normally a plain copy. But if the parent's ACL grants
-// PermDelete to nobody, the entries that have PermCreate get PermDelete too. An
+// A child normally gets a plain copy of its parent's ACL. The exception is a
+// parent whose ACL grants PermDelete to nobody. In the child's copy, the
+// entries that have PermCreate then get PermDelete too. The reason is that an
 // operator who withholds PermDelete means to protect only the parent's direct
-// children. If the restriction were inherited, a job queue further down the
-// tree could never delete a finished job.
+// children. If all descendants inherited the restriction, a job queue further
+// down the tree could never delete a finished job.
 func Inherit(parent []state.ACL) []state.ACL {
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Perm&state.PermDelete != 0 }) {
 		return slices.Clone(parent)
@@ -53,12 +54,14 @@ func Inherit(parent []state.ACL) []state.ACL {
 // existing znode, for example a lock and its missing parents. parent is the ACL
 // of the existing znode.
 //
-// In the returned ACL, every user who has PermCreate in parent gets all
-// permissions, which are needed to release a new lock and to use the new znodes
-// above it. This is safe because those users could have had the same
-// permissions by creating the znodes first. They do not get PermAdmin if the
-// ACL has a digest entry, because PermAdmin would reveal the password hash to
-// them.
+// The returned ACL gives all permissions to every user who has PermCreate on
+// the existing znode. Those users need the permissions to release a lock that
+// the tool has created, and to use the parents that were created with the lock.
+// Granting them is safe, because the users could have got the same permissions
+// by creating the znodes first.
+//
+// If the ACL has a digest entry, the users do not get PermAdmin, because
+// PermAdmin would reveal the password hash to them.
 func Share(parent []state.ACL) []state.ACL {
 	creators := state.PermAll
 	if slices.ContainsFunc(parent, func(a state.ACL) bool { return a.Scheme == state.SchemeDigest }) {

@@ -157,9 +157,9 @@ func (l *Lease) checkWrite(ctx context.Context, w *Write, steps int) error {
 	return nil
 }
 
-// checkStep validates the step o, whose path is already absolute. path is the
-// path as the caller gave it, and alone says whether o is the caller's only
-// step.
+// checkStep validates o, which is one step of a transaction. o.Path is already
+// absolute, whereas the path argument is the path as the caller gave it. The
+// alone argument is true if the caller's transaction has no other step.
 func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error {
 	at := Target{w.Op, path, o.Path}
 	if o.Kind == 0 && o.HasTTL {
@@ -183,10 +183,13 @@ func (l *Lease) checkStep(w *Write, o *state.Op, path string, alone bool) error 
 	return nil
 }
 
-// checkACL checks the size of one ACL in a transaction, and adds that size to
-// total, which is limited too. The limit on a request's size is not enough
-// here, because an entry with the scheme auth expands to the session's
-// identities.
+// checkACL enforces two limits: one on the size of a single ACL, and one on the
+// combined size of all ACLs in a transaction. It keeps the running sum in
+// *total.
+//
+// The limit on a request's size does not make these limits redundant. An ACL
+// can grow when it is stored, because an entry with the scheme auth expands to
+// the session's identities.
 func (l *Lease) checkACL(w *Write, path string, acl []state.ACL, total *int64) error {
 	count, size := state.MeasureACL(acl, l.Identities())
 	if most, mostBytes := w.Bounds.ACL(); count > most || size > mostBytes {

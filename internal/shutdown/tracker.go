@@ -4,9 +4,10 @@
 // graceful shutdown. The recipes report what they still need the ensemble for,
 // and the shutdown waits for them.
 //
-// The public API has no methods for this. Instead, each member has one
-// [Tracker], which it stores in the contexts of its sessions, and a recipe gets
-// the Tracker with [Of].
+// The recipes cannot make these reports through zk's public API, which has no
+// methods for them. Instead, each member has one [Tracker], and stores it in
+// the contexts of its sessions. A recipe gets the Tracker from such a context
+// with [Of].
 //
 // "A shutdown" in docs/internals/ordering.md lists the steps of a shutdown.
 package shutdown
@@ -94,11 +95,14 @@ func (t *Tracker) BarrierOpened() {
 	}
 }
 
-// WhilePassing returns the context for the phase of a shutdown that waits for
-// other participants to pass a barrier. The context expires passTime after a
-// barrier last opened, so it has usually expired already. If ctx has a
-// deadline, this phase gets at most half of the remaining time, which leaves
-// the other half for the rest of the shutdown.
+// WhilePassing returns the context for one phase of a shutdown. In that phase,
+// the member waits for the other participants of a barrier that has just opened
+// to pass the barrier too.
+//
+// The context expires when passTime has elapsed since a barrier last opened.
+// Usually no barrier has opened that recently, and the returned context is
+// already done. If ctx has a deadline, the phase gets at most half of the
+// remaining time, which leaves the other half for the rest of the shutdown.
 func (t *Tracker) WhilePassing(ctx context.Context) (context.Context, context.CancelFunc) {
 	var rest time.Duration
 	if opened := t.opened.Load(); opened != nil {

@@ -22,10 +22,10 @@ import (
 // Write of the underlying connection.
 const maxCall = 32 << 10
 
-// idleRead is the largest Read that callers make while they wait on an idle
-// connection. For a Read of at most this size, the guard frees its buffer if
-// the buffer is any larger, because a member may have thousands of idle
-// connections.
+// idleRead is the largest size of a Read with which callers wait on an idle
+// connection. A member may have thousands of idle connections, so they should
+// not hold large buffers. When a Read asks for at most idleRead bytes, the
+// guard therefore frees its buffer if the buffer's capacity exceeds idleRead.
 const idleRead = 1 << 10
 
 // Guard wraps c so that it behaves like a socket, however c itself is
@@ -36,9 +36,10 @@ const idleRead = 1 << 10
 //   - Close returns immediately, and interrupts all calls in progress.
 //   - LocalAddr and RemoteAddr never return nil.
 //
-// Guard returns c unchanged if c is a socket, has a NeedsNoGuard method, or is
-// a TLS connection over one of those. Otherwise the wrapper has a
-// ConnectionState method if and only if c has one.
+// Some connections need no wrapper, and Guard returns them unchanged: sockets,
+// connections with a NeedsNoGuard method, and TLS connections over either of
+// those. When Guard does wrap c, the result has a ConnectionState method
+// exactly if c has one.
 func Guard(c net.Conn) net.Conn {
 	if !needsGuard(c) {
 		return c
@@ -221,10 +222,10 @@ func (g *guard) Close() error {
 		close(g.closed)
 		go func() {
 			defer close(g.gone)
-			// Closing conn may not interrupt its blocked calls, but a deadline
-			// in the past may. The write deadline is set only if a write is in
-			// progress, because it might also discard data that conn has
-			// buffered.
+			// Calls that are blocked in conn might not return when conn is
+			// closed, so also try to interrupt them with a deadline in the
+			// past. An expired write deadline might discard data that conn has
+			// buffered, so set that deadline only if a write is in progress.
 			past := time.Unix(1, 0)
 			g.conn.SetReadDeadline(past)
 			if g.out.busy.Load() {

@@ -14,9 +14,9 @@ type rememberedKey struct{}
 // remembered if the client has learned it earlier, for example from a DNS
 // lookup or from a member, but no current lookup confirms it.
 //
-// Callers use Trace to interpret a rejected connection. Another ensemble may
-// have taken over a remembered address, so a rejection from there says nothing
-// about the client's own ensemble.
+// A caller needs to know this when its connection is rejected. If the address
+// was only remembered, it may belong to another ensemble by now. The rejection
+// then does not show that the client's own ensemble would reject the client.
 func Trace(ctx context.Context) (_ context.Context, remembered func() bool) {
 	noted := new(atomic.Bool)
 	return context.WithValue(ctx, rememberedKey{}, noted), noted.Load

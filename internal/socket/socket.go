@@ -19,10 +19,11 @@ import (
 // connection fails only if two probes in a row are lost.
 const userTimeout = 3500 * time.Millisecond
 
-// keepAlive detects a dead connection that has no data to send, because it is
-// waiting for a response or for its next use. Only the member that has dialed
-// waits in these ways. The accepting end therefore keeps package net's default
-// of 15 s, which saves packets.
+// keepAlive configures the TCP keepalive probes that detect a dead connection
+// while there is no data to send. Only the member that has dialed needs to
+// detect this quickly, because it is the one that waits for a response, or
+// keeps the connection for later use. The accepting end keeps package net's
+// default of 15 s, which saves packets.
 var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second}
 
 // Dial opens a TCP connection from one member to another, at the [Target] of

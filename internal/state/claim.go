@@ -64,9 +64,10 @@ type search struct {
 	limit           int64
 
 	// last is the queue entry at which the transaction's previous claim
-	// operation stopped searching for a job. That search skipped only entries
-	// that the transaction has already deleted or claimed, so the next claim
-	// operation can resume at last.
+	// operation stopped searching for a job. The next claim operation resumes
+	// the search from that entry, instead of starting over. This misses no job,
+	// because the search has skipped only entries that the transaction has
+	// already deleted or claimed.
 	last freeEntry
 }
 
@@ -84,9 +85,11 @@ func (d *draft) searchOf(queue string) *search {
 	return q
 }
 
-// rewindSearch is called before the draft records the deletion of a znode. If
-// the znode is a claim that the same transaction has created, the claim's job
-// becomes claimable again, so the search restarts at the head of the queue.
+// rewindSearch handles a transaction that claims a job and then deletes the
+// claim, which makes the job claimable again. So that a later claim operation
+// in the transaction can find that job, rewindSearch moves the search for jobs
+// back to the head of the queue. It is called before the draft records the
+// deletion of any znode, and ignores all other deletions.
 func (d *draft) rewindSearch(deleted string) {
 	if len(d.searches) == 0 || !d.overlay[deleted].exists {
 		return
@@ -98,10 +101,12 @@ func (d *draft) rewindSearch(deleted string) {
 }
 
 // checkClaim checks a Claim or ClaimRun operation. For a Claim, it chooses the
-// next job of the queue, and then checks the ordinary operations that the Claim
-// is equivalent to: counting the delivery and creating the claim znode, or
-// creating a waiter if no job is available (DM-131). The draft must have an
-// overlay, because these operations build on each other.
+// next job of the queue, and then checks the ordinary operations for which the
+// Claim stands (DM-131). If there is a job, these count the delivery and create
+// the claim znode. If there is none, they create a waiter.
+//
+// Each of these operations must see the effects of the one before it, so
+// d.overlay, which records those effects, must not be nil.
 func (s *State) checkClaim(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid, owned *int64) (step, Code) {
 	q := d.searchOf(o.Path)
 	if q == nil {
@@ -159,9 +164,10 @@ func (s *State) chooseEntry(d *draft, queue string, q *search) (entry, claim str
 	return entry, claim
 }
 
-// checkMark checks that the session may count a delivery of a job. A delivery
-// is counted by creating and then deleting a child of the job's entry, called
-// the mark, which raises the entry's cversion. checkMark returns the errors
+// checkMark checks that the session may increase a job's count of deliveries.
+// The count is kept in the cversion of the job's entry, which is the znode that
+// represents the job. A delivery raises the cversion by creating and then
+// deleting a child of the entry, called the mark. checkMark returns the errors
 // that checkCreate and checkDelete would return for the mark, in the same
 // order.
 func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp) Code {
@@ -191,11 +197,13 @@ func (s *State) checkMark(d *draft, entry, mark string, sess *Session, st Stamp)
 	return 0
 }
 
-// countDelivery counts one delivery of a job. The mark argument is the path of
-// a child of the job's entry. countDelivery produces all the effects of
-// creating and then deleting that child, but never inserts it into the tree.
-// The watch events for the child carry the entry's ACL, because the child's
-// path reveals the job's name.
+// countDelivery adds one to a job's count of deliveries. It acts as if a
+// temporary child of the job's znode were created and then deleted. The mark
+// argument is the path of that child. All the effects of the two operations
+// take place, but the child is never inserted into the tree.
+//
+// The child's path reveals the job's name, so the watch events for the child
+// carry the ACL of the job's znode.
 func (s *State) countDelivery(mark string) {
 	entry := s.nodes.get(zkpath.Parent(mark))
 	s.update(entry, func() {
@@ -218,9 +226,10 @@ func (s *State) countDelivery(mark string) {
 	}
 }
 
-// Claimable returns the number n of jobs in a queue that could be claimed at
-// the given time. The last argument is an upper limit on n, at which counting
-// stops. If next is not 0, it is the time at which another job becomes due.
+// Claimable counts the jobs in a queue that could be claimed at the given time,
+// and returns the count as n. It stops counting when n reaches the argument
+// named most. The second result is either 0 or the time at which another job
+// becomes due.
 func (t *tree) Claimable(queue string, now int64, most int) (n int, next int64) {
 	room := min(t.roomForClaims(queue), int64(most))
 	if room <= 0 {

@@ -99,10 +99,16 @@ func (s *State) chooseRun(o *Op, sess *Session) (entries []*Znode) {
 	return entries
 }
 
-// mayCount reports whether a ClaimRun operation may count a delivery of entry.
-// That requires an ordinary entry, which is not ephemeral, has no children, and
-// lets the session create and delete children. Any other entry is left to a
-// single Claim operation, which reports what is wrong with it.
+// mayCount reports whether a ClaimRun operation may increase the count of
+// deliveries of the job with the given entry znode. The znode must meet all of
+// these conditions:
+//
+//   - It is not ephemeral.
+//   - It has no children.
+//   - Its ACL lets the session create and delete children.
+//
+// ClaimRun does not claim any other job. It leaves the job to a single Claim
+// operation, which reports what is wrong with the znode.
 func mayCount(entry *Znode, sess *Session) bool {
 	return entry.kind != nodeEphemeral && entry.NumChildren() == 0 &&
 		entry.ACL().Allows(PermCreate, sess.IDs) && entry.ACL().Allows(PermDelete, sess.IDs)

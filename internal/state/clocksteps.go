@@ -41,10 +41,11 @@ type ClockSteps struct {
 // age because the log's timestamps jumped forward. The result is the sum of the
 // Void fields of the clock steps that began in [from, to).
 //
-// No part of the most recent clock step counts towards a znode's age, because
-// the state cannot tell whether the ensemble was down for that long or the
-// clocks are ahead. In older steps, the part that may have been downtime does
-// count. If it did not, znodes would never expire in a program that only ever
+// A jump can mean either that the ensemble was down for that long, or that the
+// clocks are ahead. The state cannot tell which is true of the most recent
+// jump, so VoidBetween excludes all of that jump from a znode's age. For older
+// jumps, the part that may have been downtime does count towards the age. If
+// downtime never counted, znodes would never expire in a program that only ever
 // runs briefly.
 func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 	for i, step := range slices.Backward(l.list) {
@@ -62,18 +63,20 @@ func (l *ClockSteps) VoidBetween(from, to int64) (sum int64) {
 }
 
 // Explain reports whether the recorded clock steps can be trusted to compute
-// the age of a znode. The since argument is the znode's mtime, and the ahead
-// argument is the number of milliseconds by which the log's timestamps are now
-// ahead of the voters' clocks.
+// the age of a znode. Its first argument is the znode's mtime. Its second
+// argument is the distance in milliseconds by which the log's timestamps are
+// now ahead of the voters' clocks.
 //
 // The record can be trusted if it began before the znode was written, and if it
 // accounts for more than half of that distance.
 func (l *ClockSteps) Explain(since, ahead int64) bool { return since > l.Since && l.Ahead > ahead/2 }
 
-// note records the clock step and the Ahead value that a stamp carries. last is
-// the state's time before this stamp. The leader may repeat the same clock step
-// in several stamps, so the step is recorded only for the first stamp that
-// takes the state's time past it.
+// note records the clock step and the Ahead value that a stamp carries. Its
+// first argument is the state's time before this stamp.
+//
+// The leader may repeat the same clock step in several stamps, but the step
+// must be recorded only once. The method therefore ignores a step if the
+// state's time had already reached the end of that step.
 func (l *ClockSteps) note(last int64, st Stamp) {
 	if last < st.ClockStep.From+st.ClockStep.By {
 		l.add(st.ClockStep)
@@ -81,12 +84,14 @@ func (l *ClockSteps) note(last int64, st Stamp) {
 	l.setAhead(st.Ahead)
 }
 
-// setAhead records how far the timestamps are ahead of the voters' clocks. If
-// that distance has grown by more than driftMillis, the clocks have been set
-// back. Any recorded clock step may then have been caused by wrong clocks
-// rather than by downtime. setAhead therefore marks part of each step as void,
-// meaning that it does not count towards a znode's age. That part is at least
-// ahead milliseconds long, or the whole step if the step is shorter.
+// setAhead records how many milliseconds the log's timestamps are ahead of the
+// voters' clocks.
+//
+// If that distance has grown by more than driftMillis, the clocks have been set
+// back. The forward jumps that were recorded earlier may then have come from
+// wrong clocks rather than from downtime, and should not age a znode. setAhead
+// therefore raises the Void field of each recorded step to at least the new
+// distance, but never above the length of the step.
 func (l *ClockSteps) setAhead(ahead int64) {
 	if ahead-l.Ahead > driftMillis {
 		l.list = slices.Clone(l.list)
@@ -97,9 +102,12 @@ func (l *ClockSteps) setAhead(ahead int64) {
 	l.Ahead = ahead
 }
 
-// add records a clock step, unless it is small enough to be drift. If the list
-// is full, the smallest step is merged into the step after it. Merging in that
-// direction never makes a znode seem older than before.
+// add records a clock step, unless the step is small enough to be drift.
+//
+// The list has a limited length. If it is full, add makes room by merging the
+// smallest of the earlier steps into the step that follows it. This treats the
+// small step as if it had happened later, which never makes a znode seem older
+// than before.
 func (l *ClockSteps) add(step ClockStep) {
 	if step.By <= driftMillis {
 		return
@@ -119,10 +127,14 @@ func (l *ClockSteps) add(step ClockStep) {
 	l.list = slices.Delete(l.list, least, least+1)
 }
 
-// restore adjusts the clock steps of a backup that is being restored into the
-// ensemble whose state is s. taken is the time at which the backup was made.
-// The time since then is recorded as a void step, so that it does not count
-// towards the age of the backup's znodes.
+// restore keeps the znodes of a backup from aging between the time at which the
+// backup was taken and the time at which it is restored. It records that whole
+// period as a clock step that does not count towards a znode's age (see
+// ClockStep.Void).
+//
+// The receiver holds the backup's clock steps. The arguments are the time at
+// which the backup was taken, and the state of the ensemble into which it is
+// being restored.
 func (l *ClockSteps) restore(taken int64, s *State) {
 	l.setAhead(s.ClockSteps.Ahead + max(taken-s.Now, 0))
 	l.add(ClockStep{From: taken, By: s.Now - taken, Void: s.Now - taken})

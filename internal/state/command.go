@@ -35,9 +35,11 @@ const (
 	MaxMemberID      = 128
 
 	// MaxValue is the highest limit that can be configured for the size of a
-	// znode's data. Clients of every release accept a reply of twice that size.
-	// From FormatLarge on, a log entry that holds a single transaction may be
-	// as large as MaxLargeEntryBytes.
+	// znode's data. Every client can read such a value, because clients of all
+	// releases accept replies of up to twice MaxValue.
+	//
+	// MaxLargeEntryBytes is the maximum size of a log entry that holds a single
+	// transaction, from FormatLarge on.
 	MaxValue           = 32 << 20
 	MaxLargeEntryBytes = MaxValue + 1<<20
 )
@@ -76,10 +78,14 @@ type Stamp struct {
 
 	// Ahead and ClockStep are encoded only from FormatClockSteps on.
 	//
-	// Ahead is the number of milliseconds by which Now is ahead of the fastest
-	// voter's clock, or 0 if the difference is only drift. ClockStep is the
-	// most recent jump of the timestamps under this leader. The leader repeats
-	// the jump in every stamp until the state has recorded it.
+	// The Ahead field compares the stamp's time with the voters' clocks. It is
+	// the number of milliseconds by which the stamp's time is later than the
+	// fastest of those clocks, or 0 if the difference is small enough to be
+	// drift.
+	//
+	// The ClockStep field describes the most recent jump of the timestamps
+	// under this leader. The leader repeats it in every stamp until the state
+	// has recorded it.
 	Ahead     int64
 	ClockStep ClockStep
 

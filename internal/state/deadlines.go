@@ -46,18 +46,23 @@ func (x *deadlines) add(n *Znode) {
 // remove deletes n from the index. It does nothing if n is not in the index.
 func (x *deadlines) remove(n *Znode) { x.root = x.root.without(n) }
 
-// eachDue calls fn for each znode that is due, in order of mtime, until fn
-// returns false. A znode is due if its deadline is before now(mtime), which is
-// the current time as it applies to a znode that was last written at mtime. The
-// result of now must not decrease as mtime increases.
+// eachDue calls fn for each znode that is due for deletion, in order of mtime,
+// until fn returns false.
+//
+// A znode is due if its deadline is earlier than the current time, not counting
+// the clock jumps since the znode was last written. The callback named now gets
+// the znode's mtime, and returns this adjusted time. For a later mtime, the
+// callback must not return an earlier time.
 func (x *deadlines) eachDue(now func(mtime int64) int64, fn func(n *Znode, now int64) bool) {
 	x.root.eachDue(now(math.MaxInt64), now, fn)
 }
 
 // eachDue implements deadlines.eachDue for the subtree d, and reports false if
-// fn has stopped the iteration. latest is an upper bound on what now returns
-// for the znodes in the subtree, so a subtree with no deadline before latest is
-// skipped.
+// fn has stopped the iteration.
+//
+// The first argument lets eachDue skip whole subtrees. It is an upper bound on
+// the times that the callback named now returns for the znodes in d. If no
+// deadline in d is earlier than that bound, no znode in d is due.
 func (d *deadline) eachDue(latest int64, now func(int64) int64, fn func(*Znode, int64) bool) bool {
 	if d == nil || d.earliest >= latest {
 		return true

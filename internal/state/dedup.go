@@ -12,10 +12,12 @@ import (
 // takes effect only once (D11).
 type origin struct {
 	member string
-	// Joined is the zxid at which the member was added to the ensemble. It
-	// distinguishes this record from an earlier record of the same member that
-	// the state has since dropped. Batches that were made for the earlier
-	// record may already have been applied, so they must not be accepted again.
+	// Joined is the zxid at which the member was added to the ensemble. It is
+	// needed because the state can drop the record of a member that has left,
+	// and the member can then join again. The new record does not know which
+	// batches from the earlier membership were applied. Those batches carry a
+	// different Joined value, so the state can reject them instead of applying
+	// them twice.
 	//
 	// Joined is 0 for a member that was added before formatForgetting, when
 	// records were never dropped.

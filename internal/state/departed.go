@@ -49,10 +49,11 @@ func without(ids []string, id string) []string {
 	return slices.DeleteFunc(ids, func(other string) bool { return other == id })
 }
 
-// shed frees the large parts of the records of a member that has left the
-// configuration. It drops an overlong address. If the member is marked as
-// removed, shed also drops the results of its batches, because a removed member
-// never asks for them.
+// shed reduces the memory that the state uses for a member that has left the
+// configuration. It clears the member's address if that is longer than
+// maxDepartedAddr. If the member is marked as removed, shed also drops the
+// stored results of the member's batches, because a removed member never asks
+// for them.
 func (s *State) shed(id string) {
 	m := s.Member(id)
 	if m == nil {

@@ -2,19 +2,20 @@
 
 package state
 
-// Differences compares the states old and s, and calls emit with the changes
-// that turn the znode at path in old into the znode at path in s. If below is
-// true, it also compares all descendants. It lets a member notify watchers
-// after a snapshot or a backup has replaced its state.
+// Differences lets a member notify watchers after a snapshot or a backup has
+// replaced its state. The receiver is the new state, and the first argument is
+// the previous state. Differences compares the znode at path in the two states,
+// and calls emit with the changes that turn the previous znode into the new
+// one. If the below argument is true, it also compares all descendants.
 //
 // The changes come in an order in which they could have happened: children are
 // created after their parent, and deleted before it. Several changes of a znode
 // are collapsed into one, but no change is lost (WT-34).
 //
-// Children of a znode may have been created and deleted in such a way that the
-// znode has the same child names in both states. Comparing the children might
-// then find no difference, so emit gets an additional Children change with
-// silent set to true.
+// Suppose that children of a znode were created and deleted, but the znode has
+// the same child names in both states. Comparing the children might then find
+// no difference. To report that something has happened, Differences emits an
+// additional Children change, for which it sets emit's silent argument to true.
 func (s *State) Differences(old *State, path string, below bool, emit func(c Change, silent bool)) {
 	(&comparison{below, emit}).znode(path, old.nodes.get(path), s.nodes.get(path))
 }
@@ -46,10 +47,10 @@ func (d *comparison) znode(path string, a, b *Znode) {
 	case a == nil:
 		fire(Created, b)
 	case a.Mzxid != b.Mzxid || a.Version != b.Version || a.Data() != b.Data() && !isUsage(path):
-		// Equal zxids do not prove that the data is equal, so the data is
-		// compared too. The config znode may have been rewritten several times
-		// at one zxid, and the zxids in a backup may come from another
-		// ensemble.
+		// The data is compared too, because it can differ although the zxids
+		// are equal. This has two causes: the config znode can be rewritten
+		// several times at one zxid, and the zxids in a backup may come from
+		// another ensemble.
 		fire(Changed, b)
 	}
 	if d.below {

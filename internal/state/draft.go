@@ -168,10 +168,10 @@ func (s *State) checkCreate(d *draft, o *Op, sess *Session, st Stamp, zxid Zxid,
 		if o.Mode&Parents == 0 {
 			return step{}, ErrNoNode
 		}
-		// Validate only the path of the nearest missing parent, because the
-		// paths of the other ancestors are prefixes of it. Use the default
-		// limits on paths even if the request has the Wide bounds, so that this
-		// loop over the ancestors stays short.
+		// It is enough to validate the path of the nearest missing parent,
+		// because the paths of the other ancestors are prefixes of it. That
+		// path must meet the default limits, even if the request allows longer
+		// paths (see Wide). This keeps the loop over the ancestors short.
 		if out.parents == nil && BadPath(anchor) != "" {
 			return step{}, ErrBadArguments
 		}

@@ -21,15 +21,15 @@ const (
 	// ID.
 	maxTicketBytes = 512
 
-	// dueBytes is the number of bytes by which a job's record grows when the
-	// job is first delayed. The record contains the name of the job's entry,
-	// and that name gains a due time.
+	// dueBytes is the number of bytes by which a job's stored data grows when
+	// the job is delayed for the first time. Delaying a job adds its due time
+	// to the name of its entry znode, and the job's record contains that name.
 	dueBytes = int64(len("@0000000000000-"))
 )
 
-// queueDir returns the last element of the path dir, such as "entries", if the
-// parent of dir is a queue that currently has entries or claims. Otherwise, it
-// returns "".
+// queueDir tells which of a queue's directories the path dir refers to, by
+// returning its last element, such as "entries". It returns "" unless the
+// parent of dir is a queue that currently has entries or claims.
 func (t *tree) queueDir(dir string) string {
 	queue, name := zkpath.Split(dir)
 	if t.queues[queue] == nil {
@@ -79,9 +79,10 @@ func (d *draft) charged(path string) usage {
 	return usage{1, n.data}
 }
 
-// fitsAsAWhole reports whether the net effect of a consumer's transaction fits
-// within every hard quota. The net effect is what the checked steps add to a
-// quota's usage, minus what they remove from it.
+// fitsAsAWhole reports whether a transaction of a queue's consumer stays within
+// every hard quota if only its net effect is counted. The steps argument holds
+// the transaction's operations, which have already been checked. Their net
+// effect is what they add to a quota's usage, minus what they remove from it.
 func (d *draft) fitsAsAWhole(steps []step) bool {
 	var roots []string
 	before, added, seen := draft{tree: d.tree}, map[string]usage{}, map[string]bool{}

@@ -16,10 +16,10 @@ const (
 	// the leader deletes with a ReqSweep. A larger znode gets a ReqReap of its
 	// own.
 	//
-	// The weight is limited because the change feed stores the data of deleted
-	// znodes. The feed holds 16 MiB, and drops the changes of a request that
-	// would take half of that space. With sweptWeight, the znodes that one
-	// ReqSweep deletes take at most 4 MiB.
+	// This limit keeps a sweep small enough for the change feed, which stores
+	// the data of deleted znodes. The feed holds 16 MiB. If the changes of one
+	// request would take half of that space, the feed drops them. With this
+	// limit, the znodes that one ReqSweep deletes take at most 4 MiB.
 	sweptWeight = 16
 )
 
@@ -34,10 +34,15 @@ const (
 	ExpiringClasses // the number of classes
 )
 
-// Sweep selects the expired znodes that a ReqSweep deletes. A znode is selected
-// if it belongs to Class, its mtime is at least Since, and its deadline is
-// earlier than Before. Because a sweep does not list paths, deleting znodes
-// this way takes far less space in the log than creating them did.
+// Sweep selects the expired znodes that a ReqSweep deletes. A selected znode
+// meets all of these conditions:
+//
+//   - It belongs to the class in the Class field.
+//   - Its mtime is at least the Since field.
+//   - Its deadline is earlier than the Before field.
+//
+// Because a sweep does not list paths, deleting znodes this way takes far less
+// space in the log than creating them did.
 type Sweep struct {
 	Class         Expiring
 	Since, Before int64
@@ -107,18 +112,19 @@ func (t *tree) suspendDeadline(n *Znode) {
 // znode has children.
 func (t *tree) HasTTLs() bool { return t.timed > 0 }
 
-// DeadlinesSet returns a counter from which the leader learns how fast writers
-// create znodes that it will have to delete. The counter is the total weight
-// (see Content.weight) of the znodes of the given class, including those that
-// have expired and been deleted. It does not grow just because a znode is
-// renewed or loses a child.
+// DeadlinesSet returns a running total of the weight (see Content.weight) of
+// the znodes of the given class. The leader watches the total grow to learn how
+// fast writers create znodes that it will have to delete. A znode stays in the
+// total after it has expired and been deleted. Renewing a znode, or deleting
+// one of its children, does not by itself add to the total.
 //
 // The counter is not replicated, and starts over when the state is replaced.
 func (t *tree) DeadlinesSet(class Expiring) int64 { return t.expiring[class].added }
 
 // OldestDue returns the age in milliseconds of the oldest znode of the given
 // class that is due for deletion, or 0 if none is due. The age is measured from
-// the znode's last write. The now callback is the same as in Reaps.
+// the znode's last write. As in Reaps, the callback gets a znode's mtime, and
+// returns the current time minus the clock jumps since that mtime.
 func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64) {
 	t.expiring[class].eachDue(now, func(n *Znode, now int64) bool {
 		age = max(now-n.mtime, 0)
@@ -128,13 +134,15 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 }
 
 // Reaps returns the requests with which the leader deletes expired znodes of
-// the given class. It stops when the total weight of those znodes reaches about
-// limit, and then reports whether more znodes are due. The requests fit into
+// the given class. The limit argument is an approximate ceiling on the total
+// weight of those znodes (see Content.weight). The second result is true if
+// further znodes are due that the requests do not cover. The requests fit into
 // one batch, and the caller must fill in their Term.
 //
-// The caller supplies the current time through the now callback. Clock jumps
-// must not age a znode, so the callback gets the znode's mtime, and returns the
-// current time minus the jumps since that mtime.
+// The callback named now supplies the current time. A forward jump of the clock
+// must not make a znode expire early, so the time differs from znode to znode.
+// The callback gets a znode's mtime, and returns the current time minus the
+// jumps that have happened since that mtime.
 //
 // Most expired znodes are deleted in bulk by ReqSweep requests, but each znode
 // that is too large for a sweep gets its own ReqReap. A sweep cannot skip a

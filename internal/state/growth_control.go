@@ -7,10 +7,14 @@ import (
 	"github.com/zk/zk/internal/zkpath"
 )
 
-// These are the largest values that writesControl exempts from the size limit.
-// maxControlBytes is more than the recipes store in the znode that pauses or
-// limits a queue or a cron job. maxStatusBytes is more than they store in a
-// cron job's status, excluding its error text.
+// Small writes that control a queue or a cron job are exempt from the limit on
+// the tree's size (see writesControl). These constants are the most bytes of
+// data that such a write may have:
+//
+//   - maxControlBytes applies to the znode that pauses or limits a queue or a
+//     cron job. The recipes store less than that in the znode.
+//   - maxStatusBytes applies to a cron job's status. The recipes store less
+//     than that in the status, not counting its error text.
 const (
 	maxControlBytes = 128
 	maxStatusBytes  = 1 << 10
@@ -20,9 +24,10 @@ const (
 // existing queue, or the znode that holds the pause or the status of an
 // existing cron job.
 //
-// Writes to these control and status znodes are exempt from the size limit,
-// because an operator needs them most when the tree is full. They cannot add
-// much, since each queue or cron job has only one znode of each kind.
+// An operator needs to pause or limit a queue or a cron job most of all when
+// the tree is full. Writes to the control and status znodes are therefore
+// exempt from the limit on the tree's size. They cannot add much, since each
+// queue or cron job has only one znode of each kind.
 func (s *State) writesControl(o *Op) bool {
 	if o.Kind != Create && o.Kind != Set || o.Mode&Sequential != 0 {
 		return false

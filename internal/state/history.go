@@ -18,10 +18,13 @@ const (
 // history records the ranges of zxids that an ensemble has used, so that a zxid
 // from another ensemble or from lost data can be recognized (D10).
 //
-// Each new leader starts a new range, whose first zxid is derived from the
-// current time in microseconds. As a result, an ensemble that was rolled back
-// to an older copy of its data does not reuse the zxids of the lost writes. The
-// zero history treats every zxid up to the state's current zxid as used.
+// Each new leader starts a new range of zxids, which begins at a zxid that is
+// derived from the current time in microseconds. Suppose that an ensemble is
+// rolled back to an older copy of its data. Because the time has moved on, the
+// ensemble does not reuse the zxids of the lost writes.
+//
+// The zero value of this type treats every zxid up to the state's current zxid
+// as used.
 type history struct {
 	past  []zxidRange // the earlier ranges, in order; never modified in place, because snapshots share it
 	first Zxid        // the start of the current range, which ends at the state's zxid
@@ -69,8 +72,8 @@ func (s *State) Forgotten(z Zxid) bool {
 	return len(past) == maxRanges && z > 0 && z <= past[0].last
 }
 
-// Requests returns the number of applied requests whose zxids are greater than
-// after and at most last. Subtracting the two zxids would not give that number,
+// Requests returns the number of applied requests whose zxids are in the
+// interval (after, last]. Subtracting the two zxids would not give that number,
 // because zxids jump forward with each new leader.
 func (s *State) Requests(after, last Zxid) int64 {
 	within := func(r zxidRange) int64 { return int64(max(min(r.last, last)-max(r.first, after), 0)) }
@@ -109,10 +112,11 @@ func (s *State) ranges() []zxidRange {
 	return append(slices.Clip(s.history.past), zxidRange{s.history.first, s.Zxid})
 }
 
-// historyWith returns the history that the ensemble has after the backup b is
-// restored, with a new range that starts at first. It includes the ranges of
-// both states, because clients have seen the zxids of s, and the restored
-// znodes carry the zxids of b.
+// historyWith returns the history of used zxids that the ensemble has after the
+// backup b is restored. That history keeps the ranges of the current state s,
+// because clients have seen those zxids. It also gets the ranges of b, because
+// the restored znodes carry those zxids. Finally, a new range starts at the
+// zxid in the argument named first.
 func (s *State) historyWith(b *State, first Zxid) history {
 	if s.Format < FormatRanges {
 		return history{}

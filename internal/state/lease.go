@@ -11,12 +11,13 @@ package state
 // This file tracks the leases that an owner may still rely on although the
 // session is no longer its own. That happens in two cases:
 //
-//   - A restore ends all sessions at the same moment. Their leases are then
-//     called lapsing, and no new session can be opened until the last of them
-//     has ended.
-//   - An attach takes a session away from an owner that may not have noticed
-//     yet. Until that former owner has noticed, closing the session only marks
-//     it as killed, and does not delete its ephemerals.
+//   - A backup is restored, which ends all sessions at the same moment. The
+//     owners may not have noticed yet, and their leases are called lapsing. No
+//     new session can be opened until the last of these leases has ended.
+//   - A new owner attaches a session, which takes the session away from its
+//     former owner. The former owner may not have noticed yet. Until it has,
+//     closing the session only marks the session as killed, and does not delete
+//     its ephemeral znodes.
 
 // Holder says what kind of program relies on the lease of a session.
 type Holder uint8
@@ -28,9 +29,11 @@ const (
 	holderClosed                // the owner is done; only a former owner's lease may still run
 )
 
-// severalFormer is the value of Session.Former if more than one former owner
-// has yet to give up its lease. No request carries this zxid, so those owners
-// cannot release their leases, and the leader waits for the leases to run out.
+// severalFormer is a special value of Session.Former, which normally holds the
+// AttachZxid of one former owner. It means that more than one former owner has
+// yet to give up its lease. The value matches no owner's AttachZxid, so none of
+// these owners can release its lease early. The leader waits for their leases
+// to run out instead.
 const severalFormer Zxid = -1
 
 func newSessionSet() *sorted[*Session] {
@@ -61,9 +64,11 @@ func (s *State) EachLease(fn func(*Session) bool) {
 }
 
 // LongestLease returns the longest session timeout, in milliseconds, among the
-// leases that an owner may still rely on. stopped is the ID of a member whose
-// program is known to have exited, or "". Leases that only that program relied
-// on are ignored.
+// leases that an owner may still rely on.
+//
+// If the caller knows that a member's program has exited, it passes that
+// member's ID, and otherwise "". LongestLease ignores the leases on which only
+// that program relied.
 func (s *State) LongestLease(stopped string) (millis int64) {
 	s.EachLease(func(sess *Session) bool {
 		if stopped == "" || sess.Member != stopped || sess.Holder != HolderMember || sess.Former != 0 {
@@ -88,11 +93,10 @@ func (s *State) leaseOf(id SessionID) (sess *Session, lapsing bool) {
 	return btreeOf(s.lapsing).Get(&Session{ID: id})
 }
 
-// AwaitsRelease reports whether it is worth sending a ReqRelease, with which an
-// owner gives up its lease on a session. The request is worth sending if
-// someone might otherwise have to wait for the lease to run out. attachZxid
-// identifies the owner that would send the request, by the zxid at which it
-// opened or attached the session.
+// AwaitsRelease reports whether someone might have to wait for an owner's lease
+// on a session to run out. If so, the owner can spare them the wait by giving
+// up the lease with a ReqRelease. The attachZxid argument says which owner is
+// meant. It is the zxid at which that owner opened or attached the session.
 func (s *State) AwaitsRelease(id SessionID, attachZxid Zxid) bool {
 	sess, lapsing := s.leaseOf(id)
 	return sess != nil &&
@@ -103,9 +107,10 @@ func (sess *Session) wasOwnedBy(attachZxid Zxid) bool {
 	return sess.Former > 0 && attachZxid == sess.Former
 }
 
-// inheritLease updates the record of a session that is being attached, so that
-// the session does not end while its former owner may still rely on the lease.
-// former is the record before the attach.
+// inheritLease is called when a new owner attaches a session. The previous
+// owner may still rely on its lease, and the session must not end while it
+// does. inheritLease notes this in sess, which is the session's new record. The
+// argument named former is the record from before the attach.
 //
 // No such wait is needed for a former owner on the same member, because that
 // member ends the old ownership as it applies the attach.
@@ -120,9 +125,12 @@ func (sess *Session) inheritLease(former *Session, holder Holder) {
 	}
 }
 
-// release records that an owner of a session no longer relies on its lease, and
-// ends the session if it was closed and no other owner remains. It handles a
-// ReqRelease, and also a ReqClose that cannot end the session immediately.
+// release records that one owner of a session, either the current owner or a
+// former one, no longer relies on its lease. If the session has been closed and
+// this was the last such owner, the session ends.
+//
+// The method applies a ReqRelease. It also applies a ReqClose if the session
+// cannot end immediately.
 func (s *State) release(q *Request, from string) Code {
 	sess, lapsing := s.leaseOf(q.Session)
 	if sess == nil {
@@ -167,9 +175,10 @@ func (s *State) applyToEnded(q *Request, from string) Code {
 	return ErrSessionExpired
 }
 
-// lapseAll returns the new value of State.lapsing for a restore or a recovery
-// that ends all sessions: a minimal record for each lease that an owner may
-// still rely on.
+// lapseAll is called when a restore or a quorum recovery is about to end all
+// sessions. The owners of those sessions may keep relying on their leases for a
+// while. lapseAll returns a minimal session record for each such lease, and the
+// caller stores the result in State.lapsing.
 func (s *State) lapseAll() *sorted[*Session] {
 	lapsing := newSessionSet()
 	if s.WaitsOutLeases() {

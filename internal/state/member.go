@@ -80,9 +80,11 @@ func (s *State) recordMember(m Member) Code {
 }
 
 // disown prepares a member ID for use by a new data directory. It restarts the
-// numbering of the member's batches, and clears the Member field of the
-// member's sessions. The sessions themselves are kept, because the process with
-// the old data directory may keep running for a while, and holds them until
+// numbering of the member's batches. It also clears the Member field of the
+// sessions that were hosted under that ID.
+//
+// The sessions themselves are not closed. The process with the old data
+// directory may keep running for a while, and it holds those sessions until
 // they end.
 func (s *State) disown(id string) {
 	if s.Format >= formatForgetting {
@@ -165,9 +167,10 @@ func hasServer(sorted []Server, id string) bool {
 	return ok
 }
 
-// entered is called when a member is added to the configuration. It records the
-// current zxid as the start of the membership (see origin.Joined), unless the
-// state still has the record from the member's previous membership.
+// entered is called when a member is added to the configuration. If the state
+// has no record of the member's batches, this method creates one, with the
+// current zxid as the start of the membership (see origin.Joined). If a record
+// remains from a previous membership, that record is kept unchanged.
 func (s *State) entered(id string) {
 	if s.Format < formatForgetting {
 		return

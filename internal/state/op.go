@@ -229,9 +229,10 @@ func appendOp(b []byte, o *Op) []byte {
 
 // readOp decodes one operation into o, and reports whether it is well-formed.
 //
-// readOp uses toString to convert the operation's data to a string, and also
-// its path if the operation acts on an existing znode (see namesZnode). The
-// state does not retain these two strings, so toString need not copy the bytes.
+// The toString callback lets the caller avoid copying bytes that the state will
+// not retain. readOp converts the operation's data with it. If the operation
+// acts on an existing znode (see namesZnode), readOp converts the path with it
+// too.
 func readOp(r *codec.Reader, o *Op, toString func([]byte) string) bool {
 	*o = (Op{Kind: OpKind(r.Byte())})
 	if o.Kind.namesZnode() {
@@ -378,9 +379,9 @@ type Outcome struct {
 	Steps []Result
 	ID    SessionID // the session that was opened or attached
 
-	// Shortened is set if an attach asked for a shorter timeout than the
-	// session had. It is then the session's previous timeout in milliseconds.
-	// It is not stored in snapshots.
+	// Shortened is normally 0. If an attach asks for a shorter timeout than the
+	// session had, the field holds the session's previous, longer timeout in
+	// milliseconds. The field is not stored in snapshots.
 	Shortened int64
 
 	// Reason explains a failure in more detail than Code. It is filled in by

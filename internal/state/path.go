@@ -26,10 +26,10 @@ func Weight(path string) int { return 1 + len(path)/512 }
 // "" if it is valid.
 func BadPath(path string) string { return Usual.BadPath(path) }
 
-// plausiblePath partially validates a path. The create and delete operations
-// call it before their other checks (DM-6). Validating the path fully at that
-// point would make these operations report errors in a different order than
-// ZooKeeper.
+// plausiblePath is a quick, partial validation of a path, which the create and
+// delete operations make before their other checks (DM-6). It is only partial
+// so that these operations report errors in the same order as ZooKeeper. A full
+// validation at that point would report some invalid paths too early.
 func (b Bounds) plausiblePath(path string) bool {
 	most, _ := b.path()
 	return strings.IndexByte(path, '/') >= 0 && strings.IndexByte(path, 0) < 0 && len(path) <= most
@@ -89,10 +89,10 @@ type Trail struct {
 	in   []int // the lengths of the prefixes of path that are in the set, ascending
 }
 
-// Follow finds out which of path and its ancestors are in the set. The in
-// callback reports whether the set contains a given path. Follow returns the
-// lengths of the matching paths in ascending order, so path[:n] is in the set
-// for each returned n.
+// Follow tests a path and each of its ancestors for membership in a set of
+// paths. The caller describes the set with a callback, which reports whether
+// the set contains a given path. Follow returns the lengths of the matching
+// paths in ascending order, so path[:n] is in the set for each returned n.
 func (t *Trail) Follow(path string, in func(path string) bool) []int {
 	known := sharedPath(t.path, path)
 	for len(t.in) > 0 && t.in[len(t.in)-1] > known {

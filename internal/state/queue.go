@@ -183,9 +183,9 @@ func beforePriority(priority int16) freeEntry {
 	return freeEntry{priority: priority, since: math.MinInt64, seq: -1}
 }
 
-// eachDue calls fn for each free entry that is due at the time now, until fn
-// returns false. It visits the entries in delivery order, starting at from. x
-// may be nil.
+// eachDue calls fn for each free entry that is due at the given time, until fn
+// returns false. It visits the entries in delivery order, and starts at the
+// position in its first argument. A nil queueIndex has no entries.
 //
 // When eachDue reaches an entry that is not due yet, it skips to the next
 // priority, so it makes only one b-tree search per priority. It returns the

@@ -17,9 +17,9 @@ type Record struct {
 	TTL       int64 // milliseconds
 	Creates   int64 // the number that the next sequential child gets
 
-	// Version is read only by FromRecords, and only for the built-in znodes
-	// that every tree has, such as the root. If it is not set, such a znode
-	// gets version 1.
+	// Version is the data version for a built-in znode that every tree has,
+	// such as the root. If the field is 0, the znode gets version 1. Only
+	// FromRecords uses the field, and ignores it for all other znodes.
 	Version int32
 
 	// Past is read only by FromRecords. It holds the metadata that the znode
@@ -61,8 +61,8 @@ func (s *State) Records(root string) (list []Record) {
 }
 
 // FromRecords builds a state that contains the given znodes, in the earliest
-// format that can represent them. A znode whose record has no Past is created
-// with the given zxid and the time now.
+// format that can represent them. If a record's Past field is nil, the znode
+// gets its zxids and its timestamps from the last two arguments.
 //
 // In list, parents must come before their children, and the znodes of a quota
 // must come after the znodes that the quota counts.

@@ -61,17 +61,18 @@ func (s *State) resume(r *Recovery) {
 	for sess, ok := btreeOf(s.sessions).Min(); ok; sess, ok = btreeOf(s.sessions).Min() {
 		s.close(sess)
 	}
-	// The lost part of the log may have opened sessions that this state does
-	// not know. Add one placeholder lease that stands for all of their leases.
-	// The placeholder has no owner that could release it early, so no new
-	// session can be opened until it has run out.
+	// The log entries that were lost with the voters may have opened sessions
+	// that this state does not know. The owners of those sessions may still
+	// rely on their leases, so add one placeholder lease that stands for all of
+	// them. No new session can be opened until the placeholder has run out,
+	// because it has no owner that could release it early.
 	btreeOf(s.lapsing).ReplaceOrInsert(&Session{ID: s.nextSessionID(), Timeout: r.Lease, AttachZxid: s.Zxid})
 
-	// Clear the addresses of the lost members, so that they are not marked as
-	// removed when they leave the configuration. This matters if a recovery is
-	// run on both sides of a network partition. Each side would otherwise mark
-	// the other's members as removed, and both sides would stop when the
-	// partition healed.
+	// Clear the addresses of the lost members. A member without an address is
+	// not marked as removed when it leaves the configuration. To see why that
+	// matters, suppose that a recovery is run on both sides of a network
+	// partition. If each side marked the other side's members as removed, both
+	// sides would stop when the partition healed.
 	for _, id := range r.Lost {
 		if m := s.Member(id); m != nil {
 			m.Addr = ""

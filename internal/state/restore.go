@@ -13,8 +13,9 @@ import (
 // those parts until a final ReqRestore replaces the tree. As a result, either
 // all members restore the backup at the same log index, or none does (D33).
 //
-// Snapshots do not include staged parts. Instead, no snapshot is taken while
-// parts are staged, so a member that starts from a snapshot finds all the parts
+// A snapshot cannot hold the parts of a backup that have been uploaded so far.
+// Members therefore take no snapshot while an upload is in progress. This
+// ensures that a member that starts from a snapshot still finds all the parts
 // in the log.
 
 const (
@@ -32,10 +33,11 @@ const (
 	// and is measured by the log's timestamps.
 	restoreTimeout = 60_000
 
-	// restoreSkip is the number of zxids that a restore skips if it cannot
-	// derive a new zxid from the clock. The backup's ensemble may have
-	// continued to write after the backup was taken, but is assumed not to have
-	// made this many writes (D10).
+	// restoreSkip keeps a restore from reusing zxids. The ensemble from which
+	// the backup was taken may have continued to write afterwards, so zxids
+	// above the backup's may be in use. If the restore cannot derive a new zxid
+	// from the clock, it skips this many zxids. This assumes that there were
+	// fewer writes than that after the backup (D10).
 	restoreSkip = 1 << 32
 )
 
@@ -81,13 +83,15 @@ func (s *State) stage(q *Request, from string) Code {
 }
 
 // Draining returns the ID of the member that is waiting for all sessions to end
-// before it completes a restore, or "" if no member is. See Abandoned for the
-// meaning of now.
+// before it completes a restore, or "" if no member is. The argument is the
+// ensemble's current time, which is needed to tell whether the restore has been
+// abandoned (see Abandoned).
 //
-// To announce that it is waiting for the sessions to end, a member uploads an
-// empty part of the backup. An empty part is used because every release accepts
-// one. The announcement does not change the outcome of any request. Instead,
-// the members consult Draining, and hold back new sessions themselves.
+// The member that restores a backup announces this wait by uploading an empty
+// part of the backup. An empty part serves as the signal because every release
+// accepts one. The signal does not change how the state applies any request. It
+// is up to each member to call Draining, and to hold back new sessions during
+// the wait.
 func (s *State) Draining(now int64) string {
 	if _, abandoned := s.Abandoned(now); abandoned || s.staged == nil {
 		return ""
@@ -136,9 +140,10 @@ func (g *staging) state() (*State, error) {
 // that has not finished yet.
 func (s *State) Restoring() bool { return s.staged != nil }
 
-// Abandoned returns the ID of the restore in progress if the next request of
-// that restore is overdue. The caller passes the ensemble's current time as
-// now, because State.Now advances only when something is written.
+// Abandoned reports whether a restore is in progress but has sent no request
+// for longer than restoreTimeout. If so, it also returns the ID of that
+// restore. The argument is the ensemble's current time. State.Now would not do,
+// because it advances only when something is written.
 func (s *State) Abandoned(now int64) (id uint64, ok bool) {
 	if s.staged == nil || now <= s.staged.at+restoreTimeout {
 		return 0, false
@@ -168,10 +173,13 @@ func (s *State) restore(q *Request) Code {
 	return 0
 }
 
-// ToFormat converts the state of a backup to an earlier format. In formats
-// before formatParents, implicit parents become ordinary containers. No
-// information is lost, because a container that was never written to becomes an
-// implicit parent again when the format is raised.
+// ToFormat converts the state of a backup to an earlier format.
+//
+// Formats before formatParents have no special kind for parents that were
+// created implicitly, so ToFormat turns those parents into ordinary containers.
+// This loses no information. When the format is raised later,
+// markImplicitParents turns them back into implicit parents, provided that they
+// have not been written to.
 func (s *State) ToFormat(format uint64) {
 	s.Format = format
 	if format >= formatParents {

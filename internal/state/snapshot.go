@@ -36,10 +36,10 @@ const (
 	blockTarget   = 64 << 10
 
 	// oldMaxBlock is the size of the largest block that releases before format
-	// 6 can read. The current release accepts any size that fits into the
-	// length field. The old releases can themselves write a block that is
-	// larger than oldMaxBlock, because a block never ends in the middle of a
-	// record or of the list of members.
+	// 6 can read. The current release reads any size that fits into the length
+	// field. That includes oversized blocks from the old releases, which can
+	// write more than they can read: they never end a block in the middle of a
+	// record, or of the list of members.
 	oldMaxBlock = 16 << 20
 
 	// Chunk is how many znodes are read, or how many requests are applied,
@@ -163,9 +163,10 @@ func (b *blockWriter) flushIfFull() error {
 
 // Write encodes the snapshot to w, and returns the number of bytes written.
 //
-// The caller supplies locked, which must run the given function while holding
-// the lock that keeps the tree from changing. Write calls locked once for each
-// chunk of znodes, so the state can change between chunks.
+// The second argument is a callback that gives Write access to the tree. It
+// must take the lock that keeps the tree from changing, run the function that
+// it is given, and release the lock. Write calls it once for each chunk of
+// znodes, so the state can change between chunks.
 func (f *Frozen) Write(w io.Writer, locked func(func())) (int64, error) {
 	var walk *Walker
 	locked(func() { walk = NewWalker(f.View, "/") })
@@ -430,9 +431,9 @@ func (b *blockReader) more(kind byte) error {
 // is invalid, it returns an error and no state.
 func ReadSnapshot(r io.Reader) (*State, error) { return ReadSnapshotWith(r, inline) }
 
-// ReadSnapshotWith is like ReadSnapshot, but uses run to decode the blocks of
-// znodes, which allows them to be decoded in parallel. Before it returns, it
-// waits for all jobs that it has started with run.
+// ReadSnapshotWith is like ReadSnapshot, but can decode the blocks of znodes in
+// parallel. It hands the decoding to the given Runner as separate jobs, and
+// waits for all of those jobs before it returns.
 func ReadSnapshotWith(r io.Reader, run Runner) (*State, error) {
 	return readSnapshot(r, run, AnyCost)
 }
@@ -532,10 +533,10 @@ func (s *State) LongPath() string { return s.longPath }
 // ReadBackup is like ReadSnapshot, but also fails if any data follows the
 // snapshot in r.
 //
-// ReadBackup lets the caller reject a backup that is too large before all of it
-// is in memory. After each block of znodes, it calls fits with the cost of the
-// tree so far. If fits returns an error, ReadBackup stops and returns that
-// error.
+// The callback named fits lets the caller reject a backup that is too large
+// before all of it is in memory. After each block of znodes, the callback gets
+// the cost of the tree so far. If it returns an error, ReadBackup stops and
+// returns that error.
 func ReadBackup(r io.Reader, fits func(Cost) error) (*State, error) {
 	s, err := readSnapshot(r, inline, fits)
 	if err == nil {

@@ -53,10 +53,10 @@ func (k *nodeBlock) decode() error {
 	return nil
 }
 
-// readNodes builds the tree from the snapshot's blocks of znodes. It uses run
-// to decode the blocks, possibly in parallel, and inserts their znodes into the
-// tree in the original order. When it returns, b is at the first block after
-// the znodes.
+// readNodes builds the tree from the snapshot's blocks of znodes. The given
+// Runner decodes the blocks, possibly in parallel, and readNodes inserts their
+// znodes into the tree in the original order. When readNodes returns, the
+// reader b is positioned at the first block after the znodes.
 func (s *State) readNodes(b *blockReader, run Runner, fits func(Cost) error) error {
 	if err := b.more('t'); err != nil {
 		return err

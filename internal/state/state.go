@@ -360,10 +360,11 @@ func (s *State) Apply(raw []byte, from string, st Stamp) Outcome {
 // acceptsRequest reports whether the session accepts the request q. The from
 // argument is the ID of the member that submitted q.
 //
-// A ReqAttach or a ReqKill is always accepted. Any other request must carry the
-// AttachZxid of the session's current owner (SS-18). A session that began as a
-// local session has an AttachZxid of 0, so its owner's requests must also come
-// from the member that hosts the session.
+// A ReqAttach or a ReqKill is always accepted. Any other request must prove
+// that it is for the session's current owner, by carrying the session's
+// AttachZxid (SS-18). If the session began as a local session, its AttachZxid
+// is 0, which does not identify an owner. In that case, the owner's requests
+// must also come from the member that hosts the session.
 func (sess *Session) acceptsRequest(q *Request, from string) bool {
 	switch q.Kind {
 	case ReqAttach, ReqKill:
@@ -390,10 +391,13 @@ func IdentityBytes(ids []Identity) (size int) {
 	return size
 }
 
-// Joined returns the identities in have, followed by those in more that are not
-// already present. It modifies neither slice. Joined stops adding identities
-// once there are more than b allows. The result can thus be over the limit and
-// incomplete, so the caller must check it with Fit.
+// Joined merges two lists of identities, without modifying either. The result
+// is the first list, followed by those identities of the second list that are
+// not already present.
+//
+// Joined stops adding identities as soon as their number exceeds the limit of
+// b. The result can thus be both incomplete and over the limit, so the caller
+// must check it with Fit.
 func (b Bounds) Joined(have, more []Identity) []Identity {
 	most, _ := b.Identities()
 	have = slices.Clip(have)
@@ -417,10 +421,10 @@ const LocalID SessionID = 2 << 56
 // is derived from the state. Such IDs are unique and increasing, and have the
 // same layout as ZooKeeper's (SS-1).
 //
-// A ReqOpen can also upgrade a local session, which only one member knows, to a
-// replicated session. The session then keeps its ID and its AttachZxid of 0, so
-// that the requests that the member has already sent for it remain valid
-// (SS-23, SS-24).
+// A ReqOpen can also turn a local session into a replicated session. A local
+// session is known to only one member, and has an AttachZxid of 0. The session
+// keeps both its ID and that AttachZxid, so that the requests that the member
+// has already sent for it remain valid (SS-23, SS-24).
 func (s *State) open(q *Request, from string) (Code, SessionID) {
 	if !q.Bounds.Fit(q.IDs) {
 		return ErrTooLarge, 0
@@ -445,9 +449,10 @@ func (s *State) open(q *Request, from string) (Code, SessionID) {
 	return 0, id
 }
 
-// lastIDClock caps the 40-bit timestamp within a session ID, which wraps around
-// in 2039. The cap leaves room for 2^48 more IDs before they would reach the
-// range of local session IDs.
+// lastIDClock is a ceiling on the timestamp in a new session's ID. The ID has
+// 40 bits for the timestamp, which are used up in 2039. The IDs of local
+// sessions lie just above that range, and the ceiling keeps ordinary IDs away
+// from them. It leaves room for 2^48 more IDs.
 const lastIDClock = 1<<40 - 1<<32
 
 func (s *State) nextSessionID() SessionID {
@@ -495,9 +500,10 @@ func (t *tree) known(n *Znode, path string) *Znode {
 	return n
 }
 
-// deleteTree deletes n and its descendants, which are size znodes in total. The
-// descendants remain reachable from n, so that watchers can be notified of
-// their deletion and open views can still read them.
+// deleteTree deletes n and its descendants. The size argument is the number of
+// these znodes, including n. The descendants remain reachable from n, so that
+// watchers can be notified of their deletion and open views can still read
+// them.
 func (s *State) deleteTree(n *Znode, size int) {
 	before := s.bytes
 	s.unlinkBelow(n)
@@ -519,10 +525,10 @@ func (s *State) cut(n, dir *Znode) {
 	s.record(Deleted, n, dir.ACL())
 }
 
-// unlinkBelow removes all descendants of p from the tree's indexes and from the
-// usage of quotas. Instead of updating a quota's usage for every znode, it
-// makes one update for each series of consecutive znodes that count towards the
-// same quota.
+// unlinkBelow removes all descendants of p from the tree's indexes, and
+// subtracts them from the usage of their quotas. It batches the subtractions:
+// as long as the znodes that it visits belong to the same quota, it adds up
+// their usage, and then updates that quota once.
 func (s *State) unlinkBelow(p *Znode) {
 	if p.children() == nil {
 		return

@@ -60,9 +60,10 @@ type tree struct {
 	timed      int    // the number of TTL znodes
 	sum        uint64 // the tree's digest: the sum of all znodes' hashes, which no order of changes affects
 
-	// droppedACLs is the memory of the ACLs that have lost their last znode
-	// since the journal recorded its last edit. Edits may still refer to those
-	// ACLs, so their memory is charged to the journal with the next edit.
+	// droppedACLs counts the bytes of ACLs that the tree no longer uses, but
+	// that the journal's edits may still keep in memory. An ACL is counted when
+	// the last znode stops using it. When the journal records its next edit,
+	// these bytes are added to the journal's size, and the count starts over.
 	droppedACLs int64
 
 	vers versions
@@ -269,11 +270,12 @@ func (n *Znode) makePersistent() {
 	}
 }
 
-// markImplicitParents upgrades the tree to formatParents. Earlier formats do
-// not record whether a container was created explicitly or as an implicit
-// parent, so every container that may have been an implicit parent is now
-// treated as one. If such a container has been written to, it becomes
-// persistent.
+// markImplicitParents upgrades the tree to formatParents. That format
+// distinguishes the containers that a client has created explicitly from those
+// that were created implicitly, as missing parents. Earlier formats do not
+// record the difference, so every container that may have been created
+// implicitly is now marked as an implicit parent. If its data or ACL has been
+// set since its creation, it becomes a persistent znode instead.
 func (t *tree) markImplicitParents() {
 	var parents []*Znode
 	Descendants(t.root, func(n *Znode) bool {
@@ -354,9 +356,9 @@ func (t *tree) unlink(n *Znode) {
 	t.vers.deleted(n)
 }
 
-// ChildrenAfter calls fn for each child of c whose name sorts after name, in
-// order, until fn returns false. If name is empty, it visits all children. dir
-// is the path of c.
+// ChildrenAfter calls fn for the children of c in order of name, until fn
+// returns false. It skips all children up to and including the given name. An
+// empty name skips none. The dir argument is the path of c.
 func ChildrenAfter(c *Content, dir, name string, fn func(*Znode) bool) {
 	if c.children() == nil {
 		return

@@ -8,10 +8,11 @@ import "slices"
 // moment. The tree is modified in place, so it saves the old content of a znode
 // for as long as an open view needs that content, and no longer.
 //
-// A counter called the epoch, which is unrelated to the Epoch command, is
-// incremented each time a view is opened. The first time a znode changes after
-// that, its old content is saved. A deleted znode remains reachable through the
-// list of children in its parent's saved content.
+// To know when to save a znode's content, the tree keeps a counter called the
+// epoch, which is unrelated to the Epoch command. Opening a view starts a new
+// epoch. When a znode changes for the first time in the new epoch, its old
+// content is saved. A deleted znode remains reachable through the list of
+// children in its parent's saved content.
 
 // keptOverhead is the approximate number of bytes that one saved content uses
 // in addition to its path and data.
@@ -199,9 +200,9 @@ func (t *tree) closeView(v *View, n int) (more bool) {
 	return len(v.kept) > 0
 }
 
-// Close closes the view and releases at most n of the old contents that were
-// saved for it. If it returns true, some contents remain, and the caller must
-// call Close again.
+// Close closes the view, and releases the old versions of znodes that the tree
+// has saved for it. One call releases at most n of them. If Close returns true,
+// some remain, and the caller must call Close again.
 func (v *View) Close(n int) (more bool) { return v.tree.closeView(v, n) }
 
 // drop removes the last element of v.kept, which is a znode's old content that

@@ -44,9 +44,9 @@ type Content struct {
 	Null         bool
 }
 
-// extras holds the fields that most znodes do not need. A znode that needs none
-// of these fields except the ACL does not allocate its own extras. It uses the
-// shared extras in the alone field of its AccessList.
+// extras holds the fields that most znodes do not need. Some znodes need only
+// the acl field. Instead of allocating an extras value each, all such znodes
+// with the same ACL share one value, which is stored in AccessList.alone.
 type extras struct {
 	acl      *AccessList         // nil means the open ACL
 	children *sorted[*Znode]     // sorted by name; nil if there are no children
@@ -60,9 +60,10 @@ type extras struct {
 	ttl      int64     // milliseconds
 }
 
-// maxText is the largest combined length of a path and data that are stored in
-// a single string. It is small because callers retain paths and names, and such
-// a substring also keeps the data that follows it in memory.
+// maxText is the largest combined length at which a znode's path and data are
+// stored together in a single string. The limit is small because callers retain
+// paths and names. These are substrings of the combined string, so retaining
+// one keeps the data in memory too.
 const maxText = 256
 
 // Named returns a Znode that has only a path, for use as a search key in a

@@ -25,11 +25,12 @@ import (
 // built with. Stored ACLs keep that text forever, so the output of these
 // functions must never change.
 //
-// Invariant: a subject can be parsed back from each of its spellings (see the
-// function read), so two different subjects never share an identity. Java and
-// Go sometimes print an attribute's value with the same text as a different
-// value. In those cases, the functions in spellings deviate from Java and Go,
-// and print the value's encoding or its correct text.
+// Invariant: two different subjects never share an identity, because each
+// spelling can be parsed back into its subject (see the function named read).
+// Java and Go do not guarantee this: they sometimes print two different values
+// of an attribute as the same text. For such a value, the functions in
+// spellings deviate from Java and Go, and print the value's encoding or its
+// correct text.
 var spellings = func() []func(attribute) string {
 	list := []func(attribute) string{attribute.go126, attribute.go127, attribute.java17, attribute.java25}
 	if unnamed := (pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{1, 2}, Value: "a"}}}); unnamed.String() == "1.2=a" {
@@ -58,9 +59,11 @@ func IDs(der []byte) (ids []string) {
 func Usual(id string) string { return format(read(id), spellings[0]) }
 
 // IsGo reports whether id is a certificate subject in the spelling of one of
-// the Go versions that this package knows. When a member returns an ACL, it
-// hides the other spellings of a subject only if the ACL also has an entry in
-// Go's spelling.
+// the Go versions that this package knows.
+//
+// An ACL entry in Go's spelling may be hiding other entries. When a member
+// returns an ACL that has such an entry, it may omit the other spellings of the
+// same subject. Without such an entry, it omits none of them.
 func IsGo(id string) bool {
 	rdns := read(id)
 	return id != "" && (id == format(rdns, attribute.go126) || id == format(rdns, attribute.go127))
@@ -192,9 +195,10 @@ var (
 // per character, so ASCII text in a BMPString is printed with a NUL before each
 // character.
 //
-// Java 17 garbles non-ASCII text in a BMPString or a T61String, so two
-// different values could print the same. Two certificate subjects must not
-// share an identity, so this method formats such text as Java 25 does.
+// This method deviates from Java 17 for non-ASCII text in the ASN.1 types
+// BMPString and T61String, which it formats as Java 25 does. Java 17 garbles
+// such text, so two different certificate subjects could otherwise get the same
+// identity.
 func (a attribute) java17() string {
 	keyword := javaKeywords[a.oid]
 	if keyword != "" && a.isText && a.value.Tag == asn1.TagBMPString && isASCII(a.text) {

@@ -25,10 +25,11 @@ type Watching interface {
 	Watches() int
 }
 
-// Play runs the script in text on a new state. It returns the script with the
-// actual output of each command in place of the recorded output. The callback
-// in the last argument is called after every command, and Play stops if it
-// returns an error.
+// Play runs the given script on a new state. It returns a copy of the script in
+// which each command's expected output is replaced by its actual output.
+//
+// After every command, Play passes the state to the callback named each. If the
+// callback returns an error, Play stops.
 func Play(text string, w Watching, each func(*state.State) error) (now string, err error) {
 	defer func() {
 		if f, ok := recover().(failure); ok {
@@ -189,8 +190,9 @@ func (g *player) number(s string) int64 {
 	return n
 }
 
-// option looks for a field of the form key=value in f, and returns the value.
-// If there is no such field, it returns the default in its last argument.
+// option returns the value of an option in a command. It searches the command's
+// fields, f, for one of the form key=value. If there is none, it returns a
+// default value, which is the argument named otherwise.
 func option(f []string, key, otherwise string) string {
 	for _, s := range f {
 		if v, ok := strings.CutPrefix(s, key+"="); ok {

@@ -152,10 +152,10 @@ type bulkChange struct {
 	read func(context.Context, entry, *storedEntry) error
 	// ops returns the operations that change one entry as part of a batch.
 	//
-	// If the batch's transaction is rejected, alone is called for each entry of
-	// the batch, to change the entry in a separate transaction. alone returns
-	// errNoJob or ErrNotAcquired if the entry has been removed, renamed or
-	// claimed.
+	// The alone function is the fallback for a batch whose transaction is
+	// rejected. It is called for each entry of the batch, and changes that
+	// entry in a separate transaction. It returns errNoJob or ErrNotAcquired if
+	// the entry has been removed, renamed or claimed.
 	ops   func(entry, storedEntry) []zk.Op
 	alone func(context.Context, entry, storedEntry) error
 

@@ -163,12 +163,15 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*M
 	}
 	r.begin()
 	m.Held, m.deliveries, m.attempts = &Held{grant: r}, deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
-	// Decide whether the queue has a backlog. There can be one even if this
-	// consumer had to wait, for example because of the concurrency limit. A job
-	// that is older than the consumer's waiter znode was already queued when
-	// the wait began, which indicates a backlog. The exception is a job with a
-	// delay or an order key, which may only have been waiting for its due time,
-	// or for the previous job with its key.
+	// Decide whether the job came from a backlog. If the consumer had to wait
+	// for the job, the queue may have been empty, but the consumer may also
+	// have been held up, for example by the concurrency limit. To tell these
+	// cases apart, compare the job's age with that of the consumer's waiter
+	// znode. An older job was already queued when the wait began, which
+	// indicates a backlog.
+	//
+	// A job with a delay or an order key is no such indication. It may only
+	// have been waiting for its due time, or for the previous job with its key.
 	key, _ := m.entry.keyAndID()
 	waited := zk.Token(m.stored.Stat.Czxid) < t.waitedSince && m.entry.due == 0 && key == ""
 	m.fromBacklog = m.origin != originRaced && (t.waitedSince == 0 || waited)

@@ -70,9 +70,10 @@ func (q *Queue[T]) obtain(
 	}
 }
 
-// catchUp brings s's member up to date before a consumer races for a job. A
-// racing consumer chooses from the member's local copy of the queue, so on a
-// lagging member it could miss a more urgent job.
+// catchUp brings the member that serves the session s up to date. It is called
+// before a consumer races for a job, that is, chooses a job itself instead of
+// asking the ensemble. Such a consumer reads the member's local copy of the
+// queue, and could miss a more urgent job if that copy lags.
 //
 // Work needs to sync only once, when it starts, because each acknowledgement
 // that it writes afterwards brings the member up to date too.
@@ -95,10 +96,10 @@ func (q *Queue[T]) prefersClaim(ctx context.Context, s *zk.Session, kind consume
 	case c.controlled.Load():
 		return true
 	case kind == forTryTake, kind == forTake && !recently(&c.lostAt):
-		// Take can remove a job in one write if it chooses the job itself,
-		// whereas claiming the job first needs two writes. Claiming is
-		// therefore only worthwhile if other consumers are likely to win the
-		// race.
+		// If Take chooses a job itself, it needs one write, which removes the
+		// job. If it asks the ensemble, it needs two: one to claim the job and
+		// one to remove it. Asking is therefore worthwhile only if other
+		// consumers are likely to take the chosen job first.
 		return false
 	}
 	if !c.inspected.Load() {

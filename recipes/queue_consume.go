@@ -30,10 +30,10 @@ type consumer struct {
 	kind consumerKind
 	idle *idleLoops // the idle worker loops with which this consumer shares one waiter znode
 	slot *loopSlot  // nil outside Work
-	// eager is set if the consumer's last job came from a backlog. Such a
-	// consumer asks for its next job itself, instead of waiting with the other
-	// idle worker loops. Those loops share one poller (see idleLoops), which
-	// claims only one job per commit.
+	// eager makes the consumer ask for its next job itself, instead of joining
+	// the idle worker loops. It is set if the consumer's last job came from a
+	// backlog. Joining would be slower then, because the idle loops share one
+	// poller (see idleLoops), which claims only one job per commit.
 	eager bool
 }
 
@@ -207,9 +207,9 @@ func (q *Queue[T]) finishRemoval(ctx context.Context, remove func(context.Contex
 	if writing.Err() == nil || !errors.Is(err, context.Canceled) {
 		return err
 	}
-	// The context of the write is always canceled, even if ctx has reached its
-	// deadline. Report the error of ctx, so that a timeout does not look like a
-	// shutdown.
+	// The write has run out of time. Its own context reports context.Canceled
+	// even if the cause was the deadline of ctx. Report the error of ctx
+	// instead, so that a timeout does not look like a shutdown.
 	return &zk.Error{
 		Op: "take", Path: q.Path, Code: zk.ErrUnavailable, MaybeApplied: zk.MaybeApplied(err), Err: wait.Cause(ctx),
 	}

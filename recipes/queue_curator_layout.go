@@ -27,11 +27,13 @@ const CuratorDelay Layout = 64
 
 // Curator's entries have these names, where SEQ is the sequence number:
 //
-//   - queue-SEQ for a plain job.
-//   - queue-1PPPPPPPPSEQ for a job with a priority of eight hex digits, or
-//     queue-0PPPPPPPPSEQ if the priority is negative.
-//   - queue-|ID|SEQ for a job with an ID.
-//   - queue-|MILLIS|SEQ for a delayed job, with its due time in hex.
+//   - A plain job is named queue-SEQ.
+//   - A job with a priority is named queue-1PPPPPPPPSEQ, where PPPPPPPP is the
+//     priority as eight hex digits. For a negative priority, a 0 replaces the
+//     1.
+//   - A job with an ID is named queue-|ID|SEQ.
+//   - A delayed job is named queue-|MILLIS|SEQ, where MILLIS is its due time in
+//     hex.
 //
 // Curator's consumers sort the names as strings, except that they sort jobs
 // with an ID by sequence number, and delayed jobs by due time.
@@ -134,10 +136,10 @@ func (n curatorNames) parse(name string) (e entry, ok bool) {
 
 // first finds the next job in the order that Curator uses:
 //
-//   - Entries with neither an ID nor a delay are ordered by name.
-//   - Entries with an ID are ordered by sequence number, together with the
-//     entries that have neither an ID nor a priority.
-//   - Delayed entries come last, ordered by due time.
+//   - Jobs that have neither an ID nor a delay are delivered in name order.
+//   - Jobs with an ID are delivered in sequence order. Jobs that have neither
+//     an ID nor a priority take their places in that same order.
+//   - Delayed jobs are delivered last, in the order of their due times.
 func (n curatorNames) first(
 	ctx context.Context, h entryDir, now time.Time, free func(entry) bool,
 ) (best entry, next int64, err error) {
@@ -216,9 +218,10 @@ func (n curatorNames) deadLetterMark(e entry) string {
 	if n.delays && e.due != 0 {
 		return fmt.Sprintf("%08X", e.due)
 	}
-	// A tool may have opened a CuratorDelay queue with the Curator layout. The
-	// due time in a name is then parsed as an ID, so also accept IDs that look
-	// like due times.
+	// Suppose that a tool has opened a CuratorDelay queue with the Curator
+	// layout instead. That layout parses the due time in an entry's name as an
+	// ID. An ID that looks like a due time therefore counts as a dead letter's
+	// mark too.
 	if strings.HasPrefix(e.id, deadLetterID) || layout.IsHex(e.id, max(len(e.id), minDueDigits)) {
 		return e.id
 	}
@@ -226,10 +229,10 @@ func (n curatorNames) deadLetterMark(e entry) string {
 }
 
 func (curatorNames) withMark(ctx context.Context, h entryDir, mark string) ([]entry, error) {
-	// The mark, which is the part of a dead letter's name that links it to its
-	// error, is either an ID or a due time. Search with the Curator layout
-	// without delays, because it parses a due time as an ID, and so withID
-	// finds both kinds of mark.
+	// The mark is the part of a dead letter's name that links it to its error,
+	// and is either an ID or a due time. To find both kinds with withID, parse
+	// the names with the plain Curator layout rather than CuratorDelay. The
+	// plain layout reads a due time as an ID.
 	h.names = curatorNames{}
 	return h.names.withID(ctx, h, mark)
 }

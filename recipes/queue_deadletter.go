@@ -156,8 +156,8 @@ func (r *failureRecord) sourcePath(deadLetters string) string {
 // destination queue's codec.
 //
 // If both queues have the same codec, or the job cannot be decoded, recode
-// returns the job unchanged, and recoded is false. This preserves any fields of
-// the job that this program does not know.
+// returns the original bytes, and its boolean result is false. Keeping the
+// bytes preserves any fields of the job that this program does not know.
 func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, err error) {
 	if c := from.codec(); reflect.ValueOf(c).Comparable() && c == to.codec() {
 		return item, false, nil

@@ -124,9 +124,10 @@ func (q *Queue[T]) entryOps(
 }
 
 // prepareEntry is like reserveOps, but for a transaction that the user will
-// commit. Because the recipe cannot react if that transaction fails,
-// prepareEntry does two things in advance: it creates the queue's directory if
-// that is missing, and it confirms that an apparent duplicate really is one.
+// commit. The recipe cannot react if that transaction fails, so prepareEntry
+// takes two precautions. It creates the queue's directory if that is missing.
+// And if the job's ID appears to be in use, it syncs and checks again before it
+// reports the job as a duplicate.
 func (q queueStore) prepareEntry(
 	ctx context.Context, s *zk.Session, opt EnqueueOptions, prefix string,
 ) (ops []zk.Op, duplicate bool, err error) {

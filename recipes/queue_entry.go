@@ -23,8 +23,9 @@ type entry struct {
 }
 
 // keyAndID returns the order key and the ID that the job was given by Enqueue.
-// Both are still escaped. An entry's name stores them as KEY,ID. An ID from
-// PutID is not mistaken for them, because its escaped form has no comma.
+// Both are still escaped. An entry's name stores them as KEY,ID. An ID that was
+// given to PutID never looks like such a pair, because it contains no comma
+// once it is escaped.
 func (e entry) keyAndID() (key, id string) {
 	if !strings.HasPrefix(e.name, layout.EntryPrefix) { // a comma has no special meaning in Curator's IDs
 		return "", ""
@@ -52,15 +53,17 @@ type entryDir struct {
 	skip  *skipCache // entries that a scan can skip; may be nil
 
 	passed *int // if not nil, counts the unrelated entries that firstWithID has skipped
-	// maxScan limits how many entries firstWithID scans, and 0 means no limit.
-	// With a limit, firstWithID may return an entry that is not really the
-	// first. If maxScan is set, skip must be nil.
+	// maxScan is the most entries that firstWithID scans, or 0 for no limit. If
+	// firstWithID reaches the limit, the entry that it returns may not be the
+	// oldest. A limit cannot be combined with a skipCache, so the skip field
+	// must be nil if maxScan is set.
 	maxScan int
 }
 
-// from calls fn for each entry whose name sorts after the given string, in name
-// order, until fn returns false. If h has a skipCache, from leaves out the
-// entries that earlier scans skipped and that have not changed since.
+// from iterates over the entries in name order, starting after the given name,
+// and calls fn for each until fn returns false. If h has a skipCache, the
+// iteration omits each entry that an earlier scan has skipped, unless the entry
+// has changed since then.
 func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) error {
 	begin := after
 	if h.skip != nil && h.skip.upto[begin] != "" {
@@ -105,13 +108,15 @@ func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 // hasIDAt reports whether e has an ID, has priority prio, and has no delay.
 func (e entry) hasIDAt(prio int) bool { return e.id != "" && e.prio == prio && e.due == 0 }
 
-// firstWithID returns the oldest entry that has an ID and priority prio, has no
-// delay, and is accepted by free. If best, the caller's candidate so far, is
-// older, it returns best instead.
+// firstWithID returns the oldest available entry of priority prio that has an
+// ID and no delay. An entry is available if the free function returns true for
+// it. The best argument is the caller's candidate so far, and firstWithID
+// returns that candidate instead if it is older.
 //
-// The names of entries with an ID sort by ID rather than by age, so firstWithID
-// has to scan all entries by sequence number. The argument run is a string that
-// sorts just before the names of the entries with an ID.
+// The names of entries with an ID sort by ID rather than by age. To find the
+// oldest, firstWithID therefore has to scan all entries in sequence order. The
+// run argument says where the entries with an ID begin in name order: it is a
+// string that sorts just before their names.
 func (h entryDir) firstWithID(
 	ctx context.Context, run string, prio int, best entry, free func(entry) bool,
 ) (entry, error) {
@@ -141,9 +146,10 @@ func (h entryDir) firstWithID(
 		}
 		name := zkpath.Base(z.Path)
 		e, ok := h.names.parse(name)
-		// In Curator's names, the digits of a priority are directly followed by
-		// the sequence number, so an entry with a priority may be listed out of
-		// order. Skip such an entry, so that it cannot end the scan early.
+		// The scan is meant to be in sequence order, but a Curator entry with a
+		// priority may appear out of order, because nothing in its name
+		// separates the priority's digits from the sequence number. Skip such
+		// an entry, so that it cannot end the scan early.
 		if prio == noPriority && e.prio != prio {
 			return true
 		}
@@ -187,10 +193,11 @@ func (h entryDir) sampleWithID(
 	return best, err
 }
 
-// sooner corrects the order of entries once sequence numbers have outgrown ten
-// digits. e is the first available entry by name. sooner returns the available
-// entry with the lowest sequence number, among e and the entries whose names
-// differ from e's only in that number.
+// sooner makes up for the fact that names sort in the wrong order once sequence
+// numbers have more than ten digits. The caller passes e, the first available
+// entry in name order. sooner considers e and the available entries that have
+// the same name apart from the sequence number, and returns the one with the
+// lowest number.
 //
 // While all sequence numbers have ten digits, sooner returns e itself. Once the
 // numbers have grown longer, an older entry with fewer digits can sort after e

@@ -84,9 +84,10 @@ func (q queueStore) historyPath(g historyGroup, e entry) string {
 	return fmt.Sprintf("%s/job-%010d", q.historyDir(g), e.seq)
 }
 
-// keepsHistory reports whether the queue stores history znodes. It is false in
-// Curator's layouts, because a quota can reject claims there, and histories
-// that used up the quota would then stop the consumers.
+// keepsHistory reports whether the queue stores history znodes. Queues in
+// Curator's layouts do not, because in those layouts a claim can be rejected
+// for exceeding a quota. If histories used up the quota, consumers could no
+// longer claim jobs.
 func (q queueStore) keepsHistory() bool { return q.names.hasClaims() }
 
 func parseHistory(z zk.Znode) *history {
@@ -107,9 +108,10 @@ func (h *history) deleteOps() []zk.Op {
 // readHistory returns the history of entry e, whose Stat is st. It returns nil
 // if the entry has no history that s is allowed to read.
 //
-// The argument own must be 1 if the Stat st already counts the caller's own
-// delivery of the job, and otherwise 0. This lets readHistory recognize a job's
-// first delivery, which has no history and so needs no read.
+// A job that is delivered for the first time has no history, so readHistory
+// skips the read for it. To let readHistory recognize that case, the caller
+// says how many of the deliveries in st are its own. The last argument must be
+// 1 if st already counts the delivery to the caller, and otherwise 0.
 func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
 	if e.due == 0 || deliveriesOf(st) <= own || !q.keepsHistory() {
 		return nil, nil

@@ -76,10 +76,11 @@ func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (foun
 			return true, nil
 		}
 	}
-	// RunNow or an earlier release may have renamed the entry, so search for it
-	// by sequence number. In a listing by sequence number, a name that consists
-	// of only the number sorts just before the entry with that number, so start
-	// the listing there.
+	// The entry was not found under the name that the history records. RunNow
+	// or an earlier release may have renamed the entry, so look for it by its
+	// sequence number. To do that, list the entries in sequence order, starting
+	// after a name that consists of only that number. If the entry exists, it
+	// is the first one listed.
 	seq, _ := zk.Sequence(h.path)
 	err = forEachSequentialAfter(ctx, s, q.entries(), fmt.Sprintf("%010d", seq), func(z zk.Znode) bool {
 		e, ok := q.names.parse(zkpath.Base(z.Path))
@@ -119,9 +120,10 @@ type historySweeper struct {
 	after [historyGroups]string // for each group, the name at which the last sweep stopped
 }
 
-// sweep checks the next sample of histories in each group, and deletes those
-// whose jobs no longer exist. It reports whether it deleted any. It ignores
-// errors, because a later sweep will try again.
+// sweep deletes history znodes whose jobs no longer exist, and reports whether
+// it deleted any. Each call checks only one sample from each historyGroup, and
+// the next call continues with the next sample. sweep ignores errors, because a
+// later call will try again.
 func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q queueStore) (deleted bool) {
 	if !q.keepsHistory() || !w.mu.TryLock() {
 		return false

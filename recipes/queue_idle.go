@@ -84,10 +84,11 @@ func (c *claimer) poll(
 			next = t
 			return ticket{}, errThrottled
 		}
-		// If jobs arrive more slowly than writes commit, the worker loop that
-		// polls next would find no job, and would need a write to create its
-		// waiter znode. Save that write by creating the waiter now, in the
-		// transaction that claims this loop's job.
+		// Decide whether to create a waiter znode for the worker loop that
+		// polls next. If jobs arrive more slowly than writes commit, that loop
+		// would find no job, and would have to create its waiter in a separate
+		// write. Creating the waiter in the transaction that claims this loop's
+		// job makes the separate write unnecessary.
 		renew := t.s != nil && time.Since(began) >= by.idle.commit && by.idle.anyParked()
 		began = time.Now()
 		t, next, err = c.ask(ctx, s, q, t, renew, by.kind)
@@ -96,9 +97,11 @@ func (c *claimer) poll(
 	return t, err
 }
 
-// join makes an idle worker loop the poller. If there already is a poller, join
-// parks the loop until it is woken, and deletes the loop's waiter, which a
-// parked loop does not need.
+// join is called by a worker loop that has become idle. If no other loop is
+// waiting for the next job, the caller takes on that role, which is called the
+// poller. Otherwise join parks the caller until it is woken. It also deletes
+// the caller's waiter znode in that case, because a parked loop does not need
+// one.
 //
 // A parked loop does not need a context either. When Work stops, the poller
 // stops and passes its role to the next loop, which then stops too.

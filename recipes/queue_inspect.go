@@ -166,9 +166,10 @@ func (q *Queue[T]) yieldJobs(
 	return true
 }
 
-// maxListedByName is how many delayed entries the candidates method lists by
-// name alone, before it switches to filtering all remaining entries by attempt
-// count. This many entries are often enough to fill a page of the console.
+// maxListedByName is how many delayed entries the candidates method selects by
+// looking only at their names. If the caller wants more, candidates reads the
+// attempt counts of all remaining entries, and filters the entries by those
+// counts. The value is often enough to fill a page of the console.
 const maxListedByName = 4 * maxReadTogether
 
 // candidates calls fn for each entry that may have the given status, until fn
@@ -217,11 +218,14 @@ func (q queueStore) candidates(
 // completely to find the retrying jobs.
 const maxScannedByClient = 10_000
 
-// namesByAttempts calls fn with the names of the entries whose attempt count is
-// consistent with the given status. It normally scans all entries. Only a
-// client that looks for retries in a very large queue lists the history znodes
-// instead. Listing histories is less reliable, because a retried job may have
-// no history.
+// namesByAttempts calls fn with the names of the entries that may have the
+// given status, judging by the attempts that they have used. A scheduled job
+// has used none, and a retrying job has used at least one.
+//
+// namesByAttempts normally scans all entries. The exception is a client (rather
+// than a member) that looks for retrying jobs in a very large queue, which
+// lists the history znodes instead. That is less reliable, because a retried
+// job may have no history.
 func (q queueStore) namesByAttempts(ctx context.Context, s *zk.Session, status JobStatus, fn func(string)) error {
 	dir, _, err := s.Exists(ctx, q.entries())
 	if status != JobRetrying || !q.keepsHistory() || s.Member() != nil || dir.NumChildren <= maxScannedByClient {
@@ -320,9 +324,10 @@ func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
 // used. loaded is the entry's Stat as the caller read it. The two results are
 // consistent: both were true at the same moment, after the caller's read.
 //
-// progress fails with zk.ErrNoNode if the entry has been deleted. Without this
-// check, a job that has just finished would appear to be waiting, because its
-// claim has been deleted too.
+// progress also checks that the entry still exists, and fails with zk.ErrNoNode
+// if it does not. If progress looked only at the claim, a job that has just
+// finished would appear to be waiting, because a finished job has no claim
+// either.
 func (q queueStore) progress(
 	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
 ) (claimed bool, attempts int, err error) {

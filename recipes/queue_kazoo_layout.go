@@ -89,9 +89,13 @@ func (n kazooNames) first(
 	}
 }
 
-// best finds the first available entry that has the priority best.prio, and
-// stores it in *best. If it meets a delayed entry that is not due yet, it
-// lowers *next to that entry's due time.
+// best finds the first available entry of one priority. The caller sets that
+// priority in best.prio, and the method stores the entry that it finds in
+// *best.
+//
+// The search may meet a delayed entry that is not due yet. *next holds the
+// earliest due time of such entries so far, or 0 if there is none, and the
+// method updates it.
 func (kazooNames) best(
 	ctx context.Context, h entryDir, best *entry, next *int64, now int64, free func(entry) bool,
 ) error {

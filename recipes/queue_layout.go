@@ -41,10 +41,11 @@ type queueLayout interface {
 	// hasDelays reports whether an entry's name can hold a due time.
 	hasDelays() bool
 
-	// missing returns the create mode that deals with a missing directory when
-	// an entry or a claim is created. It is zk.Parents if the directory can be
-	// created together with its first child, and 0 if the directory must be
-	// created beforehand as a persistent znode.
+	// missing returns the create mode to add when an entry or a claim is
+	// created, in case its directory does not exist. The result is zk.Parents
+	// if the layout allows the directory to be created together with its first
+	// child. It is 0 if the directory must be created beforehand as a
+	// persistent znode.
 	missing() zk.CreateMode
 
 	// prefix returns the name of a new entry, without its sequence number. It

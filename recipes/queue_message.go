@@ -98,9 +98,9 @@ func (m *Message[T]) ID() string {
 }
 
 // cancelable reports whether the job has an ID, so that Cancel can find it. It
-// checks the entry's name rather than the znode that records the ID. The worker
-// reads the entry first and that record second, so it finds no record if Cancel
-// runs between the two reads.
+// looks for the ID in the entry's name, because the job's jobRecord is not a
+// reliable sign. A worker reads the entry before the record, and if Cancel runs
+// between those reads, the worker finds no record although the job has an ID.
 func (m *Message[T]) cancelable() bool {
 	_, id := m.entry.keyAndID()
 	return id != ""
@@ -223,9 +223,10 @@ func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bo
 	})
 }
 
-// finish commits one transaction that applies the operations onJob to the job,
-// deletes the claim, and applies the caller's steps. If next is set, the same
-// transaction asks for another job, and finish returns the resulting ticket.
+// finish commits one transaction with three parts: the operations on the job
+// itself (onJob), the deletion of the claim, and the caller's steps. If the
+// next argument is true, the transaction also asks for another job, and finish
+// returns the resulting ticket.
 func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps ...zk.Op) (ticket, error) {
 	ctx, cancel := cleanupContext(ctx)
 	defer cancel()
@@ -307,8 +308,9 @@ func (m *Message[T]) awaitPending(ctx context.Context) (done bool, err error) {
 }
 
 // ackError converts the error of a failed acknowledgement into the error to
-// return to the caller. own is the number of the recipe's own operations, which
-// come before the caller's operations in the transaction.
+// return to the caller. The transaction consists of the recipe's operations
+// followed by the caller's, and the last argument says how many are the
+// recipe's.
 func (m *Message[T]) ackError(err error, own int) error {
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {

@@ -91,9 +91,9 @@ type carryOver struct {
 // releaseDelayed requeues the job without the delay. The claim must be deleted
 // in any case, because otherwise the queue could not drain and free up space.
 func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk.Op) error {
-	// Use a context that can be canceled, although nothing cancels it early. If
-	// too many writes are pending, a write with such a context waits instead of
-	// failing.
+	// If too many writes are pending, this write should wait instead of
+	// failing. A write waits only if its context can be canceled, so use a
+	// cancelable context although nothing cancels it early.
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	err := m.delay(ctx, prefix, all)
@@ -180,10 +180,12 @@ func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver)
 		data := q.names.pack(z.item)
 		return append(steps, z.acl.create(zkpath.Join(q.entries(), prefix), data, zk.Sequential))
 	}
-	// A job's counts are stored in the Stat of its entry: Cversion counts the
-	// deliveries, and Version counts those that were refunded, meaning not
-	// counted as attempts. Reproduce both numbers on the new znode by repeating
-	// operations on it. Only the last write carries the job's data.
+	// Carry the job's counts over to the new entry. They are stored in the
+	// entry's Stat: Cversion counts the deliveries, and Version counts the
+	// deliveries that were refunded, meaning not counted as attempts. A Stat
+	// cannot be set directly, so write the new znode's data once more for each
+	// refund, and repeat countDeliveryOps for each delivery. Only the last
+	// write of the data contains the job.
 	deliveries := min(c.deliveries, maxDeliveries)
 	versions := make([][]byte, 1+deliveries-min(c.attempts, deliveries))
 	versions[len(versions)-1] = []byte(z.Data)

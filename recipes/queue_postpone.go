@@ -13,10 +13,10 @@ const (
 	// of a single postponement.
 	maxPostponement = time.Hour
 	// minPostponements is how many times an undecodable job must have been
-	// postponed before it can become a dead letter. Waiting for maxPostponement
-	// (an hour) is not enough by itself, because the job may have spent that
-	// hour in a paused queue or in a backlog. A delay of one second that
-	// doubles this many times reaches an hour.
+	// postponed before it can become a dead letter. This condition applies in
+	// addition to the wait of an hour (maxPostponement), because the job may
+	// have spent that hour in a paused queue or in a backlog. The value is the
+	// number of doublings that take a delay from one second to an hour.
 	minPostponements = 12
 	// earlyPostponement caps each delay, before jitter is applied, until the
 	// job has reached both maxPostponement and minPostponements.
@@ -66,10 +66,11 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 // that has no history znode with the real count. Workers of earlier releases
 // use this estimate for every job.
 //
-// The number of postponements can be estimated from the age of the job's entry,
-// or from the number of deliveries that did not count as attempts. Either
-// estimate can be high for reasons other than postponements, so the result is
-// the lower of the two.
+// There are two clues to the number of postponements. One is the age of the
+// job's entry, because the delay doubles with each postponement. The other is
+// the number of deliveries that did not count as attempts. Each clue can give
+// too high a number, so estimatePostponements returns the lower of the two
+// numbers.
 func (m *Message[T]) estimatePostponements(now time.Time) int {
 	waited := max(now.Sub(m.stored.Stat.Ctime).Round(time.Second), 0)
 	return min(bits.Len64(uint64(waited/time.Second)), m.deliveries-m.attempts)

@@ -40,9 +40,10 @@ const (
 //
 // The prefetcher holds only jobs that are on their first attempt, so that a
 // crash cannot use up the last attempt of a job that has not run (Q-S22). Two
-// checks ensure this. First, when the ensemble claims a batch of jobs (called a
-// run), it stops before any job that has already had an attempt. Second, the
-// finish method does not take over the acknowledgement of such a job.
+// checks keep retried jobs out. First, when the ensemble claims a batch of jobs
+// (called a run), it stops before any job that has already had an attempt.
+// Second, the finish method declines to batch the acknowledgement of a retried
+// job, so the worker loop writes that acknowledgement itself.
 type prefetcher[T any] struct {
 	*worker[T]
 	wake chan struct{} // tells run that there may be something to write
@@ -221,8 +222,10 @@ func (p *prefetcher[T]) run(ctx context.Context) error {
 	}
 }
 
-// plan returns the next round to write. If there is nothing to write, r is nil,
-// and expiry fires when the oldest buffered job has waited for too long.
+// plan returns the next batch of claims, acknowledgements and requeues to
+// write, which is called a round. If there is nothing to write, it returns a
+// nil round. The expiry channel then fires when the oldest buffered job has
+// waited for too long.
 func (p *prefetcher[T]) plan() (r *round[T], expiry <-chan time.Time, stopped bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -162,9 +162,10 @@ const (
 	maxSmallJob = 1 << 10
 )
 
-// beginsPage reports whether the first pageSize claims in run can be read with
-// one request. That requires jobs that have consecutive sequence numbers, and
-// that need no other znode to be read besides their entries.
+// beginsPage takes a batch of claims, and reports whether the jobs of its first
+// pageSize claims can be read with one request. For that, the jobs must have
+// consecutive sequence numbers, and reading each job must require no znode
+// other than its entry.
 func (q queueStore) beginsPage(run []ticket) bool {
 	if len(run) < pageSize {
 		return false

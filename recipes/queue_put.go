@@ -199,11 +199,13 @@ func (q *Queue[T]) placeOps(s *zk.Session, p placement, items ...T) ([]zk.Op, er
 	return q.steps(s.Logger(), prefix, q.names().missing(), items)
 }
 
-// insert runs the operations in before and ops as one transaction. ops must add
-// n entries to the queue. If the queue is full, insert waits for room and
-// retries, and if the queue's directory is missing, it creates the directory
-// and retries. If an operation in before fails, insert returns that error
-// without retrying.
+// insert adds n entries to the queue in one transaction. The ops argument must
+// hold the operations that add them, and the before argument holds operations
+// that precede those in the transaction.
+//
+// If the queue is full, insert waits for room and retries. If the queue's
+// directory is missing, insert creates it and retries. If one of the preceding
+// operations fails, insert returns that error without retrying.
 func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.Op, n int) error {
 	for {
 		_, err := s.Txn(ctx, slices.Concat(before, ops)...)

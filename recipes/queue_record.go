@@ -106,10 +106,10 @@ func (q queueStore) findJob(
 		if !ok {
 			return r, e, nil
 		}
-		// This is the second pass: the entry that the record names is missing,
-		// and the record has not changed. An earlier release may have retried
-		// the job, and so renamed its entry, without updating the record.
-		// Search the entries by ID instead.
+		// The loop repeats if it does not find the entry that the record names.
+		// If the record is still the same then, it may be out of date: an
+		// earlier release may have renamed the entry to retry the job, without
+		// updating the record. Search the entries by ID instead.
 		if r.stat.Mzxid == last {
 			found, err := h.names.withID(ctx, h, named.id)
 			if len(found) > 0 {
@@ -133,11 +133,14 @@ func (q queueStore) findJob(
 // reserveIDOps returns the operations that reserve an ID for a new job by
 // creating its record. They fail with a conflict if the ID is in use.
 //
-// If the argument first is true, reserveIDOps assumes that the ID is unused,
-// and reads nothing. Otherwise it reads the local copy of the tree, to detect a
-// duplicate job and to delete any leftover record or outcome. That copy may
-// lag. A report of a duplicate is therefore reliable only after a Sync, or
-// after an earlier write to reserve the ID has failed with a conflict.
+// If the last argument is true, reserveIDOps optimistically assumes that the ID
+// is unused, and reads nothing. Otherwise it reads the local copy of the tree,
+// to detect a duplicate job and to add operations that delete any leftover
+// record or outcome.
+//
+// Because the local copy may lag, reserveIDOps may report a duplicate wrongly.
+// The caller can trust that report only after a Sync, or after an earlier write
+// to reserve the ID has failed with a conflict.
 func (q queueStore) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {

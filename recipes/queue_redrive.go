@@ -144,9 +144,10 @@ func (r *redriver[T]) plan(ctx context.Context, e entry, z storedEntry) (m *move
 	return m, m.reserveID(ctx, r.s)
 }
 
-// reserveID sets m.record to the operations that reserve the job's ID in the
-// destination. If a newer job already has the ID, reserveID removes the ID from
-// m.prefix instead.
+// reserveID prepares the operations that reserve the job's ID in the
+// destination queue, and stores them in m.record. If a newer job in that queue
+// already has the ID, the redriven job goes without an ID: reserveID removes
+// the ID from the job's new name (m.prefix).
 func (m *move[T]) reserveID(ctx context.Context, s *zk.Session) (err error) {
 	e, _ := m.dest.names().parse(m.prefix + firstSequence)
 	key, id := e.keyAndID()

@@ -111,10 +111,10 @@ func (sc *queueScanner) isMarked(e entry) bool {
 // unmark removes the mark that pick put on an entry, so that the Queue's other
 // consumers can choose the entry again.
 //
-// The caller must pass true for left if the entry might still be available.
-// unmark then wakes the idle consumer that watches the queue, because that
-// consumer skipped the entry while it was marked, and no watch event would make
-// it look again.
+// The left argument must be true if the entry might still be available. In that
+// case, unmark wakes the idle consumer that watches the queue. That consumer
+// skipped the entry while it was marked, and removing a mark causes no watch
+// event that would make the consumer look again.
 func (sc *queueScanner) unmark(e entry, left bool, watching *idleConsumers) {
 	sc.mu.Lock()
 	delete(sc.marked, e.name)

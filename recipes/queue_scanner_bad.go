@@ -72,9 +72,10 @@ func (b *badZnodes) setAside(z zk.Znode, now time.Time) bool {
 }
 
 // nextReview returns when Work should next look at an undecodable entry again.
-// setAside makes Work skip each such entry for an hour, and next is the time
-// when the next of these hours ends, or zero if there is none. due reports
-// whether one of them has ended since the last call.
+// Work skips each such entry until a deadline, which setAside puts an hour
+// ahead. The result next is the earliest deadline that is still to come, or
+// zero if there is none. The result due reports whether a deadline has passed
+// since the last call.
 func (b *badZnodes) nextReview(now time.Time) (next time.Time, due bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

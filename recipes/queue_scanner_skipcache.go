@@ -37,9 +37,10 @@ type skipCache struct {
 	ids   map[int]string    // for each priority, the last entry that firstWithID skipped
 
 	mu sync.Mutex // guards the fields below; watch callbacks take it while holding the state's lock
-	// last and count are the highest name and the highest sequence number that
-	// scans have skipped. An entry that is beyond both does not need to be
-	// marked as dirty, because the next scan reaches it anyway.
+	// These two fields record how far scans have got: last is the highest name
+	// that they have skipped, and count is the highest sequence number. If a
+	// changed entry has both a higher name and a higher number, the next scan
+	// reaches it anyway, so it need not be marked as dirty.
 	last   string
 	count  int64
 	dirty  map[string]bool // skipped entries that have changed
@@ -101,9 +102,10 @@ func (p *skipCache) aheadOfScan(name string) bool {
 	return name > p.last && seq > p.count
 }
 
-// beginScan prepares the cache for a scan on session s. It returns false if the
-// caller must discard the cache, either because the cache is no longer usable
-// or because the caller passed stale as true.
+// beginScan prepares the cache for a scan on session s. If the cache is no
+// longer usable, beginScan returns false, and the caller must discard the
+// cache. The caller can force that result by setting the stale argument to
+// true.
 func (p *skipCache) beginScan(s *zk.Session, stale bool) bool {
 	p.mu.Lock()
 	p.last = "~" // The name "~" sorts after all entries, so every change during the scan is recorded as dirty.

@@ -139,9 +139,10 @@ func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *Queu
 	return err
 }
 
-// undecodableFor computes QueueStats.Undecodable. It measures only up to a
-// job's latest try rather than up to now, because a worker that can decode the
-// job may have been deployed since that try.
+// undecodableFor computes QueueStats.Undecodable, the time for which a job has
+// been undecodable. That time ends at the latest failure to decode the job
+// rather than now, because a worker that can decode the job may have been
+// deployed in the meantime.
 func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
 	type postponed struct {
 		entry entry
@@ -184,9 +185,10 @@ func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (
 	return s.Exists(ctx, q.entryPath(e))
 }
 
-// sampleDelayed examines the delayed entries that are due soonest in each
-// priority, and counts them by historyGroup, that is, by the attempts that they
-// have used. This lets Stats notice retried jobs that have no history znode.
+// sampleDelayed lets Stats notice retried jobs that have no history znode. For
+// each priority, it reads the delayed entries that are due soonest. It assigns
+// each entry to a historyGroup according to the attempts that the job has used,
+// and returns the number of entries in each group.
 func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session) (n [historyGroups]int, err error) {
 	h := q.dir(s)
 	for after := ""; ; {
@@ -226,9 +228,10 @@ func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, 
 	h, now := q.dir(s), s.Now()
 	h.maxScan = maxAgeScan
 	var failed error
-	// waiting reports whether e is due and unclaimed, and if so raises age to
-	// the time for which e has been waiting. It also returns true after an
-	// error, so that the scan stops.
+	// The waiting function reports whether entry e is due and unclaimed. If it
+	// is, and it has waited longer than any entry so far, the function stores
+	// its waiting time in the result age. The function also returns true after
+	// an error, so that the scan stops.
 	waiting := func(e entry) bool {
 		if e.due > now.UnixMilli() {
 			return false

@@ -122,11 +122,14 @@ var errChanged = errors.New("the job has changed")
 // readOutcome reads the znode that stores the outcome of the ended job with the
 // given ID. If there is no such znode, the result has a zero Stat.
 //
-// Enqueuing a new job with the same ID deletes the outcome znode, and creates a
-// record znode for the ID. To detect this, readOutcome reads both znodes from
-// one consistent view, and returns errChanged if it finds a new record. If
-// orphan is not nil, it is a leftover record that the caller knows to have no
-// job, and it does not count as new.
+// The outcome znode can also be missing because a new job with the same ID has
+// been enqueued, which deletes the outcome and creates a jobRecord for the ID.
+// readOutcome returns errChanged in that case. To detect the new job, it reads
+// the outcome and the record from one consistent view.
+//
+// If the caller has already found a leftover record that has no job, it passes
+// that record as orphan, so that readOutcome does not mistake it for a new
+// job's record.
 func (q queueStore) readOutcome(
 	ctx context.Context, s *zk.Session, id string, orphan *jobRecord,
 ) (z zk.Znode, err error) {

@@ -94,10 +94,11 @@ func (s *stuckWatch[T]) stop() {
 	}
 }
 
-// reportIfStuck is called when the context of job m is done. If the handler
-// does not return within stuckAfter, which is signaled by done, reportIfStuck
-// logs an error and counts the job as stuck until the handler returns. Go
-// cannot stop a goroutine, so a stuck handler continues to occupy its worker.
+// reportIfStuck is called when the context of job m is done. It waits up to
+// stuckAfter for the done channel, which signals that the handler has returned.
+// If the handler is still running then, reportIfStuck logs an error, and counts
+// the job as stuck until the handler returns. Go cannot stop a goroutine, so a
+// stuck handler continues to occupy its worker.
 func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-chan struct{}) {
 	cause := context.Cause(ctx)
 	if errors.Is(cause, ErrReleased) { // The handler has acknowledged or released the job itself.

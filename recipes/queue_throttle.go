@@ -45,19 +45,23 @@ const (
 //
 // # How it sets the limit
 //
-// While the scheduling delay is at most 50 ms, the limit on running jobs rises
-// step by step to the number of worker loops. With a longer delay, the throttle
-// lets the load (running and runnable goroutines) rise only to a ceiling. The
-// ceiling is the host's load plus the jobs' share, and that share is four times
-// GOMAXPROCS. If the load is above the ceiling, the throttle holds back, which
-// means that it lowers the job limit by the excess. The limit rises again step
-// by step while no job finishes, or if additional jobs add no load.
+// The throttle limits the number of running jobs. While the scheduling delay is
+// at most 50 ms, this limit rises step by step until it equals the number of
+// worker loops.
 //
-// The scheduling delay varies too much to be the throttle's only input: if the
-// rest of the program were busy, jobs that mostly wait would be starved. The
-// throttle therefore also estimates the host's load, which is the load from the
-// rest of the program. Go does not report whose goroutines are using the CPUs,
-// so the host's load can be observed only while few jobs are running.
+// With a longer delay, the throttle puts a ceiling on the load, that is, on the
+// number of running and runnable goroutines. The ceiling is the load from the
+// rest of the program, plus four times GOMAXPROCS for the jobs (their share).
+//
+// If the load exceeds the ceiling by n, the throttle lowers the limit on
+// running jobs by n. This is called holding back. The limit rises again step by
+// step while no job finishes, or if additional jobs add no load.
+//
+// The throttle cannot rely on the scheduling delay alone, because the delay
+// varies too much. If the rest of the program were busy, the throttle would
+// starve jobs that mostly wait. It therefore also estimates how much load comes
+// from the rest of the program. It can observe that load only while few jobs
+// are running, because Go does not report whose goroutines are using the CPUs.
 //
 // If many jobs are running and none finishes, the throttle guesses that they
 // are waiting rather than CPU-bound, and raises the ceiling on the load by one
@@ -68,11 +72,15 @@ const (
 //
 // # After a timeout
 //
-// The throttle becomes stricter the first time that a job times out, or fails
-// after running for 6 s or more, while too many jobs are CPU-bound. The jobs
-// that are running at that moment get one free retry: if such a job fails with
-// an error that wraps context.DeadlineExceeded, and would be retried anyway, it
-// is requeued without using up an attempt. See timedOut and attempt.forgives.
+// If a job times out while too many jobs are CPU-bound, the throttle becomes
+// stricter by resetting its ceiling on the load. This happens only once. For
+// this purpose, a job that fails after running for 6 s or more also counts as
+// having timed out.
+//
+// Each job that is running when the throttle becomes stricter gets one free
+// retry, meaning that it is requeued without using up an attempt. This applies
+// only if the job fails with an error that wraps context.DeadlineExceeded, and
+// would be retried anyway. See timedOut and attempt.forgives.
 //
 // # Tests
 //
@@ -119,10 +127,10 @@ type throttle struct {
 	freed sync.Cond // wakes worker loops that wait for a slot
 }
 
-// estimate is a baseline with which the throttle compares later samples, to see
-// whether additional jobs have increased the load. It holds the job counts and
-// the load from when the throttle last raised its ceiling. If the load has been
-// lower since then, it holds the values from when the load was lowest instead.
+// estimate is a snapshot of the job counts and the load. The throttle compares
+// later samples with it to find out whether additional jobs have increased the
+// load. The snapshot is taken when the throttle raises its ceiling, and is
+// updated whenever the load falls below the value in the snapshot.
 type estimate struct {
 	jobs, processJobs, load int
 	margin                  int // how far the ceiling may be above the current load
@@ -175,10 +183,13 @@ func newThrottle(ctx context.Context, loops int, timeout time.Duration, disabled
 	return t
 }
 
-// room returns how much the given load may still rise, which is negative if the
-// load is already too high. If some running jobs appear to be waiting rather
-// than CPU-bound, room lets the load exceed the throttle's ceiling, unless the
-// scheduling delay is long enough to endanger the session.
+// room returns how many more running or runnable goroutines the throttle allows
+// on top of the given load. The result is negative if the load is already too
+// high.
+//
+// The result is normally the throttle's ceiling minus the load. It is higher if
+// some running jobs appear to be waiting rather than CPU-bound. That bonus is
+// left out while the scheduling delay is long enough to endanger the session.
 func (t *throttle) room(load int) int {
 	if t.delay > t.safe {
 		return t.ceiling - load
@@ -228,9 +239,9 @@ func (t *throttle) run(ctx context.Context) error {
 	}
 }
 
-// adjust updates the limit on running jobs after a new sample of the scheduling
-// delay, lap. It returns a channel that fires when the next sample is due, or
-// nil if no sample is needed until a job starts.
+// adjust updates the limit on running jobs. The lap argument is the latest
+// sample of the scheduling delay. adjust returns a channel that fires when the
+// next sample is due, or nil if no sample is needed until a job starts.
 func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -279,8 +290,11 @@ func (t *throttle) adjust(lap time.Duration) <-chan time.Time {
 
 // holdBack lowers the limit on running jobs if the given load is too high, by
 // the amount of the excess. It reports whether the throttle is holding back
-// jobs. It ignores a load spike that does not show in the smoothed load, unless
-// the current limit would let many more jobs start.
+// jobs.
+//
+// If the given load is too high but the smoothed load (t.load) is not, the
+// excess is only a spike. holdBack reacts to a spike only if the current limit
+// would let many more jobs start.
 func (t *throttle) holdBack(now time.Time, load int) bool {
 	if t.room(load) >= 0 || t.room(t.load) >= 0 && t.limit <= t.jobs+t.share {
 		return false
@@ -290,10 +304,10 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 		t.holdBacks++
 	}
 	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
-		// The load has fallen although no job of this Work has started or
-		// ended, so another call of Work may be reducing its jobs. Restart the
-		// waiting period after which the throttle guesses that its jobs are not
-		// CPU-bound.
+		// The load has fallen, although this call of Work has neither started
+		// nor ended a job. Another call of Work may be cutting down its own
+		// running jobs. Restart the time for which this throttle holds back
+		// before it guesses that its jobs are not CPU-bound.
 		t.heldSince = now
 	}
 	t.lowestLoad, t.limit = min(t.lowestLoad, load), min(t.limit, max(t.jobs+t.room(load), 0))
@@ -307,14 +321,15 @@ func (t *throttle) learn(now time.Time) {
 	if t.load < last.load {
 		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
-	// When the load from the rest of the program dips, lower the ceiling too,
-	// so that new jobs do not take up the capacity that was freed. During each
-	// dip, jobs can add at most last.margin to the load. Long jobs can still
-	// accumulate over several dips.
+	// If the rest of the program uses less CPU for a moment, new jobs should
+	// not take up the freed capacity. So when the load dips, lower the ceiling
+	// to at most last.margin above the load. This limits how much load jobs can
+	// add in one dip, but long jobs can still accumulate over several dips.
 	t.ceiling = max(min(t.ceiling, t.load+last.margin), t.share)
-	// Jobs that other calls of Work are running count as load from the rest of
-	// the program, but at most t.share of them do. Without this cap, the calls
-	// would keep raising their ceilings in response to each other's jobs.
+	// Estimate the load from the rest of the program. Other calls of Work may
+	// be running jobs too, and the estimate includes at most t.share of their
+	// jobs. Without this cap, the calls would keep raising their ceilings in
+	// response to each other's jobs.
 	host := t.load - max(t.jobs, processJobs-t.share)
 	due, patience := t.patience(processJobs)
 	switch {
@@ -337,16 +352,16 @@ func (t *throttle) learn(now time.Time) {
 // the running jobs are only waiting, and lets more jobs start (due). It also
 // returns the patience to remember after that guess (next).
 //
-// While no job finishes, the throttle waits only briefly before it lets more
-// jobs start, so that short jobs can overtake long CPU-bound jobs. The price is
-// that the rest of the program's writes take up to three times as long while
-// jobs of several seconds are running.
+// If no job is finishing, the throttle waits only briefly before it lets more
+// jobs start. This lets short jobs overtake long CPU-bound jobs, but it slows
+// down the rest of the program. While jobs that take several seconds are
+// running, the program's other writes take up to three times as long.
 //
-// If the throttle wrongly guesses that its jobs are only waiting, the extra
-// jobs that it starts add to the load. So if the load has risen along with the
-// number of jobs, the throttle waits four times as long before its next guess.
-// It does so only if jobs are finishing, or if more jobs could do harm. More
-// jobs could do harm in these cases:
+// The throttle backs off after a wrong guess. Suppose that it has let more jobs
+// start, and the load has risen along with the number of jobs. The jobs were
+// then CPU-bound after all, so the throttle waits four times as long before its
+// next guess. This longer wait applies only while jobs are finishing, or in
+// these cases, in which starting more jobs could do harm:
 //
 //   - The scheduling delay is getting close to what the session can survive.
 //   - A job has timed out.

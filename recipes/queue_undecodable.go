@@ -54,13 +54,15 @@ func (a *attempt[T]) undecodable(ctx context.Context, cause error) error {
 // about a dozen workers in an hour.
 func (a *attempt[T]) passOn() bool {
 	m, s := a.m, a.m.Session()
-	// When a job is passed on to another worker, its delivery is refunded,
-	// meaning not counted as an attempt. For a job without a stored count of
-	// postponements, estimatePostponements takes each refund for a
-	// postponement, as far as the job's age allows. An old job that is passed
-	// on repeatedly would therefore soon seem to have been undecodable for an
-	// hour. To avoid that, an old job with few refunds is postponed before it
-	// is passed on.
+	// Do not pass on an old job if that would distort the estimate of how long
+	// the job has been undecodable.
+	//
+	// Passing a job on refunds its delivery, meaning that the delivery does not
+	// count as an attempt. If the job has no stored count of postponements,
+	// estimatePostponements assumes that each refund was a postponement, up to
+	// the number that the job's age makes possible. After being passed on
+	// repeatedly, an old job would thus seem to have been undecodable for an
+	// hour. An old job with few refunds is therefore postponed first.
 	counted := m.stored.history != nil && m.stored.history.Undecodable.Count > 0
 	old := !counted && s.Now().Sub(m.stored.Stat.Ctime) > nthPostponement(m.deliveries-m.attempts)
 	if m.origin == originRaced || old || !a.passed.add(m.stored.Znode) {

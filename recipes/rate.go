@@ -92,10 +92,10 @@ type Rate struct {
 
 	calls lazyCombiner
 
-	// exact is the end of this Rate's last reservation in nanoseconds, whereas
-	// the znode stores only microseconds. Without it, each of the calls that
-	// are combined into one write would lose a fraction of a microsecond, which
-	// adds up at high rates.
+	// exact is the time at which this Rate's last reservation ends, in Unix
+	// nanoseconds. The znode stores that time only in microseconds. If calls
+	// relied on the znode's value, each of the calls that share one write would
+	// drop a fraction of a microsecond, and at high rates those errors add up.
 	exact atomic.Int64
 }
 
@@ -167,9 +167,9 @@ func (r *Rate) Allow(ctx context.Context, n int) (RateResult, error) {
 	if err != nil {
 		return RateResult{}, err
 	}
-	// Find the number of remaining events by a binary search with r.due instead
-	// of by dividing, because a division could round differently from the check
-	// that the next call makes.
+	// Find how many more events may happen now. A division would give the
+	// number directly, but it could round differently from r.due, which decides
+	// whether the next call is allowed. Use a binary search with r.due instead.
 	remaining := sort.Search(r.burst(), func(i int) bool { return r.due(got.until, i+1).After(got.now) })
 	return RateResult{OK: got.granted, Remaining: remaining, RetryAfter: got.at.Sub(got.now)}, nil
 }
@@ -195,8 +195,9 @@ func (r *Rate) reserve(ctx context.Context, op string, n int, later bool) (got r
 	}
 	var zeros int
 	err = r.calls.with(r.store).change(ctx, r.Session, op, r.Path, func(z zk.Znode) ([]byte, bool, error) {
-		// If the session has ended, the update has moved to a new one. The time
-		// of the old session may be far behind, for example after a sleep.
+		// If the session s has ended, this update is running on a new session,
+		// so read the time from the new one. The old session's Now may be far
+		// behind, for example after the machine has slept.
 		if s.Err() != nil {
 			next, err := r.Session.Session(ctx)
 			if err != nil {
@@ -266,14 +267,15 @@ func (r *Rate) window() time.Duration { return r.timeFor(r.burst()) }
 // zerosFor). 2^maxRateZeros seconds is already more than longestTTL.
 const maxRateZeros = 30
 
-// zerosFor returns the number of leading zeros to write in the data of z. With
-// n zeros, the znode's time to live covers a reservation of 2^n seconds. An
-// existing znode keeps its zeros, and a new one gets enough to cover this
-// Rate's burst.
+// zerosFor returns how many leading zeros to put before the number that the
+// Rate stores in its znode z. The zeros encode the znode's time to live: n
+// zeros mean that it is long enough for a reservation of 2^n seconds. An
+// existing znode keeps its number of zeros, and a new znode gets enough zeros
+// for this Rate's burst.
 //
-// The leading zeros in the data tell instances with other settings what the
-// znode's time to live is, because a Stat does not show it. Leading zeros do
-// not change the number, so earlier releases can still read the data.
+// A Stat does not show a znode's time to live, so an instance whose Rate has
+// other settings has to learn it from the data. Leading zeros do not change the
+// stored number, so earlier releases can still read that data.
 func (r *Rate) zerosFor(z zk.Znode) int {
 	if z.Stat.Czxid != 0 {
 		return min(len(z.Data)-len(strings.TrimLeft(z.Data, "0")), maxRateZeros)
@@ -285,9 +287,10 @@ func (r *Rate) zerosFor(z zk.Znode) int {
 	return zeros
 }
 
-// store writes data to the Rate's znode z, and serves as the replacer of the
-// combiner in r.calls. It differs from replace in that it gives a new znode a
-// time to live.
+// store writes data to the Rate's znode z. The combiner in r.calls, which
+// merges concurrent calls into one write, uses store instead of the default
+// function, replace. The difference is that store gives a new znode a time to
+// live.
 func (r *Rate) store(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error) {
 	if z.Stat.Czxid != 0 {
 		return replace(ctx, s, z, data, extra...)

@@ -68,9 +68,10 @@ type Registry[T any] struct {
 	Base  string
 	Codec Codec[Instance[T]] // defaults to Curator's JSON format
 
-	// undecodable records, by service, the paths that the last call to
-	// Instances skipped, so that each is logged only once. It is a pointer to
-	// keep Registry comparable.
+	// undecodable maps each service to the paths that the last call to
+	// Instances skipped because it could not decode them. It ensures that each
+	// such path is logged only once. The field is a pointer so that the
+	// Registry type stays comparable.
 	undecodable atomic.Pointer[sync.Map]
 }
 

@@ -135,18 +135,21 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 // meaning that it is the only one, or that at most a fifth of all instances
 // have recent errors. It is false unless at least two instances can be picked.
 //
-// An instance that is one of only a few with errors is skipped after fewer
-// errors than usual. "A few" ends at a fifth because, if a fifth of the
-// instances are skipped, the rest can absorb their calls. Skipping a third
-// might overload the rest.
+// If only a few instances have errors, each of them is skipped after fewer
+// errors than usual. The limit is a fifth of the instances because the other
+// four fifths can absorb the calls of the skipped ones. Skipping a third of the
+// instances might overload the rest.
 func (p *instancePool[T]) amongFew(i incarnation) bool {
 	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
 
-// endOutage makes all instances eligible again, and clears their history of
-// failed calls. It is called when a call succeeds while all instances are being
-// skipped. Without this reset, either a dead instance would keep getting its
-// share of the calls, or the first instance to answer would get all of them.
+// endOutage is called when a call succeeds while all instances are being
+// skipped. It makes all instances eligible again, and forgets their failed
+// calls.
+//
+// If all instances stayed skipped, Provider.Do would fall back on them, and a
+// dead instance would keep getting its share of the calls. If only the first
+// instance to answer became eligible, it would get all of the calls.
 func (p *instancePool[T]) endOutage() {
 	for i := range p.skipped {
 		p.skip(i, false)
@@ -156,10 +159,10 @@ func (p *instancePool[T]) endOutage() {
 	}
 }
 
-// noteError records an error of the instance i. If failing is true and the
-// number of i's recent errors has reached threshold, i is skipped until that
-// number drops again. The result reports whether this error has caused i to be
-// skipped.
+// noteError records an error of the instance i, and reports whether this error
+// has caused i to be skipped. Skipping has two conditions: the failing argument
+// must be true, and i must have had at least threshold recent errors. The
+// instance is then skipped until its number of recent errors drops again.
 func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}

@@ -234,9 +234,9 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 }
 
 // catchUp brings the Provider's copy of the service's znodes up to date. If the
-// session ends during the read, it retries on the next session. While no new
-// session is available, it returns nil, so that the caller picks from the last
-// list.
+// session ends during the read, catchUp retries on the next session. While no
+// new session is available, it leaves the copy as it is and returns nil, so
+// that the caller picks from the instances that were last read.
 func (p *Provider[T]) catchUp(ctx context.Context) error {
 	if p.next.pending(ctx, p.registry.Session) {
 		return checkContext(ctx, "pick", p.registry.Base)
@@ -267,9 +267,10 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 	})
 }
 
-// setTree stores a new version of the service's znodes. refused is the error if
-// an ACL denies reading them. The result reports whether such a denial has just
-// begun, so that the caller logs it only once.
+// setTree stores a new version of the service's znodes. If an ACL denies
+// reading them, the caller passes that error as the second argument. setTree
+// returns true only for the first of a series of such denials, so that the
+// caller logs the denial only once.
 func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logger) (lockedOut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

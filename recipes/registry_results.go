@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// These limits on failed calls tell an instance that is really failing from a
-// healthy one. Provider.Threshold alone cannot do that, because even a healthy
-// instance has that many errors in every Provider.Window if it gets enough
-// calls. If 5 % of the calls to an instance fail at random, it reaches these
-// limits about once in a million calls.
+// An instance counts as failing if too many of its calls have failed, either in
+// a row or among the last 64. These constants are the limits. They are needed
+// in addition to Provider.Threshold, because with enough calls even a healthy
+// instance has Threshold errors in every Provider.Window. By contrast, an
+// instance that fails 5 % of its calls at random reaches these limits only
+// about once in a million calls.
 const (
 	failingInARow = 5
 	failingOf64   = 14
@@ -21,10 +22,10 @@ const (
 	// all instances.
 	amongFewOf64 = 4
 
-	// silentAfter is the time without a success after which two errors in a row
-	// mark an instance as failing. An instance whose errors arrive slowly, such
-	// as timeouts, is thus detected before it has failingInARow errors in a
-	// row.
+	// silentAfter speeds up the detection of an instance whose errors arrive
+	// slowly, as timeouts do. If an instance has had no successful call for
+	// this long, two errors in a row are enough to mark it as failing, instead
+	// of the usual failingInARow.
 	silentAfter = 2 * time.Second
 )
 

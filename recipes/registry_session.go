@@ -43,9 +43,11 @@ func (n *nextSession) used(s *zk.Session) {
 	}
 }
 
-// pending reports whether the Provider should use its last list because it is
-// between sessions. That is the case if the last session has ended, and src has
-// returned neither a new session nor an error within sessionPatience.
+// pending reports whether the Provider is between sessions, and should
+// therefore pick from the instances that it last read. Once the Provider's
+// session has ended, the source src gets the time sessionPatience to return a
+// new session or an error. pending returns true if src has returned neither by
+// then.
 func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	if last := n.last.Load(); last == nil || last.Err() == nil || ctx == nil {
 		return false
@@ -66,10 +68,10 @@ func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	}
 }
 
-// attempt starts waiting in the background for a session of src, unless such a
-// wait is already in progress. It returns a channel that is closed when the
-// attempt ends, and the time at which the waiting began. After close, the
-// channel is nil.
+// attempt starts waiting in the background for src to return a session, unless
+// such a wait is already in progress. It returns a channel that is closed when
+// the attempt ends, and the time at which the waiting began. If the close
+// method has been called, attempt starts nothing and returns a nil channel.
 func (n *nextSession) attempt(src zk.SessionSource) (done <-chan struct{}, since time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -73,9 +73,10 @@ type Allowance uint8
 const (
 	// Can allows operations with and without the property. It is the default.
 	Can Allowance = iota
-	// Must makes a property mandatory. Depending on which field of the Rule is
-	// set to Must, the schema rejects a create that is not ephemeral, a create
-	// that is not sequential, or a read without a watch.
+	// Must requires operations to have the property that a field of the Rule
+	// stands for. Depending on the field, the schema then accepts only
+	// ephemeral creates, only sequential creates, or only reads that set a
+	// watch.
 	Must
 	// Cannot forbids the property. Depending on which field of the Rule is set
 	// to Cannot, the schema rejects an ephemeral create, a sequential create,

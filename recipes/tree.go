@@ -99,9 +99,10 @@ func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 	return t.below, nil
 }
 
-// createRoot creates the znode at the tree's own path with the tree's ACL,
-// unless it exists. Without this step, the first create with zk.Parents would
-// give the ACL to that znode's missing ancestors too.
+// createRoot creates the znode at the Tree's own path with the Tree's ACL,
+// unless that znode exists. The znode is created separately so that its missing
+// ancestors do not get that ACL, as they would from the first create with
+// zk.Parents inside the Tree.
 func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 	dir := zkpath.Parent(t.path)
 	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)

@@ -200,9 +200,10 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		zk.OpCreate(path, request, zk.Persistent|zk.Parents),
 		zk.OpCreate(zkpath.Join(path, decisionName), strconv.AppendInt(nil, int64(len(sites)), 10), zk.Persistent),
 	}
-	// The OpCheck operations only pad this transaction to the size of the one
-	// that will write the decision, so that a proposal that is too large to
-	// decide is rejected now.
+	// A proposal could be small enough to create, but too large for the later
+	// transaction that writes its decision. Such a proposal should be rejected
+	// now. The OpCheck operations therefore pad this transaction to the size of
+	// the later one, and have no other purpose.
 	steps = append(steps, zk.OpCheck(zkpath.Join(path, decisionName), 0))
 	for i, site := range sites {
 		if err := t.named("propose", site); err != nil {
@@ -480,11 +481,11 @@ func ballotOf(commit bool) []byte {
 	return []byte(abortVote)
 }
 
-// outcome returns the decision that follows from the votes. late says that the
-// time for voting is over, in which case a missing vote aborts the proposal.
-// known is false if the decision still depends on missing votes. Write the
-// decision together with the returned guards, which fail if a vote has changed
-// since it was read.
+// outcome returns the decision that follows from the votes. The caller passes
+// true if the time for voting is over, in which case a missing vote aborts the
+// proposal. The first result is false if the decision still depends on missing
+// votes. The caller must write the decision in one transaction with the
+// returned guards, which fail if a vote has changed since it was read.
 func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 	voted := 0
 	for _, site := range l.sites {
@@ -640,9 +641,10 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	return committed, err
 }
 
-// awaitDecision reads the decision into committed. If there is no decision yet,
-// it waits until the decision's znode changes or the duration left has passed,
-// and returns false so that the caller checks again.
+// awaitDecision reads the proposal's decision. If there is one, it stores the
+// decision in *committed and returns true. Otherwise it waits for the
+// decision's znode to change, for at most the given duration, and then returns
+// false so that the caller checks again.
 func (p *Proposal) awaitDecision(
 	ctx context.Context, s *zk.Session, left time.Duration, committed *bool,
 ) (decided bool, err error) {

@@ -10,10 +10,11 @@ import (
 	"strings"
 )
 
-// originsByID matches the elements of two versions of a JSON list by their ID
-// fields. For each element of after, it returns the index of the same element
-// in before, or -1 if the element is new. t is the Go type of the elements. The
-// result is nil unless the elements of before have distinct IDs.
+// originsByID matches the elements of an old and a new version of a JSON list
+// (before and after) by their ID fields. For each element of the new list, it
+// returns the index of the same element in the old list, or -1 if the element
+// has been added. t is the Go type of the elements. Matching requires the old
+// elements to have distinct IDs, and the result is nil if they do not.
 func originsByID(t reflect.Type, before, after []json.RawMessage) []int {
 	ids := idsOf(t, slices.Concat(before, after))
 	if ids == nil {

@@ -9,9 +9,9 @@ import (
 	"slices"
 )
 
-// overDefault implements MergeDefault. It returns data with the fields that it
-// lacks filled in from Default, and lists the names of those fields in taken.
-// If MergeDefault is not set, it returns data unchanged.
+// overDefault implements MergeDefault. It fills in the fields that data lacks
+// with their values from Default, and returns the merged data and the names of
+// the added fields. If MergeDefault is not set, it returns data unchanged.
 func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err error) {
 	if !v.MergeDefault {
 		return data, nil, nil
@@ -27,10 +27,10 @@ func (v *Value[T]) overDefault(data []byte) (merged []byte, taken []string, err 
 	return merged, taken, nil
 }
 
-// withMissing adds to the stored JSON object the fields that it lacks and the
-// defaults object has, at any depth. It returns the merged object, and lists
-// the names of the added fields in taken. If the stored JSON is not an object,
-// it is returned unchanged.
+// withMissing merges default values into a stored JSON object. Each field of
+// the defaults that the stored object lacks is added, at any depth. withMissing
+// returns the merged object and the names of the added fields. If the stored
+// JSON is not an object, it is returned unchanged.
 func withMissing(stored, defaults json.RawMessage) (merged json.RawMessage, taken []string) {
 	var has, all map[string]json.RawMessage
 	if json.Unmarshal(stored, &has) != nil || has == nil || json.Unmarshal(defaults, &all) != nil {

@@ -14,9 +14,9 @@ import (
 // extended by the fields of the stored JSON that the Go type does not have.
 // This keeps an older program from erasing what a newer program wrote.
 //
-// The known argument is the result of decoding the stored JSON into the Go type
-// and encoding it again, so it shows which fields the type has. t is the Go
-// type, or nil for a value inside an interface.
+// To show which fields the Go type has, the caller decodes the stored JSON into
+// that type, encodes it again, and passes the result as the known argument. t
+// is the Go type, or nil for a value inside an interface.
 func withUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
 	switch {
 	case bytes.Equal(stored, known):
@@ -81,12 +81,12 @@ func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) 
 // the element's index in before, or -1 if the element is new. It applies these
 // rules in order:
 //
-//  1. An unchanged element is matched wherever it has moved.
-//  2. A changed element is matched by a key, which is a field whose value
-//     differs among all elements (see elementKeys).
-//  3. A remaining element is matched by its index, provided that no element has
-//     moved, and that either the list has the same length as before or a later
-//     element has kept its index.
+//  1. An unchanged element is matched even if it has moved.
+//  2. A changed element is matched by a key, which is a field that has a
+//     different value in each element (see elementKeys).
+//  3. If no element has moved, the remaining elements are matched by index. If
+//     the list's length has changed, this applies only up to the last element
+//     that is known to have kept its index.
 //
 // Any other element is new.
 func origins(before, after []json.RawMessage) []int {
@@ -130,10 +130,10 @@ func (p pairing) pairEqual(before, after []json.RawMessage) {
 	}
 }
 
-// pairByIndex matches each unmatched element with the earlier element at the
-// same index. It does nothing if any matched element has moved. If the length
-// of the list has changed, it only goes as far as the last element that is
-// known to have kept its index.
+// pairByIndex matches each still unmatched element of the new list with the
+// element at the same index in the old list. It does nothing if any matched
+// element has moved. If the lists differ in length, it stops at the last
+// element that is known to have kept its index.
 func (p pairing) pairByIndex() {
 	end := 0
 	for i, from := range p.origin {
@@ -152,8 +152,10 @@ func (p pairing) pairByIndex() {
 }
 
 // elementKeys chooses the field that best identifies the elements of a list,
-// and returns that field's values in both versions of the list. It returns nil
-// if no field has distinct values in both versions. after must not be empty.
+// and returns that field's values in the old and the new version of the list. A
+// field qualifies only if no two elements of the same version have the same
+// value in it. If no field qualifies, elementKeys returns nil. The new version
+// (after) must not be empty.
 //
 // As the identifying field, elementKeys prefers one called Name or ID, then a
 // string field, and then a number field. Among several fields of the same kind,

@@ -61,12 +61,12 @@ func watchDecoded[T any](
 }
 
 // watchZnode calls fn with a znode's current state, and with its newest state
-// after each change. When a session ends, it continues on the next one. If an
-// ACL denies the read, fn gets that error as refusal.
+// after each change. When a session ends, watchZnode continues on the next one.
+// If an ACL denies the read, fn receives that error as its last argument.
 //
 // watchZnode returns nil if fn returns false, or if an ACL denies the very
-// first read. It differs from zk.Session.WatchValue in that it records in fresh
-// how long a change has been waiting to be read.
+// first read. Unlike zk.Session.WatchValue, it tracks how long a change has
+// been waiting to be read, and records that in the given freshness.
 func watchZnode(
 	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness,
 	fn func(s *zk.Session, z zk.Znode, refusal error) bool,

@@ -54,8 +54,8 @@ func (t *Transport) presented(ctx context.Context) []*x509.Certificate {
 }
 
 // unverified returns a copy of cfg that accepts any certificate, even an
-// expired one. It is only for the in-memory handshake of presented, and is
-// never used on a network.
+// expired one. The copy is only for the handshake that Transport.presented
+// performs in memory, and is never used on a network.
 func unverified(cfg *tls.Config) *tls.Config {
 	cfg = cfg.Clone()
 	cfg.ClientAuth, cfg.VerifyConnection, cfg.VerifyPeerCertificate = tls.RequireAnyClientCert, nil, nil

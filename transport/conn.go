@@ -63,10 +63,10 @@ func (cn *connection) Unwrap() net.Conn { return cn.Conn }
 // underlying connection has already been passed through Guard.
 func (cn *connection) NeedsNoGuard() {}
 
-// asConn returns cn in the form that Dial and Accept give to their callers. If
-// the underlying connection uses TLS, the result must still have the TLS
-// methods. Otherwise the caller would treat it as a plain connection, and skip
-// checking the peer's certificate.
+// asConn returns cn as the net.Conn that Dial and Accept give to their callers.
+// If the underlying connection uses TLS, asConn wraps cn in a type that exposes
+// the TLS methods. Without those methods, the caller would treat the connection
+// as a plain one, and skip checking the peer's certificate.
 func (cn *connection) asConn() net.Conn {
 	if cn.secured {
 		return &secureConn{connection: cn, conn: cn.Conn.(socket.Secured)}

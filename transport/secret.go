@@ -135,9 +135,9 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 		return nil, err
 	}
 	chain := [][]byte{leaf}
-	// Cross-sign the first secret's CA with the CA of each further secret, so
-	// that a peer that has only one of the further secrets also trusts the leaf
-	// certificate.
+	// Each secret has its own CA, and the first secret's CA has signed the leaf
+	// certificate. A peer that has only one of the other secrets must trust the
+	// leaf too, so cross-sign the first CA with each of the other CAs.
 	for _, a := range all[1:] {
 		cross, err := a.sign(all[0].template(), all[0].key.Public())
 		if err != nil {
@@ -148,10 +148,10 @@ func (secret Secret) Config(id string) (*tls.Config, error) {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: chain, PrivateKey: private}}, RootCAs: pool}, nil
 }
 
-// split returns the individual secrets. A secret that begins with a byte order
-// mark is returned both without and with the mark, because a member of an
-// earlier release that is given the same text accepts only the form with the
-// mark.
+// split returns the individual secrets. If a secret begins with a Unicode byte
+// order mark (BOM), split returns it twice, first without the BOM and then with
+// it. The second form is for members of earlier releases, which treat the BOM
+// as part of the secret and accept only that form.
 func (secret Secret) split() (list []string) {
 	for s := range strings.FieldsSeq(string(secret)) {
 		if bare, marked := strings.CutPrefix(s, "\ufeff"); marked {

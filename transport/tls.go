@@ -211,9 +211,9 @@ func clientConfig(cfg *tls.Config, roots *x509.CertPool) *tls.Config {
 	client.MinVersion = tls.VersionTLS13
 	client.RootCAs, client.ClientSessionCache = roots, nil
 	if client.GetClientCertificate == nil {
-		// Always present a certificate. By default, package tls sends none if
-		// it expects the server to reject all of them, and then neither end
-		// learns what is wrong with the certificate.
+		// Always present a client certificate, even if none suits the server's
+		// request. By default, package tls sends no certificate in that case,
+		// and then neither end learns what is wrong with the certificate.
 		client.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			for i := range cfg.Certificates {
 				if request.SupportsCertificate(&cfg.Certificates[i]) == nil {

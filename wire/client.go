@@ -532,8 +532,8 @@ func (c *Client) Detach() {
 }
 
 // finish shuts the client down permanently, leaving it in the state s. It
-// records err as the error that ended the session, and why as its cause. Only
-// the first call has an effect.
+// records err as the error that ended the session, and the last argument as the
+// cause of that error. Only the first call has an effect.
 func (c *Client) finish(s zk.State, err, why error) {
 	c.mu.Lock()
 	if c.state > zk.StateSuspended {

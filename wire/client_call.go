@@ -66,10 +66,10 @@ type clientCall struct {
 }
 
 // refusedError builds the error for a request, or for one step of a
-// transaction, that the server has rejected with code. why is the detailed
-// error that a zk server may add to its reply, or nil. The Code of the result
-// is always one that ZooKeeper defines, and any more specific code is wrapped
-// inside.
+// transaction, that the server has rejected with the given code. The last
+// argument is the detailed error that a zk server may add to its reply, or nil.
+// The Code of the result is always one that ZooKeeper defines. If there is a
+// more specific code, the result wraps it.
 func refusedError(op, path string, code zk.Code, why *zkproto.Refusal) *zk.Error {
 	if why == nil {
 		return &zk.Error{Op: op, Path: path, Code: code}
@@ -252,9 +252,10 @@ type clientWaiter struct {
 	ready chan struct{}
 }
 
-// fits reports whether the window has capacity for another request of size
-// bytes. max is the window's total capacity in bytes. A request that is larger
-// than max is allowed when no other request is in flight.
+// fits reports whether another request of the given size in bytes stays within
+// the client's limits on requests in flight. The max argument is the limit on
+// their total size. A request that exceeds that limit by itself is allowed when
+// no other request is in flight.
 func (w *clientWindow) fits(size int, max int) bool {
 	return w.calls > 0 && (w.bytes >= size || w.bytes == max)
 }
@@ -312,9 +313,9 @@ func (c *Client) releaseLocked(size int) {
 	c.admit()
 }
 
-// admit reserves capacity for blocked callers and wakes them, in arrival order.
-// It stops at the first caller whose request does not fit in the window. c.mu
-// must be held.
+// admit wakes the callers that are blocked by the limits on requests in flight
+// (see clientWindow), and reserves capacity for each. It goes in arrival order,
+// and stops at the first caller whose request does not fit. c.mu must be held.
 func (c *Client) admit() {
 	w := &c.window
 	for len(w.waiting) > 0 && w.fits(w.waiting[0].size, c.cfg.MaxOutstandingBytes) {

@@ -324,8 +324,8 @@ func (c *Client) serve(cn *clientConn) error {
 }
 
 // complete finishes a call that has received its reply or has failed. It runs
-// the call's callbacks, frees its capacity in the window and wakes its caller.
-// c.mu must be held.
+// the call's callbacks, stops counting the call against the limits on requests
+// in flight (see clientWindow), and wakes the caller. c.mu must be held.
 func (c *Client) complete(call *clientCall) {
 	if call.register != nil {
 		c.watches.pending[call.watch]--
@@ -555,11 +555,11 @@ func (c *Client) servesWrites(ctx context.Context, server string) bool {
 	return strings.TrimSpace(sendWord(nc, "isro")) == "rw"
 }
 
-// disowned records that server has rejected the session as belonging to another
-// history, meaning another ensemble or writes that were lost in a rollback. The
-// client treats the session as expired only once more than half of its servers
-// have rejected it this way, so that one wrong address among several cannot end
-// the session.
+// disowned is called when the given server has rejected the session because it
+// does not know the client's last zxid. Either the server belongs to another
+// ensemble, or writes were lost in a rollback. The client treats the session as
+// expired only once more than half of its servers have rejected it this way, so
+// that one wrong address among several cannot end the session.
 func (c *Client) disowned(server string) error {
 	why := &zk.Error{Op: "attach", Code: zk.ErrOtherHistory}
 	if c.strays[server] {

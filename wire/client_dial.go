@@ -21,8 +21,8 @@ import (
 )
 
 // withDefaults validates the fields that both Dial and Open use, and fills in
-// their defaults. The default dialer calls servers to get the addresses of all
-// servers that the client currently knows.
+// their defaults. Its argument is a function for the default dialer, which must
+// return the addresses of all servers that the client currently knows.
 func (cfg ClientConfig) withDefaults(servers func() []string) (ClientConfig, error) {
 	cfg.Chroot = strings.TrimSuffix(cfg.Chroot, "/")
 	if cfg.Chroot != "" {

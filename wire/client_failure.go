@@ -214,9 +214,9 @@ func (cfg *ClientConfig) findTLSMismatch(ctx context.Context, server string) str
 	return ""
 }
 
-// probe opens a temporary connection to server without TLS, passes it to
-// question and returns the result. It returns false if it cannot connect. The
-// whole probe is limited to one second.
+// probe opens a temporary connection to the server without TLS, calls the given
+// function with that connection, and returns the function's result. It returns
+// false if it cannot connect. The whole probe is limited to one second.
 func (cfg *ClientConfig) probe(ctx context.Context, server string, question func(context.Context, net.Conn) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

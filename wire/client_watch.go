@@ -224,9 +224,9 @@ func (t *clientWatches) resync() {
 }
 
 // watchOnce arranges for a one-shot watcher to be registered when the reply to
-// the read request q arrives. The function table chooses the kind of watch,
-// given the reply's code. The new watcher is stored in *to, and is removed when
-// ctx is done.
+// the read request q arrives. The kind of watch can depend on the reply, so the
+// table argument is a function that maps the reply's error code to the kind.
+// The new watcher is stored in *to, and is removed when ctx is done.
 func (c *Client) watchOnce(ctx context.Context, q *clientRequest, table func(zk.Code) int, to **clientWatcher) {
 	q.watch = c.full(q.path)
 	exists := q.op == zkproto.OpExists
@@ -275,9 +275,10 @@ func (c *Client) unwatch(w *clientWatcher, err error) {
 	if c.conn == nil || c.closing || c.watches.pending[w.path] > 0 || !c.supportsOpcode(zkproto.OpRemoveWatches) {
 		return // The server drops the watch when it fires (if one-shot) or when the connection ends.
 	}
-	// Ask the server to remove watches of any type from the path, unless the
-	// client has other watches there that must remain. In that case, name the
-	// specific type.
+	// Choose the watch type for the removal request. If the client has no other
+	// watches on the path, use WatchTypeAny, which removes them all. If it has
+	// other watches there, they must remain, so name only the type of the watch
+	// that has ended.
 	t := zk.WatchTypeAny // Servers before 3.9 know this type, but not the types of persistent watches.
 	for i := range c.watches.tables {
 		if len(c.watches.tables[i][w.path]) == 0 {

@@ -103,9 +103,10 @@ func watchPath(i zk.WatchInfo) string { return i.Path }
 
 func watchSession(i zk.WatchInfo) string { return i.Session.String() }
 
-// grouped groups the watches in list by key, for example by path or by session.
-// It returns the keys in the order in which they first appear, and for each key
-// the distinct results of value.
+// grouped groups a list of watches. For each watch, the key function returns
+// its group, such as its path or its session, and the value function returns
+// the string to list in that group. grouped returns the keys in the order in
+// which they first appear, and each group's strings without duplicates.
 func grouped(list []zk.WatchInfo, key, value func(zk.WatchInfo) string) (keys []string, values map[string][]string) {
 	values = map[string][]string{}
 	for _, i := range list {

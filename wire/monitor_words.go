@@ -310,8 +310,9 @@ func (m *monitor) dump(ctx context.Context) string {
 }
 
 // writeSets writes groups of sessions or connections for the dump command,
-// ordered by their expiry time. sets holds the lines of each group, and the
-// function at converts a group's key to its expiry time.
+// ordered by their expiry time. The map holds the output lines of each group,
+// and the last argument is a function that converts a key of the map to that
+// group's expiry time.
 func writeSets(b *strings.Builder, sets map[time.Duration][]string, at func(time.Duration) time.Time) {
 	for _, d := range slices.Sorted(maps.Keys(sets)) {
 		fmt.Fprintf(b, "%d expire at %s:\n", len(sets[d]), at(d).Format(time.UnixDate))

@@ -24,10 +24,11 @@ type addressBook struct {
 
 	mu sync.Mutex // guards byAddress, and the fields found and failed of each source
 
-	// byAddress is true if the last server's TLS certificate was for the host
-	// in the dialed address, rather than for the name that was resolved to get
-	// that address. The next connection then first checks the certificate
-	// against the host in its own address.
+	// A server's TLS certificate can be for the host name that the client
+	// looked up, or for the host in the address that the lookup returned.
+	// byAddress is true if the last server's certificate was of the second
+	// kind. The next connection then tries the host in the dialed address
+	// first.
 	byAddress bool
 }
 
@@ -68,10 +69,10 @@ func newAddressBook(cfg *ClientConfig) (*addressBook, error) {
 	return b, nil
 }
 
-// servers returns the servers' addresses, after looking up each configured
-// source of addresses, such as a host name. If a host name cannot be resolved,
-// its lookup returns the name itself rather than an error. In that case, the
-// addresses from that name's last successful lookup stay in use.
+// servers looks up each configured source of addresses, such as a host name,
+// and returns the addresses of all servers. If a host name cannot be resolved,
+// the addresses from its last successful lookup stay in use. A lookup signals
+// this case by returning the name itself rather than an error.
 func (b *addressBook) servers(ctx context.Context) ([]string, error) {
 	for i := range b.sources {
 		s := &b.sources[i]
@@ -114,10 +115,10 @@ func (b *addressBook) onlyRemembers(addr string) bool {
 }
 
 // certificateNames returns the host names that are acceptable in the TLS
-// certificate of the server at addr, with the most likely name first. These are
-// the names of the sources that found addr, and the host in addr itself. If no
-// source has found addr, a member must have announced it, and the name of any
-// source is acceptable.
+// certificate of the server at addr, with the most likely name first. The host
+// in addr itself is acceptable, and so is each configured name whose lookup
+// returned addr. If no lookup returned addr, the client must have learned the
+// address from a member, and every configured name is acceptable.
 func (b *addressBook) certificateNames(addr string) (names []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -185,11 +185,12 @@ func (o *opener) dial(ctx context.Context, server string) (net.Conn, error) {
 			o.giveUp(fmt.Errorf("%s: %w", server, err))
 		}
 	}
-	// Log a permanent error as a warning, unless Open is about to return that
-	// error to the user. The warning is needed in two cases. In the first, the
-	// client has connected before, so Open has already returned. In the second,
-	// Open has made enough attempts to give up, but keeps trying because some
-	// server may still work.
+	// Log a permanent error as a warning if the user would not otherwise learn
+	// of it from Open. There are two such cases:
+	//
+	//   - The client has connected before, so Open has already returned.
+	//   - Open has made enough attempts to give up, but keeps trying because
+	//     some other server may still work.
 	waiting := o.failures == nil || o.dials > guesses*o.count && !o.failures.allPermanent(o.count)
 	_, permanent := errors.AsType[*permanentError](err)
 	if permanent && waiting {

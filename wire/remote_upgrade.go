@@ -9,9 +9,9 @@ import (
 	"github.com/zk/zk/internal/zkproto"
 )
 
-// refusal is an error for a definite rejection by a server, of either the
-// client's session or a single request. It prints as the reason, why, and
-// unwraps to code.
+// refusal is the error for a server's definite rejection of either the client's
+// session or a single request. Its message is the reason for the rejection, and
+// it unwraps to the error code.
 type refusal struct {
 	code zk.Code
 	why  string

@@ -132,9 +132,9 @@ func signal(c chan struct{}) {
 	}
 }
 
-// end closes the connection immediately, and records why as the reason. It may
-// be called from any goroutine and any number of times, even while the member's
-// locks are held.
+// end closes the connection immediately, and records the given error as the
+// reason. It may be called from any goroutine and any number of times, even
+// while the member's locks are held.
 func (c *conn) end(why error) {
 	c.cancel(why)
 	c.raw.Close()
@@ -300,10 +300,10 @@ func (c *conn) tryPush(r *request) (bool, error) {
 	switch {
 	case c.draining:
 		return false, errShutdown
-	// Apply the limits only if this connection has queued requests. The reader
-	// goroutine blocks at a limit until this connection's writer goroutine
-	// removes a request from the queue. With an empty queue, the reader would
-	// therefore block forever.
+	// If this connection's queue is empty, accept the request regardless of the
+	// server's limits on requests. Once a limit is reached, the reader
+	// goroutine blocks until the writer goroutine removes a request from this
+	// queue. With an empty queue that would never happen.
 	case n > 0 && (n >= limits.Requests || c.queue.bytes+r.weight() > limits.Queued ||
 		outstanding.Load() >= int64(limits.InFlight)):
 		c.waiting = true
@@ -355,10 +355,9 @@ func (c *conn) submit(r *request) *zk.Call {
 // head returns a copy of the oldest request in the queue. If that request is a
 // write, head makes sure that it has been submitted to the member.
 //
-// If the request queue is empty, head returns false for ok. In place of a
-// request, it then removes and returns all pending watch events. The caller can
-// safely send those events now, because they belong before the reply to any
-// future request.
+// If the request queue is empty, the ok result is false, and head removes and
+// returns all pending watch events instead. The caller can safely send those
+// events now, because they belong before the reply to any future request.
 func (c *conn) head() (r request, ok bool, events []zk.Event) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -443,7 +442,7 @@ func (c *conn) abandon() {
 	c.events.drop()
 }
 
-// await blocks until the member has completed the write call, and returns false
+// await blocks until the member has completed the given write. It returns false
 // if the connection ends first. Before it blocks, it flushes the replies that
 // are already buffered.
 func (c *conn) await(call *zk.Call) bool {

@@ -84,10 +84,12 @@ func (f *frames) need(n int) error {
 }
 
 // room makes space in the buffer for another read from the connection. n is the
-// total number of bytes that the caller needs. A buffer grows only when it is
-// full of received data. Once it has the size of a pooled buffer, each step at
-// most doubles it. A client therefore cannot make the server allocate memory
-// just by announcing a long frame.
+// total number of bytes that the caller needs.
+//
+// A client must not be able to make the server allocate memory just by
+// announcing a long frame. A buffer therefore grows only when it is full of
+// received data. A buffer that is at least as large as a pooled buffer grows to
+// at most twice its size at a time.
 func (f *frames) room(n int) {
 	have := f.w - f.r
 	switch {

@@ -60,10 +60,10 @@ func handleGetEphemerals(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error)
 	return zkproto.AppendStrings(b, paths), z, err
 }
 
-// handleSync executes a sync request. If less than two thirds of the session's
-// timeout remain on its lease, handleSync first renews the lease with the
-// leader. A successful sync therefore tells the client that its session will
-// last for two thirds of its timeout, counted from when the sync was sent. The
+// handleSync executes a sync request. A successful sync also guarantees to the
+// client that its session will last for at least two thirds of the session
+// timeout, counted from when the client sent the sync. If the session's lease
+// would run out sooner, handleSync first renews the lease with the leader. The
 // reply to a ping gives no such guarantee.
 func handleSync(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 	if time.Until(c.session.Deadline()) < c.timeout*2/3 {

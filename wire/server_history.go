@@ -17,15 +17,15 @@ import (
 // for example after a rollback. The server cannot tell which, because
 // ZooKeeper's handshake does not identify the ensemble.
 //
-// Because the client may only have dialed the wrong ensemble, the server at
-// first just closes the connection, as ZooKeeper does. The client can then try
-// another address. If the client keeps coming back, it evidently has no other
-// server, so the server tells it that its session has expired (SS-17).
+// When such a client connects, the server at first just closes the connection,
+// as ZooKeeper does. A client that has only dialed the wrong ensemble can then
+// try another address. If the client keeps coming back, it evidently has no
+// other server, so the server tells it that its session has expired (SS-17).
 
-// otherHistoryPassword is sent in the password field of a connect response, to
-// say that the session has expired because the client is from another history.
-// Other responses for an expired session have zeros in that field. Only this
-// package's Client looks at the value.
+// otherHistoryPassword tells a client why its session has expired: the client
+// has seen a zxid that this ensemble has never used. The server sends it in the
+// password field of the connect response, which holds zeros for any other
+// expired session. Only this package's Client looks at the value.
 const otherHistoryPassword = "zk other history"
 
 const (
@@ -35,11 +35,12 @@ const (
 	// server closes the connection (SS-17, WP-16).
 	catchUp = 200 * time.Millisecond
 
-	// strangerVisits is how many times a client from another history must
-	// connect with the same zxid before it is told that its session has
-	// expired. Twice is not enough, because an idle client may connect twice
-	// with the same zxid even though it has reached its own ensemble in
-	// between.
+	// strangerVisits applies to a client whose last zxid this ensemble has
+	// never used. The client must connect at least this many times with that
+	// same zxid before the server tells it that its session has expired. Two
+	// attempts would not show that the client has no other server. It may have
+	// reached its own ensemble in between, and have kept the same zxid because
+	// it was idle.
 	strangerVisits = 3
 
 	// maxStrangers is the maximum number of clients from another history that a
@@ -81,11 +82,11 @@ type strangers struct {
 	visits map[stranger]visits
 }
 
-// stranger is the key under which the server counts the connection attempts of
-// a client that has seen a zxid that this ensemble has never used. The key
-// includes the last zxid that the client has seen. The count therefore starts
-// over if the client reaches its own ensemble between two attempts, and sees a
-// newer zxid there.
+// stranger identifies a client that has seen a zxid that this ensemble has
+// never used, so that the server can count the client's connection attempts. It
+// consists of the client's session ID and last zxid. If the client reaches its
+// own ensemble between two attempts and sees a newer zxid there, it counts as a
+// new client, and the count starts over.
 type stranger struct{ session, zxid int64 }
 
 // visits records when a client from another history first tried to connect, and
@@ -95,10 +96,11 @@ type visits struct {
 	count int
 }
 
-// stranded records a connection attempt by a client from another history. It
-// reports whether the client appears to have no other server, which is the case
-// once it has made strangerVisits attempts, and a whole session timeout has
-// passed since the first.
+// stranded records a connection attempt by a client whose last zxid this
+// ensemble has never used. It reports whether the client appears to have no
+// other server to connect to. For that, the client must have made
+// strangerVisits attempts, and a whole session timeout must have passed since
+// its first attempt.
 func (s *strangers) stranded(q *zkproto.ConnectRequest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

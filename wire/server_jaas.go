@@ -88,8 +88,8 @@ func (p *jaasParser) fail(line int, format string, args ...any) {
 }
 
 // expect consumes the current token and returns its text. If the token is not
-// of the given kind, expect records an error, in which what describes the
-// expected token.
+// of the given kind, expect records an error. The last argument describes the
+// expected token for the message of that error.
 func (p *jaasParser) expect(kind byte, what string) string {
 	if p.kind != kind {
 		p.fail(p.line, "expected %s", what)

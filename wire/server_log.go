@@ -107,10 +107,11 @@ func (c *conn) logNoRequest(what string, err error) {
 }
 
 // countDisconnect is called after a connection with a session has ended. It
-// updates the counters, and logs why the connection ended. If the client sent
-// nothing for a whole session timeout, that counts as a protocol violation. It
-// makes no difference whether the session's expiry or the read deadline then
-// ended the connection (WP-17, SS-10).
+// updates the counters, and logs why the connection ended.
+//
+// A client that has sent nothing for a whole session timeout is disconnected by
+// either the session's expiry or the read deadline, whichever comes first. Both
+// cases count as a protocol violation (WP-17, SS-10).
 func (c *conn) countDisconnect(why error) {
 	if !c.leaving.Load() {
 		c.srv.stats.dropped.Add(1)

@@ -102,8 +102,9 @@ const watchEvery = 500 * time.Millisecond
 //     requests.
 //   - If the member loses its leader, the server keeps serving for LeaderGrace,
 //     and then serves nothing.
-//   - If Server.ReadOnly is set, the server serves reads after that grace
-//     period, once the member has had no leader for the duration readOnlyAfter.
+//   - If Server.ReadOnly is set and the member stays without a leader, the
+//     server goes on to serve reads only. It starts when both LeaderGrace and
+//     readOnlyAfter have passed since the leader was lost.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {

@@ -48,11 +48,11 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 	r.body = kinds
 }
 
-// stepOpcode returns the opcode to use for a create step in a multi. Inside a
-// multi, ZooKeeper lets the step's flags take precedence over its opcode, so
-// the result may differ from op. The two TTL flags are valid only with the
-// opcode createTTL, and stepOpcode returns OpError if they come with any other
-// opcode (WP-31).
+// stepOpcode returns the effective opcode of a create step in a multi (a
+// transaction). The client sends both an opcode and flags for the step, and if
+// they disagree, ZooKeeper follows the flags. The exception is the two TTL
+// flags, which are valid only with the opcode createTTL. With any other opcode,
+// stepOpcode returns OpError for them (WP-31).
 func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	switch {
 	case flags == zkproto.FlagContainer:

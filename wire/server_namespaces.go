@@ -78,9 +78,10 @@ func (s *namespaces) countReply(r *request, code zk.Code, size int) {
 	}
 }
 
-// of returns the counters of the namespace that contains path, and creates them
-// if necessary. It returns nil if path is the root, or if the namespace is new
-// and maxNamespaces has been reached.
+// of looks up the counters for the namespace (the child of the root) that
+// contains path, and creates them if necessary. It returns nil if path is the
+// root itself. It also returns nil for a new namespace if maxNamespaces
+// namespaces already have counters.
 func (s *namespaces) of(path string) *namespace {
 	top := topOf(path)
 	if top == "" {

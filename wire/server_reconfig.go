@@ -79,11 +79,12 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 // reconfigError converts the error of a failed membership change to the error
 // for the client.
 //
-// Some error codes make the server close the connection without a reply (see
-// closesSilently), because they usually mean that the local member m cannot
-// serve. If m is still running and has a leader, such a code must refer to the
-// member that was being changed. reconfigError then substitutes one of
-// ZooKeeper's codes, so that the client gets a reply.
+// Some error codes usually mean that the local member m cannot serve, so the
+// server closes the connection instead of replying with them (see
+// closesSilently). A membership change can also fail with such a code because
+// of the member that is being changed. That must be the cause if m is still
+// running and has a leader. reconfigError then substitutes one of ZooKeeper's
+// codes, so that the client gets a reply.
 func reconfigError(m *zk.Member, err error) error {
 	switch code := zk.CodeOf(err); {
 	case !closesSilently(code), m.Err() != nil, m.RoleInfo().Leader == "":
@@ -97,10 +98,11 @@ func reconfigError(m *zk.Member, err error) error {
 // removeReplaced handles the members that a reconfig request lists as both
 // leaving and joining, and returns leave without their IDs.
 //
-// If a member that is both leaving and joining is unreachable, it is removed
-// now, so that its replacement can join under the same ID. If the member is
-// reachable, it is not removed, because removal would stop it. Its entry in the
-// list join is then applied as an update to the existing member.
+// If the request both removes and adds an ID, the outcome depends on whether
+// the existing member with that ID is reachable. An unreachable member is
+// removed now, so that its replacement can join under the same ID. A reachable
+// member is not removed, because removal would stop it. The request to add it
+// is then applied as an update to that member.
 func removeReplaced(ctx context.Context, m *zk.Member, join []serverLine, leave []string) ([]string, error) {
 	joins := func(id string) bool { return slices.ContainsFunc(join, func(s serverLine) bool { return s.ID == id }) }
 	if !slices.ContainsFunc(leave, joins) {
@@ -156,10 +158,10 @@ func changeMembers(ctx context.Context, m *zk.Member, have []configEntry, join [
 	return nil
 }
 
-// orderLosses sorts losing, the IDs of the members to demote or remove, into a
-// safe order: unreachable members first, and the local member m last. In this
-// order, every intermediate configuration has a quorum if the final
-// configuration does.
+// orderLosses takes the IDs of the members to demote or remove, and sorts them
+// in place into a safe order: unreachable members first, and the local member m
+// last. If the changes are applied in this order and the final configuration
+// has a quorum, so does every configuration on the way.
 //
 // orderLosses fails with ErrNoQuorumForConfig if the configuration after all
 // changes would have no quorum of reachable voters. If there is only one member
@@ -203,9 +205,9 @@ func orderLosses(ctx context.Context, m *zk.Member, losing []string, join []serv
 }
 
 // changes returns the members that the request adds or updates, and the IDs of
-// the members that it removes. have is the current configuration. If the
-// request contains a complete new member list, the changes are the difference
-// between that list and have (OP-43).
+// the members that it removes. Its argument is the current configuration. If
+// the request contains a complete new member list, the changes are the
+// difference between the new list and the current configuration (OP-43).
 func (q *reconfigRequest) changes(have []configEntry) (join []serverLine, leave []string, err error) {
 	separated := func(s string) []string {
 		return strings.FieldsFunc(s, func(r rune) bool { return r == ',' || r == '\n' })

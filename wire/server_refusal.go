@@ -76,8 +76,9 @@ func zooKeeperCode(code zk.Code) zk.Code {
 }
 
 // showsRecentClient reports whether r is a request that only recent clients
-// send, which shows that its client knows all of ZooKeeper's error codes. For
-// example, earlier releases of zkctl send such requests when they copy a tree.
+// send. A client that sends such a request knows all of ZooKeeper's error
+// codes. One client that is recognized this way is zkctl, whose earlier
+// releases send such requests when they copy a tree.
 func (r *request) showsRecentClient() bool {
 	steps, _ := r.body.([]zkproto.Opcode)
 	return r.op == zkproto.OpMultiRead || slices.Contains(steps, zkproto.OpCreate2)
@@ -121,8 +122,11 @@ func (r *request) explain(err error) *zkproto.Refusal {
 
 // appendRefusal appends the detailed error, if there is one, to the reply to a
 // request that has failed with err. Only this package's Client reads that part
-// of a reply. If the reply's error code is replaced with an older code,
-// appendRefusal also logs the real reason, which other clients cannot see.
+// of a reply.
+//
+// For the sake of older clients, the server may send a substitute for the real
+// error code (see ErrorCodes). Other clients then cannot see the real reason,
+// so appendRefusal also logs it.
 func (c *conn) appendRefusal(b []byte, r *request, err error) []byte {
 	if shown := r.visible(zk.CodeOf(err)); standIns[shown] != 0 {
 		c.lastRecentCode.Store(int32(shown))

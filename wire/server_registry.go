@@ -33,10 +33,11 @@ func newRegistry() *registry {
 	}
 }
 
-// addListener registers l and calls added, or returns false if stop has already
-// been called. It calls added with r.mu held, so that stop cannot return in
-// between. added may therefore start goroutines that Server.Close has to wait
-// for.
+// addListener registers the listener l, and then runs the given callback. If
+// the registry's stop method has already been called, addListener does neither
+// and returns false. The callback runs with r.mu held, so stop cannot return
+// before the callback does. The callback may therefore start goroutines that
+// Server.Close has to wait for.
 func (r *registry) addListener(l net.Listener, p port, added func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -68,8 +69,8 @@ func (r *registry) portOf(p port) int {
 }
 
 // clientAddr returns the address at which clients can reach this server, or ""
-// if it cannot be determined. member is the address at which other members
-// reach the server's member.
+// if it cannot be determined. Its argument is the address of the server's
+// member, as the other members dial it.
 func (r *registry) clientAddr(member string) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -78,9 +79,9 @@ func (r *registry) clientAddr(member string) string {
 
 // reachable returns an address that clients can dial to reach one of the
 // listeners, or "" if there is none. It prefers a listener that accepts
-// connections without TLS. If the listener is bound to all interfaces,
-// reachable takes the host from member, which is the address that other members
-// dial.
+// connections without TLS. A listener that is bound to all interfaces has no
+// host to dial. In that case, reachable uses the host of the first argument,
+// which is the address at which other members dial this member.
 func reachable(member string, listeners map[net.Listener]port) string {
 	host, _, err := net.SplitHostPort(member)
 	if err != nil { // The member has no address, or uses a custom Transport.
@@ -123,9 +124,10 @@ func (r *registry) acquireSlot(addr netip.Addr, limits *Limits) error {
 	return nil
 }
 
-// startRefusal runs refuse, which rejects a connection that is over the limits,
-// on a new goroutine in work. It does nothing and returns false if the server
-// is stopping, or if maxRefusals such goroutines are already running.
+// startRefusal starts a goroutine that rejects a connection that is over the
+// limits. The goroutine calls the refuse function, and is tracked by the given
+// WaitGroup. startRefusal does nothing and returns false if the server is
+// stopping, or if maxRefusals such goroutines are already running.
 func (r *registry) startRefusal(work *sync.WaitGroup, refuse func()) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,9 +167,10 @@ func (r *registry) count() int {
 	return r.slots
 }
 
-// addConn registers c and increments work, or returns false if stop has already
-// been called. It increments work with r.mu held, which guarantees that this
-// happens before Server.Close begins to wait on work.
+// addConn registers the connection c, and adds one to the given WaitGroup. If
+// the registry's stop method has already been called, addConn does neither and
+// returns false. Holding r.mu guarantees that the WaitGroup is incremented
+// before Server.Close begins to wait on it.
 func (r *registry) addConn(c *conn, work *sync.WaitGroup) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -53,9 +53,10 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 	code = zk.CodeOf(err)
 	switch {
 	case r.op == zkproto.OpMulti && len(r.ops) > 0:
-		// Report the error for each step of the transaction too, because
-		// ZooKeeper's C client aborts if the reply to a multi has no results,
-		// even if the header has an error code.
+		// The whole transaction has failed. Besides putting the error code in
+		// the reply's header, repeat it as the result of every step.
+		// ZooKeeper's C client aborts on a reply to a multi that has no
+		// results, even if the header has an error code.
 		b = appendFailedMulti(b, r, slices.Repeat([]zk.Code{code}, len(r.ops)))
 	case r.op != zkproto.OpSASL:
 		b = b[:start] // An error reply has no body (WP-20).
@@ -66,10 +67,10 @@ func (c *conn) appendBody(b []byte, r *request) (_ []byte, zxid zk.Zxid, code zk
 // reply appends the reply to r, the oldest request in the queue, to the output
 // buffer. It returns false if the connection is ending.
 //
-// Ahead of the reply, the method inserts the pending watch events whose zxids
-// are at most the reply's zxid. This way, a client receives the event for a
-// change before any reply that reflects the change, and never receives the
-// event for a later change ahead of an earlier reply (WT-20, CG-9).
+// Before the reply, the client is sent the pending watch events up to and
+// including the reply's zxid. A client thus receives the event for a change
+// before any reply that reflects the change. Events with a higher zxid stay
+// pending, so that they never overtake the reply (WT-20, CG-9).
 func (c *conn) reply(r *request) bool {
 	if o := operations[r.op]; o != nil && o.slow && !c.flush() {
 		return false
@@ -122,12 +123,13 @@ func (c *conn) reply(r *request) bool {
 // as the reply to a ping. This is usually the last zxid that the member has
 // applied.
 //
-// While this connection has writes in flight, the method returns the last zxid
-// that was sent to the client instead. A reply is preceded by all watch events
-// up to its zxid, so a newer zxid would send events that have to wait for the
-// replies to those writes. The method holds c.mu throughout, so that no write
-// can be submitted between the check for writes in flight and the call to
-// Member.Applied.
+// If this connection has writes in flight, the result is the last zxid that was
+// sent to the client. The member's newer zxid would be wrong then, because the
+// server precedes each reply with all watch events up to its zxid. Some of
+// those events may have to wait for the replies to the writes in flight.
+//
+// The method holds c.mu throughout, so that no write can be submitted between
+// the check for writes in flight and the call to Member.Applied.
 func (c *conn) applied() zk.Zxid {
 	c.mu.Lock()
 	defer c.mu.Unlock()

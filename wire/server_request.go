@@ -196,8 +196,9 @@ func decodeAddWatch(d *zkproto.Decoder, r *request) {
 	}
 }
 
-// unknownMode is the create mode that the server uses for an invalid
-// combination of opcode and flags. The state machine rejects this mode before
+// unknownMode is a deliberately invalid create mode. If the opcode and the
+// flags of a create request are an invalid combination, the server passes the
+// request on with this mode. The state machine then rejects the request before
 // it checks anything else (DM-17).
 const unknownMode = zk.CreateMode(1 << 15)
 

@@ -66,10 +66,11 @@ const maxDigestResponse = 4096
 // saslExchange holds the server's side of the DIGEST-MD5 exchange (RFC 2831) on
 // one connection.
 //
-// The connection's reader goroutine verifies each token as it arrives, instead
-// of leaving that to the writer. A client may send a write without waiting for
-// the reply to its last token, and the reader must know by then whether the
-// client has authenticated.
+// The client logs in by sending SASL tokens, and may send a write without
+// waiting for the reply to its last token. When the connection's reader
+// goroutine gets that write, it must already know whether the client has
+// authenticated. The reader therefore verifies each token as it arrives,
+// instead of leaving that to the writer goroutine.
 type saslExchange struct {
 	nonce         string // empty until the server has issued its challenge
 	authenticated bool

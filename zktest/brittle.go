@@ -29,10 +29,10 @@ type brittleConn struct {
 	wrote    time.Time
 }
 
-// newBrittleConn wraps nc, which is a client's nth connection. Every second
-// connection lasts twice as many round trips, every fourth connection four
-// times as many, and so on. Any call therefore succeeds eventually, however
-// many round trips it needs.
+// newBrittleConn wraps nc, which is a client's nth connection. The connection
+// normally breaks after a few round trips. That number is doubled if n is
+// divisible by 2, doubled again if n is divisible by 4, and so on. Any call
+// therefore succeeds eventually, however many round trips it needs.
 func newBrittleConn(nc net.Conn, n uint32, enabled *atomic.Bool) *brittleConn {
 	return &brittleConn{Conn: nc, enabled: enabled, left: int(3+n%5) << bits.TrailingZeros32(n), delivers: n%3 != 0}
 }

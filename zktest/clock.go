@@ -75,9 +75,9 @@ func (c *Cluster) awaitTime(ctx context.Context, goal time.Time) (time.Time, err
 	}
 }
 
-// leaderTime returns the ensemble's time as the leader sees it. It opens a
-// session to do so, because that is a write, and the members learn the time
-// from writes.
+// leaderTime returns the ensemble's time as the leader sees it. Members learn
+// the time from writes, so leaderTime first causes a write by opening a session
+// on the leader.
 func (c *Cluster) leaderTime(ctx context.Context) (time.Time, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second) // the leader may be cut off by a partition
 	defer cancel()

@@ -47,9 +47,9 @@ type storageCheck struct {
 	snapshots []uint64 // the indexes of the complete snapshots, newest first
 }
 
-// storageDemand is one requirement on a store. It is met if the store has the
-// expected content after change has run, and again after the store has been
-// reopened.
+// storageDemand is one requirement on a store. To check it, the test calls the
+// change function, and compares the store's content with the expected content.
+// It then reopens the store and compares the content again.
 type storageDemand struct {
 	text   string
 	change func() error

@@ -245,9 +245,10 @@ func (c *transportCheck) closes() error {
 	return nil
 }
 
-// refuses checks that a dial to a closed transport times out or is refused. A
-// successful dial is also allowed, because a port that is shared with other
-// protocols stays open.
+// refuses checks what happens to a dial after the target transport has been
+// closed. If the dial fails, it must fail with a timeout or a refused
+// connection. The dial may also succeed, because a port that is shared with
+// other protocols stays open.
 func (c *transportCheck) refuses() error {
 	<-time.After(transportSettle)
 	ctx, cancel := context.WithTimeout(c.ctx, time.Second)

@@ -202,9 +202,10 @@ func (c *Cluster) Crash(i int) error {
 	return c.close(s.member)
 }
 
-// close closes m. Member.Close returns ErrStalled if it has given up waiting
-// for a blocked call to the store. On a simulated disk, such a call does
-// return, so close then waits for the member to stop, and reports no error.
+// close closes the member m. If a call to the member's store is blocked,
+// Member.Close may give up waiting for it and return ErrStalled. With a
+// simulated disk, the blocked call returns eventually. In that case, close
+// ignores ErrStalled and waits for the member to stop.
 func (c *Cluster) close(m *zk.Member) error {
 	err := m.Close()
 	if errors.Is(err, zk.ErrStalled) && c.cfg.OnDisk == "" {

@@ -150,10 +150,11 @@ func (e *statusError) Error() string {
 	return fmt.Sprintf("%d %s: %q", e.status, http.StatusText(e.status), e.body)
 }
 
-// Is maps HTTP responses to the errors of a plain dial. A 502 from a proxy
-// matches ECONNREFUSED, because it means that the proxy's own connection was
-// refused. This lets members behind a proxy replace a crashed leader without
-// waiting for a timeout.
+// Is lets errors.Is match an HTTP error response with the error that a plain
+// dial would return in the same situation. A 502 from a proxy matches
+// ECONNREFUSED, because it means that the proxy's own connection was refused.
+// This lets members behind a proxy replace a crashed leader without waiting for
+// a timeout.
 func (e *statusError) Is(target error) bool {
 	switch target {
 	case syscall.ECONNREFUSED:

@@ -84,10 +84,11 @@ func (w *Writer) appendBatch(l *leadership, id batchID, data []byte) (await func
 	}
 }
 
-// batchOrigin describes a log entry for the leader's group commit, which delays
-// a flush to wait for busy members that are likely to send again soon. A member
-// with several batches in flight is not reported as busy, because it sends its
-// next batch without waiting for the flush.
+// batchOrigin tells the leader's group commit which member a log entry came
+// from, and whether that member is busy, meaning likely to send again soon.
+// Group commit delays the next flush so that it can include the next batches of
+// busy members. A member with several batches in flight is never reported as
+// busy, because it sends its next batch without waiting for the flush.
 func batchOrigin(l *raft.Log) raftstore.Origin {
 	b, err := state.ReadBatch(l.Data)
 	if err != nil {

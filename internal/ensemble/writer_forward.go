@@ -18,17 +18,19 @@ const (
 	// leader when it is due to be sent again.
 	largeBatch = 4 << 10
 
-	// crawlLasts is how long doubtful evidence of a slow link (see crawl)
-	// remains valid. Evidence is doubtful if the leader has not confirmed it,
-	// or has since reported that no batch is arriving slowly. Such evidence is
-	// not dropped immediately, because the leader's report may have been made
-	// in the pause between two slow batches.
+	// crawlLasts is how long a member continues to regard its link to the
+	// leader as slow when that finding is in doubt (see crawl). The finding is
+	// in doubt if the leader never confirmed it, or has since reported that no
+	// batch is arriving slowly. Such a report does not cancel the finding
+	// immediately, because the leader may have made it in the pause between two
+	// slow batches.
 	crawlLasts = 4 * proposer.ResendAfter
 )
 
-// crawl is evidence that this member's batches reach the leader slowly, because
-// its link has little bandwidth. Either the leader has reported that a batch
-// arrived slowly, or the connections that carry a batch keep breaking.
+// A crawl records that this member's link to the leader was found to have
+// little bandwidth. There are two ways to find that out: the leader reports
+// that one of this member's batches arrived slowly, or the connections that
+// carry a batch keep breaking.
 type crawl struct {
 	at      time.Time
 	doubted bool // no leader has confirmed that the batch was slow, or one has denied it since
@@ -77,11 +79,13 @@ func (w *Writer) forward(id batchID, batch []byte) error {
 	return nil
 }
 
-// noteBreak records that a connection broke while it carried a batch. If every
-// attempt to send has ended this way for as long as proposer.ResendAfter, the
-// link counts as slow (see crawl). A batch that merely waits for a disk does
-// not make the link count as slow, because the leader responds immediately when
-// it receives such a batch again.
+// noteBreak records that a connection broke while it carried a batch to the
+// leader. If the connection has broken on every attempt for at least
+// proposer.ResendAfter, noteBreak marks the link as slow (see crawl).
+//
+// A slow disk is not mistaken for a slow link. If a batch has arrived and is
+// only waiting for a disk, the leader responds immediately when the batch is
+// sent again.
 func (w *Writer) noteBreak() {
 	now := time.Now()
 	w.breaking.CompareAndSwap(nil, &now)
@@ -97,10 +101,11 @@ func (w *Writer) stillArrives(leader string) bool {
 	return err == nil && w.readArrival(&r)
 }
 
-// arrival returns the leader's encoded report on a batch from the given member:
-// whether bytes of it have arrived recently, and whether they arrived slowly.
-// The sending member needs this report, because it cannot tell a slow link from
-// a wait for a disk or a quorum.
+// arrival runs on the leader, and tells a member how the transfer of its batch
+// is going. The encoded result says whether bytes of the batch have arrived
+// recently, and whether they arrived slowly. The member has to ask, because on
+// its side a slow link looks the same as a leader that is waiting for a disk or
+// a quorum.
 func (w *Writer) arrival(from string) []byte {
 	return encodeArrival(w.peers.net.Arrival(from, kindForward))
 }
@@ -129,13 +134,14 @@ func crawls(a raftnet.Arrival) bool {
 	return took >= slowAppend && float64(a.Bytes) < minSendRate*took.Seconds()
 }
 
-// lag returns how much longer than MaxLag this member's oldest write has been
-// waiting, if the cause is a low-bandwidth link to the leader. Otherwise it
-// returns 0.
+// lag returns how far this member's writes have fallen behind because of a
+// low-bandwidth link to the leader. That is the time for which the oldest write
+// has been waiting, minus MaxLag. If the write has waited less than MaxLag, or
+// for another reason, lag returns 0.
 //
-// A delay in this member's writes matters because one of the waiting writes may
-// be the release of a lock. If only a single large write is waiting, it holds
-// up no other write, and lag returns 0.
+// Delayed writes matter because the release of a lock may be stuck behind them.
+// A single large write holds up nothing else, so lag also returns 0 if only one
+// write is waiting.
 func (w *Writer) lag() time.Duration {
 	c := w.crawled.Load()
 	if c == nil || c.doubted && time.Since(c.at) >= crawlLasts {

@@ -15,15 +15,17 @@ const Now state.Zxid = -1
 type Query struct {
 	After state.Zxid // the cursor: return the changes after this zxid; may be Now
 
-	// If Children is set, each creation or deletion of a znode is followed by a
-	// change of the kind state.Children for the znode's parent. This requires
-	// that the parent is in the feed's subtree, and that the reader may read
-	// the parent. The child itself need not be readable.
+	// Children asks for an extra change after each creation or deletion of a
+	// znode. The extra change has the kind state.Children, and is for the
+	// znode's parent. It is reported only if the parent is in the feed's
+	// subtree and the reader may read the parent. The reader does not need
+	// permission to read the child.
 	Children bool
 
-	// Wait asks the session's backend to block until the page has something new
-	// to report. Stale is the Stale flag of the previous page, so that the
-	// backend can tell when the flag changes. The Ring ignores both fields.
+	// Wait and Stale are for the session's backend, and the Ring ignores them.
+	// If Wait is set, the backend blocks until it has something new to report.
+	// Stale repeats the Stale flag of the previous page, so that the backend
+	// can tell when that flag changes.
 	Wait, Stale bool
 }
 
@@ -98,10 +100,11 @@ type pageBuilder struct {
 	bytes    int
 }
 
-// endBefore ends the page at a point where the ring is missing transactions.
-// code is the error for that gap, and is returned if the page is empty. If the
-// page already has changes, the reader gets those now, and gets the error from
-// its next call to Read.
+// endBefore ends the page because the ring lacks the transactions that would
+// come next. The code argument is the error that reports this gap. If the page
+// is still empty, endBefore returns that error. Otherwise it returns the
+// changes that the page has so far, and the reader gets the error from its next
+// call to Read.
 func (b *pageBuilder) endBefore(code state.Code) (Page, state.Code) {
 	if len(b.page.Changes) == 0 {
 		return Page{}, code

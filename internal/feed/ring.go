@@ -22,8 +22,9 @@ const (
 	editBytes = int64(unsafe.Sizeof(state.Edit{}))
 )
 
-// lost is the kind of a placeholder edit, which stands for a transaction that
-// was too large to keep. All changes of that transaction were at or below the
+// lost is the ChangeKind that marks an edit as a placeholder. If a transaction
+// is too large to keep, the ring stores such a placeholder instead of the
+// transaction's edits. All changes of that transaction were at or below the
 // placeholder's path.
 const lost state.ChangeKind = 0
 

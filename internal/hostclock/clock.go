@@ -57,9 +57,11 @@ const (
 	Set               // the wall clock was set, or this virtual machine was paused
 )
 
-// Jump compares how far the wall clock and the monotonic clock have advanced
-// since the instant of the last [Clock.Mark]. If the wall clock is ahead by
-// more than margin, Jump returns the reason, and otherwise it returns None.
+// Jump reports whether the wall clock has jumped forward since the instant of
+// the last [Clock.Mark]. It counts as a jump if the wall clock has advanced
+// further than the monotonic clock, by more than margin. The result is None if
+// there was no jump, Slept if the machine is known to have been suspended, and
+// Set for any other jump.
 func (c *Clock) Jump(margin time.Duration) Jump {
 	last, wall, mono := c.mark.Load(), c.wall().Round(0), time.Now()
 	if wall.Sub(last.wall)-mono.Sub(last.mono) <= margin {

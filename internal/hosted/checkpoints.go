@@ -10,19 +10,22 @@ import (
 )
 
 // Members compare digests of their states in order to detect a member whose
-// state has diverged (P18). Each log entry carries a checkpoint, which is the
-// leader's digest after the last batch that the leader had applied when it
-// created the entry. A member whose own digest differs stops at the next entry
-// or the one after.
+// state has diverged (P18). When the leader creates a log entry, it includes a
+// checkpoint, which is the digest of its own state after the last batch that it
+// has applied. Each member compares that digest with the digest that it had
+// after the same batch. A member that has diverged thus notices it and stops,
+// at the next entry or the one after.
 //
 // The check is cheap. The digest is updated incrementally with every change, so
 // each batch only costs a comparison of two numbers.
 
 const (
 	// recentChecks is how many recent digests a member remembers, one per
-	// batch. A digest from the leader can only be checked if it is at most that
-	// many batches older than the log entry that carries it. The number is
-	// enough for 128 members that write concurrently.
+	// batch. The leader's digest in a log entry describes an earlier state,
+	// because other batches were still in flight when the leader created the
+	// entry. A member can only check that digest if it is at most recentChecks
+	// batches old. The value allows for 128 members that each have the maximum
+	// number of batches in flight.
 	recentChecks = 128 * proposer.MaxInflight
 
 	// Like ZooKeeper, a member also keeps a history of digests for operators
@@ -42,11 +45,12 @@ type checkpoints struct {
 
 // add records the digest after a batch that used a zxid.
 //
-// add must not be called for a batch without requests, which uses no zxid. Such
-// a batch can follow a configuration change, which alters the digest without
-// using a zxid either. Recording the batch would then give one zxid two
-// digests, from before and after the change. A member that started from a
-// snapshot taken after the change would know only the second digest.
+// add must not be called for an empty batch, because one zxid could then get
+// two different digests. An empty batch uses no zxid. A configuration change
+// uses none either, but alters the digest. If an empty batch followed such a
+// change, add would record a second digest for the zxid from before the change.
+// A member that started from a snapshot taken after the change would know only
+// that second digest.
 func (c *checkpoints) add(now state.Checkpoint) {
 	c.last = (c.last + 1) % recentChecks
 	c.recent[c.last] = now
@@ -72,11 +76,11 @@ func (c *checkpoints) newest() state.Checkpoint { return c.recent[c.last] }
 // the same zxid, and returns ErrInconsistent if they differ. It returns nil if
 // the leader's zxid is older than any that this member remembers.
 //
-// The leader's digest only covers entries before the log entry that carries it,
-// and this member has applied all of those entries. If this member nevertheless
-// has not reached the leader's zxid, or has no batch that ends at that zxid,
-// its log must differ from the leader's. compare returns an error in these
-// cases too, so that a diverged member cannot escape the check by lagging.
+// compare also returns an error if this member has not reached the leader's
+// zxid, or has no batch that ends at that zxid. Either case proves that the two
+// logs differ, because the leader's digest covers only entries that this member
+// has already applied. Without this rule, a diverged member whose zxids lag
+// behind the leader's would never be checked.
 func (c *checkpoints) compare(leader state.Checkpoint, applied state.Zxid) error {
 	if applied < leader.Zxid {
 		return fmt.Errorf("%w: the leader was at %v before this entry, and this member is at %v",

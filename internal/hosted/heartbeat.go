@@ -50,10 +50,11 @@ type dueSessions struct {
 	opened []*Session // sessions opened since the last heartbeat
 	all    bool       // all sessions: the leader or a clock has changed, or this member has caught up
 
-	// caughtUp is set once this member has applied the log up to the zxid that
-	// the leader reported in a heartbeat response. This has to be remembered,
-	// because under load a later response may already have reported a higher
-	// zxid by the time the heartbeater looks.
+	// caughtUp is set once this member has caught up with the leader, meaning
+	// that it has applied the log up to the zxid in a heartbeat response. The
+	// heartbeater cannot simply check this again when it plans the next
+	// heartbeat. Under load, a later response may have reported a higher zxid
+	// by then, and the member would appear to be behind again.
 	caughtUp bool
 }
 
@@ -188,9 +189,10 @@ func (hb *heartbeater) plan(sessions []*Session, facts renewalFacts) heartbeat {
 	return beat
 }
 
-// takeTouch reports whether the client of an external session has shown
-// activity, through Touch, since the last heartbeat. It records that activity,
-// so that each Touch renews the session only once.
+// takeTouch reports whether Touch has been called on an external session since
+// the last heartbeat, which means that the session's client has been active. It
+// remembers the time of the latest Touch, so that each Touch renews the session
+// only once.
 func (hb *heartbeater) takeTouch(s *Session) bool {
 	last := hb.renewed[s.ID]
 	hb.renewed[s.ID] = s.lastTouch()
@@ -218,9 +220,10 @@ func (hb *heartbeater) carryOut(beat heartbeat, forAll bool) time.Time {
 	return next
 }
 
-// sendClientsAway is called when this member has fallen too far behind. It
-// withdraws the leases of its clients' sessions, so that the clients can move
-// their sessions to another member.
+// sendClientsAway ends the leases of the sessions of this member's external
+// clients, so that the clients can move their sessions to another member.
+// Read-only sessions are exempt. It is called when this member lags behind the
+// leader by ensemble.MaxLag or more.
 func (hb *heartbeater) sendClientsAway(sessions []*Session) {
 	if len(sessions) == 0 {
 		return
@@ -282,9 +285,10 @@ func (hb *heartbeater) send(beat heartbeat) bool {
 	for _, s := range beat.sessions {
 		_, named := slices.BinarySearch(beat.ids, s.ID)
 		_, rejected := slices.BinarySearch(refused, s.ID)
-		// A local session may have been upgraded to a replicated one while the
-		// heartbeat was in flight. From then on, only a heartbeat that lists
-		// the session can renew it.
+		// A heartbeat does not list the IDs of local sessions, but renews them
+		// all the same. If such a session was upgraded to a replicated one
+		// while the heartbeat was in flight, do not renew it. A replicated
+		// session can only be renewed by a heartbeat that lists its ID.
 		if named && !rejected || !named && s.isLocal() {
 			s.Renew(sent)
 			s.revival = revival{}

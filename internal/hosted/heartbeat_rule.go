@@ -32,12 +32,16 @@ type renewalFacts struct {
 // keep a session alive only while its owner can use its locks, because the
 // session would otherwise only prevent others from acquiring those locks.
 //
-// A heartbeat renews a session at the leader even if the response is lost. A
-// suspended session would then stay suspended, and keep locks that its owner
-// cannot use. To limit this, the member tries to renew a suspended session only
-// once the member is up to date. Unless the session belongs to an external
-// client, the member also stops trying after three quarters of the session's
-// timeout, which is enough for three heartbeats.
+// Renewing a suspended session is risky. Suppose that the heartbeat reaches the
+// leader, but the response is lost. The leader then keeps the session and its
+// locks alive, while on this member the session stays suspended and cannot use
+// the locks. Two rules limit this risk:
+//
+//   - The member tries to renew a suspended session only once the member is up
+//     to date.
+//   - The member stops trying after three quarters of the session's timeout,
+//     which is enough for three heartbeats. This rule does not apply to the
+//     session of an external client.
 func (f renewalFacts) decide() renewal {
 	switch {
 	case f.suspended && !f.current:
@@ -49,10 +53,12 @@ func (f renewalFacts) decide() renewal {
 }
 
 // lagsTooFar reports whether a member has fallen so far behind the leader that
-// it must stop renewing a session with the given timeout. The limit on the lag
-// is ensemble.MaxLag or half the timeout, whichever is shorter. Capping the lag
-// at half the timeout makes the session expire early enough for other sessions
-// to get its locks within three timeouts.
+// it must stop renewing a session with the given timeout. That is the case once
+// the lag reaches ensemble.MaxLag or half the timeout, whichever is shorter.
+//
+// The limit depends on the timeout so that a lagging member does not block
+// other sessions for too long. Its session expires early enough for the others
+// to get its locks within three times the session's timeout.
 func lagsTooFar(lag, timeout time.Duration) bool { return lag >= min(ensemble.MaxLag, timeout/2) }
 
 // revival records when the heartbeater first tried to renew a suspended session

@@ -17,12 +17,14 @@ import (
 // entry opens, renews, expires or closes it, so its writes carry its identities
 // instead of a session ID.
 //
-// A local session can be upgraded to a replicated session. Requests normally
-// identify the session's current owner by attachZxid, the zxid of the request
-// that opened or attached the session. A local session has the attachZxid 0,
-// which no attach can produce, and keeps that value after the upgrade. Because
-// the value does not depend on the upgrade's zxid, requests can be submitted
-// for the session before the outcome of its upgrade is known (SS-24).
+// A request normally identifies the session's current owner by attachZxid, the
+// zxid of the request that opened or attached the session. A local session has
+// no such zxid, so it uses 0, which is never the zxid of a real attach.
+//
+// A local session can be upgraded to a replicated session, and its attachZxid
+// then stays 0. The member therefore does not need to know the upgrade's zxid,
+// and can submit requests for the session before the outcome of the upgrade is
+// known (SS-24).
 
 // A session's scope says who knows about the session. A local session starts in
 // scopeMember, and an upgrade takes it through scopeUpgrading to scopeEnsemble.
@@ -154,9 +156,12 @@ func (m *Manager) attachLocal(who credentials, cfg session.Config) (s *Session, 
 }
 
 // replaceLocal hands the local session s over to a new owner, and returns the
-// Session that replaces s. local is false if s is not a local session. If s was
-// attached by someone else or has ended while this call was waiting for a lock,
-// both next and err are nil, and the caller should look the session up again.
+// Session that replaces s. If s is not a local session, it does nothing, and
+// its second result is false.
+//
+// While replaceLocal waits for a lock, s may end or be attached by someone
+// else. replaceLocal then returns neither a Session nor an error, and the
+// caller should look the session up again.
 func (s *Session) replaceLocal(who credentials, cfg session.Config) (next *Session, local bool, err error) {
 	defer s.lockOrder()()
 	switch {
@@ -269,9 +274,10 @@ func (s *Session) Upgrade(ctx context.Context) error {
 			s.finishUpgrade(out.Code, sent)
 		}
 	}
-	// Stop treating the session as local before the upgrade request can be
-	// applied. Once the request is applied, the leader can expire the session,
-	// so only the leader may extend the session's lease from then on (D28).
+	// Stop treating the session as local now, before the upgrade request is
+	// queued. As soon as that request is applied, the leader can expire the
+	// session. From then on, only the leader may extend the session's lease
+	// (D28).
 	s.scope.Store(scopeUpgrading)
 	if err := s.m.Ensemble.Writes.Enqueue(ctx, c, false); err != nil {
 		s.scope.Store(scopeMember)
@@ -294,18 +300,19 @@ func (s *Session) finishUpgrade(code state.Code, sent time.Time) {
 			l.SyncSession(s.ID)
 		}
 	})
-	// The leader rejected any heartbeats that arrived before the upgrade, so
-	// extend the lease here. It is safe to measure the lease from when the
-	// upgrade was sent, because the leader started the session's timeout later
-	// than that.
+	// Extend the lease here, because heartbeats may have failed to do so during
+	// the upgrade: the leader rejects heartbeats for a session that it does not
+	// know yet. The lease is measured from when the upgrade was sent. That is
+	// safe, because the leader started the session's timeout later.
 	s.Renew(sent)
 	s.m.RenewAll()
 	s.Log.Debug("local session upgraded", "session", s.ID, "name", s.name)
 }
 
-// awaitUpgrade waits until a pending upgrade of the session has been applied,
-// because the leader rejects the session until then. It returns false if ctx is
-// done or the session ends first.
+// awaitUpgrade waits until a pending upgrade from a local to a replicated
+// session has been applied. Until then, the leader does not know the session
+// and rejects it. awaitUpgrade returns false if ctx is done or the session ends
+// first.
 func (s *Session) awaitUpgrade(ctx context.Context) bool {
 	applied := func(t *state.State) bool { return s.scope.Load() != scopeUpgrading || t.Session(s.ID) != nil }
 	return s.scope.Load() != scopeUpgrading || s.m.Replica.Wait(ctx, s.Done(), applied) == nil

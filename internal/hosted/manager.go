@@ -245,8 +245,9 @@ func (m *Manager) Attach(
 	if err := m.AdmitClient(ctx, op, cfg); err != nil {
 		return nil, err
 	}
-	// Limit how much log space a wrong password can take. A real password has
-	// 16 bytes, so a longer one is still wrong after it is truncated to 32.
+	// The password goes into a log entry, so truncate it to keep a wrong
+	// password from making that entry large. A real password has 16 bytes, so a
+	// longer one is still wrong after it is truncated to 32 bytes.
 	who := credentials{id, string(password[:min(len(password), 32)]), ids}
 	if s, here, err := m.attachLocal(who, cfg); here {
 		return s, err
@@ -258,9 +259,10 @@ func (m *Manager) Attach(
 		}
 		rec = m.Replica.record(id)
 	}
-	// An attach must not shorten the session's timeout. The longer timeout goes
-	// into the request itself, so that every leader honours it, including a
-	// leader that is elected later or runs an earlier release.
+	// An attach must not shorten the session's timeout, so use the existing
+	// timeout if it is longer than the requested one. The choice is made here,
+	// before the request is built, so that every leader honours it. That
+	// includes a leader that is elected later or runs an earlier release.
 	if rec != nil {
 		cfg.Timeout = max(cfg.Timeout, time.Duration(rec.Timeout)*time.Millisecond)
 	}
@@ -306,14 +308,15 @@ func (m *Manager) Killed(id state.SessionID) bool {
 	return rec != nil && rec.Killed
 }
 
-// CloseOrphans closes the sessions with the given name that the replicated
-// state assigns to this member, but that the member no longer hosts. After a
-// restart, this releases the previous process's locks immediately instead of
-// after a session timeout.
+// CloseOrphans closes this member's orphaned sessions that have the given name.
+// A session is orphaned if the replicated state says that this member hosts it,
+// but the running process does not have it. After a restart, closing these
+// sessions releases the previous process's locks immediately instead of after a
+// session timeout.
 //
-// No other process can still be using an orphaned session, because only one
-// process can use a data directory, and the ensemble rejects requests from an
-// earlier incarnation of the member (D18).
+// Closing them is safe, because no other process can still be using an orphaned
+// session. Only one process at a time can use a data directory, and the
+// ensemble rejects requests from an earlier run of the member (D18).
 func (m *Manager) CloseOrphans(ctx context.Context, name string) {
 	for _, rec := range m.Replica.orphans(m.cfg.ID, name) {
 		c := closeCall(rec.ID, rec.AttachZxid)

@@ -116,9 +116,10 @@ func (m *multiRead) step(v *View, rest []Query) []Query {
 	return rest
 }
 
-// answer fills in q's result from the znode content c, and reports whether the
-// result is complete. For a query of children, each call adds at most limit
-// names, continuing where the previous call stopped.
+// answer fills in the result of the query q from c, the content of the queried
+// znode. It reports whether the result is complete. A query for children may
+// need several calls. Each call continues where the previous call stopped, and
+// the limit argument caps how many names it adds.
 func (m *multiRead) answer(q *Query, c *state.Content, limit int) (complete bool) {
 	q.Node, q.Uncounted = nodeOf(q.Path, c), c.Uncounted()
 	if !q.Children {

@@ -68,9 +68,10 @@ func (r *Replica) Update(fn func(Locked)) {
 	fn(Locked{r})
 }
 
-// Wait blocks until reached returns true. It calls reached with the lock held,
-// first immediately and then after every change of the state. It returns
-// ErrClosed if stop is closed, and the context's cause if ctx is done.
+// Wait blocks until the state meets a condition, which the reached callback
+// tests. The callback runs with the lock held, first immediately and then after
+// every change of the state. Wait returns ErrClosed if the stop channel is
+// closed, and the context's cause if ctx is done.
 func (r *Replica) Wait(ctx context.Context, stop <-chan struct{}, reached func(*state.State) bool) error {
 	for {
 		moved := r.nextChange(reached)
@@ -191,11 +192,12 @@ func (r *Replica) HeardTime(now int64) {
 // Now, it also uses the time that the leader reports when it polls this member,
 // so it does not lag by the time that an entry takes to be applied.
 //
-// Time never goes backwards, even across periods in which nobody calls it. Its
-// sources can go backwards, though: after an outage, the leader's next poll may
-// report no time, and the next log entry may carry a timestamp from before the
-// outage. Before a knownTime is replaced, it is therefore passed to the show
-// method, which raises a lower bound on the results of Time.
+// The results of Time never go backwards, although both of its sources can.
+// After an outage, the leader's next poll may report no time, and the next log
+// entry may carry a timestamp from before the outage. The Replica therefore
+// keeps a lower bound on the results (see Replica.show). It also raises that
+// bound just before it replaces the reading from either source, so that time
+// that passed without any call to Time is not lost.
 func (r *Replica) Time() time.Time {
 	return time.UnixMilli(r.show(max(r.Now(), r.heard.Load().continued())))
 }

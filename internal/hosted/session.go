@@ -147,12 +147,12 @@ func (s *Session) Confirm(ctx context.Context) error {
 // renewInterval returns how often the session needs a heartbeat, which is
 // normally three times per timeout.
 //
-// The session of an external client may need more frequent heartbeats, because
-// two delays add up. An idle client pings only three times per timeout, and
-// each ping then has to wait for the member's next heartbeat. The lease lasts
-// for the timeout minus s.Margin. If the timeout is short and the margin takes
-// up a large part of it, the two delays together would be longer than the
-// lease.
+// The session of an external client may need more frequent heartbeats. An idle
+// client pings only three times per timeout, and each ping renews the session
+// only at the member's next heartbeat. The interval between pings and the
+// interval between heartbeats must together fit into the lease, which is
+// shorter than the timeout by s.Margin. With a short timeout, s.Margin can be
+// so large a part of it that the usual heartbeat interval would not fit.
 func (s *Session) renewInterval() time.Duration {
 	third := s.Timeout / 3
 	if s.external {
@@ -183,8 +183,9 @@ func (s *Session) end(why state.Code) {
 }
 
 // releaseOwnLease tells the ensemble that this member has given up the
-// session's lease, if the ensemble would otherwise wait for that lease to run
-// out. The caller holds the state's lock.
+// session's lease, so that nobody has to wait for the lease to run out. It
+// sends nothing unless someone might have to wait (see State.AwaitsRelease).
+// The caller holds the state's lock.
 //
 // It does nothing for an external session, because the client has a lease of
 // its own, which only the client can give up.
@@ -195,9 +196,13 @@ func (s *Session) releaseOwnLease(t *state.State) {
 }
 
 // ReleaseClientLease tells the ensemble that the client of an external session
-// has given up its lease. It does so only if the ensemble is waiting for that
-// lease to run out. In that case it first calls the confirmed function, and
-// does nothing if the result is false.
+// has given up its lease, so that an operation such as a restore need not wait
+// for the lease to run out.
+//
+// If the ensemble is not waiting for this lease, ReleaseClientLease does
+// nothing. Otherwise it calls the confirmed callback, which reports whether the
+// client has really given up the lease. The ensemble is told only if the
+// callback returns true.
 func (s *Session) ReleaseClientLease(confirmed func() bool) {
 	awaited := false
 	s.m.Replica.Read(func(t *state.State) { awaited = t.AwaitsRelease(s.ID, s.attachZxid) })
@@ -206,9 +211,11 @@ func (s *Session) ReleaseClientLease(confirmed func() bool) {
 	}
 }
 
-// withdrawLease ends the session's lease immediately. A replicated external
-// session is detached rather than suspended, because its client could otherwise
-// still acquire a lock during the remainder of the client's own lease.
+// withdrawLease ends the session's lease immediately, normally by suspending
+// the session. That is not enough for a replicated session of an external
+// client. The client has a lease of its own, and could still acquire a lock
+// until that lease runs out. withdrawLease therefore detaches such a session
+// from this member instead.
 func (s *Session) withdrawLease() {
 	if s.external && s.scope.Load() == scopeEnsemble {
 		s.Detach()
@@ -307,9 +314,10 @@ func (s *Session) requestClose(ctx context.Context) error {
 	return nil
 }
 
-// finishClose returns the result of errUnlessGone for a call to Close that sent
-// no request of its own. It writes an audit record only if the session may
-// still be alive.
+// finishClose completes a call to Close that has sent no close request itself,
+// for example because another call is already closing the session. It passes
+// the given error to errUnlessGone, which decides what Close returns. If Close
+// is to fail, finishClose also writes an audit record.
 func (s *Session) finishClose(why *zkerr.Error) error {
 	err := s.errUnlessGone(why)
 	if err != nil {

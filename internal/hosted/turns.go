@@ -17,9 +17,9 @@ const (
 	// its session is skipped and the next waiter is woken too.
 	turnPatience = 100 * time.Millisecond
 
-	// maxTurns limits how many waiters get their turn at the same time, which
-	// bounds how long the lock is held. Further waiters get their turn as the
-	// first ones claim jobs.
+	// maxTurns limits how many idle consumers of a queue are woken at the same
+	// time to claim jobs. This bounds how long the Replica's lock is held for
+	// waking them. Further consumers are woken as the first ones claim jobs.
 	maxTurns = 256
 
 	// clockSlack is how many milliseconds the ensemble's time may gain on the
@@ -32,8 +32,10 @@ const (
 // jobs are free, the first n waiters get their turn, which means that AwaitTurn
 // returns and the consumer tries to claim a job again.
 //
-// Turns are not replicated. Every member works them out from its own state,
-// which is good enough because waking a waiter needlessly costs only one write.
+// Whose turn it is does not get replicated. Each member decides from its own
+// copy of the state which waiters to wake. A wrong decision is tolerable,
+// because a consumer that is woken needlessly only makes one extra write.
+//
 // The Replica's write lock guards this type.
 type turns struct {
 	queues map[string]*waitQueue // by the queue's path
@@ -134,9 +136,10 @@ func (q *waitQueue) wake(waiter string) {
 	}
 }
 
-// NoteChanges marks the queues that a request has changed, so that the next
-// call to Wake checks whose turn has come. It also wakes the callers of
-// AwaitTurn whose waiter znode was deleted.
+// NoteChanges marks the job queues that a request has changed as dirty. The
+// next call to Wake checks whether waiting consumers of those queues should try
+// to claim a job. If the request has deleted a consumer's waiter znode,
+// NoteChanges also wakes that consumer's call to AwaitTurn.
 func (l Locked) NoteChanges(changes []state.Change) {
 	t := &l.r.turns
 	for i := 0; i < len(changes) && len(t.queues) > 0; i++ {
@@ -172,10 +175,11 @@ func (t *turns) markDirty(q *waitQueue) {
 	}
 }
 
-// stamped is called with each new timestamp of the state. If the ensemble's
-// time has jumped forward, the local timers would fire too late, so stamped
-// marks every queue that has a timer as dirty. The next call to Wake checks
-// those queues again.
+// stamped detects forward jumps of the ensemble's time, and is called whenever
+// the state gets a new timestamp. The timers that wake a queue's consumers run
+// on the local clock, so they would fire too late after such a jump. This
+// method then marks every queue that has a timer as dirty, so that the next
+// call to Wake checks those queues again.
 func (t *turns) stamped(now int64, at time.Time) {
 	ahead := now - at.Sub(t.origin).Milliseconds()
 	if ahead <= t.ahead+clockSlack {
@@ -201,10 +205,13 @@ func (l Locked) callDirty() {
 	t.dirty = t.dirty[:0]
 }
 
-// callWaiters wakes the local waiters of q whose turn has come. Another waiter
-// can get its turn without any write, when a delayed job becomes due or when a
-// woken waiter fails to respond in time. callWaiters sets q's timer for the
-// earliest such moment.
+// callWaiters wakes the consumers on this member that are waiting for a job
+// from q, and should now try to claim one.
+//
+// It also sets q's timer, because two events can require waking another
+// consumer although nothing has been written: a delayed job becomes due, or a
+// woken consumer fails to respond in time. The timer is set for the earliest
+// such event.
 func (l Locked) callWaiters(q *waitQueue) {
 	st, local := l.r.st, time.Now()
 	for id, waiter := range q.overdue {
@@ -237,18 +244,19 @@ func (l Locked) callWaiters(q *waitQueue) {
 	}
 }
 
-// call wakes the waiters at the front of the queue, one for each free job, so
-// that they try to claim a job. It returns the time until the first woken
-// waiter counts as unresponsive, or 0 if there is no woken waiter left to wait
-// for.
+// call wakes the consumers that are first in line, one for each free job, so
+// that they try to claim a job. A woken consumer has a limited time to respond.
+// The result is the time until the first of these limits runs out, or 0 if no
+// response is awaited.
 func (q *waitQueue) call(st *state.State, jobs int, now time.Time) (wait time.Duration) {
 	if jobs == 0 {
 		q.spare = 0
 		return 0
 	}
-	// Many consumers may have failed at the same time, so each time the woken
-	// waiters don't respond, twice as many are woken. The consumers may also
-	// just be overloaded, so they get more time to respond as well.
+	// If woken consumers don't respond, there are two possible causes. Many
+	// consumers may have failed at the same time, so each new attempt wakes
+	// twice as many. Or the consumers may just be overloaded, so each new
+	// attempt also gives them more time to respond.
 	before, patience := q.called, turnPatience*time.Duration(bits.Len(uint(q.spare)+1))
 	q.called = make(map[string]time.Time, len(before))
 	st.EachWaiter(q.path, func(waiter string, owner state.SessionID) bool {

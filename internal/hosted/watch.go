@@ -32,9 +32,10 @@ func (s *Session) watchOnce(r *watch.Receiver, full string, kind watch.Kind) sta
 	return s.Register(r, full, kind)
 }
 
-// readAndWatch is like Read, for a function fn that sets a watch with
-// watchOnce. If the read succeeds and r is a one-shot receiver, r ends when ctx
-// is canceled.
+// readAndWatch is like Read, but for a read that also sets a watch. The
+// callback fn sets the watch by calling watchOnce, and r receives the watch's
+// events. If the read succeeds and r is for a one-shot watch, readAndWatch
+// arranges for the watch to end when ctx is canceled.
 func (s *Session) readAndWatch(
 	ctx context.Context, at *session.Target, r *watch.Receiver, fn func(*state.State) state.Code,
 ) error {

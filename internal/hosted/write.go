@@ -101,10 +101,11 @@ func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []
 	})
 }
 
-// maxStepsOfJob limits a search in fillInACLs. When a transaction deletes a job
-// and recreates it, the create step can ask for the deleted znode's ACL with
-// layout.ACLOfDeleted. The delete step comes shortly before the create step, so
-// fillInACLs looks back at most this many steps to find it.
+// maxStepsOfJob is how many steps of a transaction fillInACLs searches
+// backwards in order to resolve the placeholder layout.ACLOfDeleted. A
+// transaction that deletes a job and recreates it uses that placeholder in the
+// create step, to ask for the deleted znode's ACL. A short search is enough,
+// because the delete step comes shortly before the create step.
 const maxStepsOfJob = 64
 
 func (s *Session) copyDeletedACL(to *state.Op, before []state.Op) {
@@ -136,9 +137,11 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 	return s.m.Ensemble.Writes.Start(ctx, t.Op, ensemble.NewCall(raw), done)
 }
 
-// encode builds the log request for a transaction. The caller holds the lock
-// from lockOrder. If a local session is being upgraded to a replicated one,
-// that lock ensures that the upgrade is queued before any request that carries
+// encode builds the log request for a transaction.
+//
+// The caller must have called lockOrder, and must still hold that lock. This
+// matters while a local session is being upgraded to a replicated one. The lock
+// ensures that the upgrade request is queued before any request that carries
 // the session's ID.
 func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	if state.HasRun(t.Steps) {
@@ -178,9 +181,10 @@ func (s *Session) encode(t *session.Txn) ([]byte, error) {
 	return nil, zkerr.TooLarge(t.Op, t.Path, "transaction of %d bytes, at most %d are allowed", size, limit)
 }
 
-// Explain sets out.Reason to the version or the quota that made a step of a
-// transaction fail. guards is the number of leading steps that are checks added
-// by a guarded session.
+// Explain adds details to the outcome of a transaction that has failed with
+// ErrBadVersion or ErrQuotaExceeded. It sets out.Reason to a text that names
+// the expected version or the exceeded quota. The guards argument is the number
+// of checks that a guarded session has put in front of the caller's own steps.
 //
 // For a version mismatch, out.Reason includes the znode's actual version only
 // if the znode's data has not been written since the failed transaction. It

@@ -50,10 +50,10 @@ func memoryGroup(cgroups string) (group string, v1 bool) {
 	return group, false
 }
 
-// findGroup parses the contents of /proc/self/mountinfo, and returns the
-// directory dir of the given cgroup, and the mount point top that contains dir.
-// Both paths are absolute. They are empty if the cgroup is not visible through
-// any mount.
+// findGroup locates a cgroup in the file system, given the contents of
+// /proc/self/mountinfo. It returns two absolute paths: the mount point through
+// which the cgroup is visible, and the cgroup's directory within that mount.
+// Both are empty if the cgroup is not visible through any mount.
 func findGroup(mounts, group string, v1 bool) (top, dir string) {
 	if !path.IsAbs(group) || path.Clean(group) != group { // the group is outside the process's cgroup namespace
 		return "", ""

@@ -18,9 +18,9 @@ type Limit struct {
 	Kind   Kind
 
 	// Garbage is the percentage by which Go lets the heap grow beyond the live
-	// data before it collects garbage. It is the value of GOGC, capped at 100.
-	// It is 0 if GOMEMLIMIT is set, and also with GOGC=off, where the program
-	// triggers collections itself.
+	// data before it collects garbage. Normally it is the value of GOGC, capped
+	// at 100. It is 0 if GOMEMLIMIT is set. It is also 0 with GOGC=off, because
+	// the program then triggers collections itself.
 	Garbage int64
 
 	MachineBytes int64 // if Kind is Soft, the machine's memory and swap; 0 if unknown

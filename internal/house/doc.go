@@ -5,11 +5,11 @@
 // files and check these rules:
 //
 //   - Each file imports only the packages that it is allowed to import.
-//   - The files that must compute the same result on every member are pure:
-//     they use no clock, randomness or goroutines, for example.
+//   - Code that must compute the same result on every member is deterministic.
+//     For example, it uses no clock, randomness or goroutines.
 //   - A program that imports zk links in only the expected packages.
-//   - The public API matches its listing.
-//   - Links and citations resolve.
+//   - The public API matches the listings in testdata/api.
+//   - Links and citations point to something that exists.
 //
 // The tests skip packages that do not exist.
 package house

@@ -15,9 +15,9 @@ import (
 // has deleted.
 //
 // Workers keep running while an operator chooses the jobs, so a job may have
-// been deleted, renamed or claimed in the meantime. Delete skips such a job,
-// and returns the error for the first of them after it has tried all the names.
-// Any other error stops Delete immediately.
+// been deleted, renamed or claimed in the meantime. Delete skips such a job and
+// continues with the remaining names. At the end, it returns the error of the
+// first job that it skipped. Any other error stops Delete immediately.
 func Delete(ctx context.Context, q *recipes.Queue[[]byte], names []string) (deleted int, missed error) {
 	for _, name := range names {
 		switch err := q.Delete(ctx, name); {

@@ -8,8 +8,9 @@ import (
 )
 
 // Schedule is the JSON form in which the status of a cron job is shown to
-// users. Its fields shadow those of the embedded CronStatus, because the JSON
-// encoding of CronStatus is the form that the ensemble stores.
+// users. The JSON encoding of CronStatus itself is the format that the ensemble
+// stores. To show some fields differently without changing that format,
+// Schedule embeds CronStatus and shadows those fields.
 type Schedule struct {
 	recipes.CronStatus
 	Token     string   `json:"token,omitempty"`        // the fencing token as a zxid, in hex

@@ -19,9 +19,9 @@ const UnusedWarning = "no job or worker is at this path: check that it is spelle
 // suggests that the operator has mistyped the queue's path. It returns false if
 // the znodes cannot be read.
 //
-// If Unused returns true, the caller should only print a warning, and not fail.
-// A valid queue also has no znodes before its first use, and an operator may
-// want to pause it at that stage.
+// If Unused returns true, the caller should print a warning but carry on,
+// because the path may be correct after all. A queue has no znodes until it is
+// first used, and an operator may want to pause it before then.
 func Unused(ctx context.Context, q *recipes.Queue[[]byte]) bool {
 	s, err := q.Session.Session(ctx)
 	if err != nil {

@@ -7,11 +7,13 @@ import (
 	"strings"
 )
 
-// ACLOfDeleted is a placeholder ACL scheme that asks the member to copy the ACL
-// of a znode that the same transaction deletes. A queue uses it when it
-// recreates a job's znode and cannot copy the ACL itself, because the ACL's
-// password hashes are hidden from its session (see HidesHashes). The ID of the
-// ACL entry is the end of the deleted znode's path.
+// ACLOfDeleted is a placeholder ACL scheme. It asks the member to give a new
+// znode the ACL of a znode that the same transaction deletes. The placeholder's
+// ID field selects the deleted znode, by a suffix of its path.
+//
+// A queue uses the placeholder when it recreates a job's znode, if the password
+// hashes in the old ACL are hidden from its session (see HidesHashes). The
+// queue cannot copy such an ACL itself.
 //
 // A member that runs an earlier release rejects the scheme.
 const ACLOfDeleted = "acl of the deleted"

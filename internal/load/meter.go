@@ -20,9 +20,9 @@ const (
 	// Shorter delays do not stretch timeouts.
 	Busy = 50 * time.Millisecond
 
-	// halfLife is the time in which the allowance halves after a burst of load.
-	// It shrinks gradually because a burst does not end on all hosts at the
-	// same time.
+	// halfLife says how fast stretched timeouts return to normal after a burst
+	// of load: the extra time halves once per halfLife. The return is gradual
+	// because a burst does not end on all hosts at the same time.
 	halfLife = 2 * time.Second
 )
 
@@ -39,9 +39,10 @@ type samples struct {
 	last, before time.Duration
 	due          time.Time // when the next sample is due
 
-	// busySince is when the host became busy. It is zero unless both of the
-	// last two samples were long, because a single long sample may be a pause
-	// of the process.
+	// busySince is when the host became busy, or zero if it is not busy. The
+	// host is busy if both of the last two samples showed a delay of at least
+	// Busy. One such sample is not enough, because the process may just have
+	// been paused.
 	busySince time.Time
 }
 
@@ -62,17 +63,17 @@ func (p *peak) decayed() time.Duration {
 // Run samples the scheduling delay until ctx is canceled. The function yield
 // must block until the calling goroutine has waited its turn for a CPU.
 //
-// Run calls changed whenever the allowance may have changed, so that the caller
-// can update timeouts that cannot consult the Meter when they expire. changed
-// is called from several goroutines.
+// Run invokes the changed callback whenever the allowance may have changed. The
+// callback is for timeouts that cannot consult the Meter when they expire, and
+// must therefore be updated in advance. It is called from several goroutines.
 func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 	defer m.samples.Store(nil)
-	// These timers call changed while a sample is overdue. When a burst of load
-	// begins, the sample itself has to wait for a whole pass through the run
-	// queue, and by then timeouts could already have expired. A timer's
-	// goroutine runs sooner, because Go puts it at the front of the run queue.
-	// Another goroutine can displace it from there, so there are several
-	// timers.
+	// These timers invoke the changed callback while a sample is overdue, so
+	// that timeouts are stretched early in a burst of load. The sample itself
+	// comes too late for that, because it has to wait for a whole pass through
+	// the run queue. A timer's goroutine runs sooner, because Go puts it at the
+	// front of the run queue. There are several timers because another
+	// goroutine can displace a timer's goroutine from that position.
 	var overdue [6]*time.Timer
 	for i := range overdue {
 		overdue[i] = time.AfterFunc(math.MaxInt64, changed)
@@ -89,9 +90,10 @@ func (m *Meter) Run(ctx context.Context, yield, changed func()) {
 		if !wait.Sleep(ctx, time.Until(s.due)) {
 			return
 		}
-		// The sample has two parts. The lateness of the timer shows how long
-		// the process has waited for a CPU, and yield adds the time spent in
-		// Go's run queue.
+		// The sample is the time from s.due until the yield function returns,
+		// so it includes two delays. The sleep above ends late if the process
+		// has to wait for a CPU. The call to yield then waits in Go's run
+		// queue.
 		yield()
 		s.last, s.before = time.Since(s.due), s.last
 		if min(s.last, s.before) < Busy {
@@ -125,8 +127,8 @@ func (m *Meter) current() *samples {
 }
 
 // Delay returns how long a runnable goroutine currently waits for a CPU on this
-// host. It is the longest of the last two samples and the time by which the
-// next sample is overdue.
+// host. It is the maximum of three values: the last sample, the sample before
+// it, and the time by which the next sample is overdue.
 func (m *Meter) Delay() time.Duration {
 	s := m.current()
 	if s == nil {

@@ -32,13 +32,15 @@ func Allowance(delay time.Duration) time.Duration {
 // current load. It returns 0 while the hosts are idle.
 func (m *Meter) Allowance() time.Duration { return max(Allowance(m.Delay()), m.Lasting()) }
 
-// Lasting is like [Meter.Allowance], but it ignores a single pause of the
-// process. The price is that it notices a burst of load later, by one pass
-// through the run queue.
+// Lasting is like [Meter.Allowance], but it counts only sustained delays, so a
+// single pause of the process does not raise the result. As a consequence, it
+// reacts to a burst of load later than Allowance does. The difference is the
+// time of one pass through Go's run queue.
 func (m *Meter) Lasting() time.Duration { return Allowance(m.lasting()) }
 
-// Beyond returns how much time to add, on top of this Meter's allowance, to the
-// timeout of a call to a host that has the given scheduling delay.
+// Beyond is for calls to a host that may be busier than this one. Given that
+// host's scheduling delay, it returns how much time to add to a timeout that
+// already includes this Meter's allowance.
 func (m *Meter) Beyond(delay time.Duration) time.Duration {
 	return max(Allowance(delay)-m.Allowance(), 0)
 }
@@ -46,9 +48,9 @@ func (m *Meter) Beyond(delay time.Duration) time.Duration {
 // Stretch returns timeout plus the current allowance.
 func (m *Meter) Stretch(timeout time.Duration) time.Duration { return timeout + m.Allowance() }
 
-// Discount subtracts the current allowance from a measured duration, and so
-// returns the part that the load does not explain. If took is positive, the
-// result is positive too.
+// Discount returns the part of a measured duration that CPU load does not
+// explain, by subtracting the current allowance. For a positive duration, the
+// result is always positive.
 func (m *Meter) Discount(took time.Duration) time.Duration {
 	if took <= 0 {
 		return took
@@ -96,10 +98,11 @@ func (c *stretched) check() {
 	}
 }
 
-// Value looks up key in the parent, bypassing the embedded cancelable context.
-// Package context would otherwise find the embedded context through Value, and
-// derived contexts would then get its error, context.Canceled, instead of the
-// error that Err returns.
+// Value looks up key directly in the parent, in order to hide the embedded
+// context from package context. That package uses Value to find a cancelable
+// context, and attaches derived contexts to the one that it finds. If it found
+// the embedded context, derived contexts would report context.Canceled after a
+// timeout, and not context.DeadlineExceeded as Err does.
 func (c *stretched) Value(key any) any { return c.parent.Value(key) }
 
 // AfterFunc lets package context propagate cancellation to derived contexts

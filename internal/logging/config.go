@@ -9,9 +9,9 @@ import (
 	"slices"
 )
 
-// Config formats a configuration struct for logging. The result is a group of
-// the exported fields that are not zero. The values of the fields that are
-// named in secret are replaced with "REDACTED".
+// Config formats a configuration struct for logging. The result is a slog group
+// of the exported fields that are not zero. The secret arguments are the names
+// of fields whose values must be replaced with "REDACTED".
 //
 // For an interface, pointer or function field, only the type is shown. The
 // object that the field refers to may contain credentials too, and other

@@ -64,9 +64,9 @@ type Limit struct {
 	quiet int
 }
 
-// Allow reports whether the warning should be logged now, which is the case at
-// most once per [Every]. If so, quiet is the number of calls that were
-// suppressed since the warning was last allowed.
+// Allow reports whether the warning should be logged now. It allows the warning
+// at most once in each interval of length [Every]. When it does, it also
+// returns how many warnings it has suppressed since it last allowed one.
 func (s *Limit) Allow() (quiet int, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

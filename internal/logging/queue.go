@@ -30,9 +30,9 @@ const (
 // is nil or already has a queue, Queued returns l unchanged.
 //
 // The handler receives the records in order, and normally before the call that
-// logs a record returns. Records are dropped only if the handler is stuck and
-// limit records are already queued. The number of dropped records is logged
-// once the handler recovers.
+// logs a record returns. The limit argument is the queue's capacity, in
+// records. A record is dropped only if the queue is full and the handler is
+// stuck. The number of dropped records is logged once the handler recovers.
 func Queued(l *slog.Logger, limit int) *slog.Logger {
 	if l == nil || queueOf(l) != nil {
 		return l
@@ -190,8 +190,9 @@ func (q *queue) add(e *entry) bool {
 }
 
 // await waits until the handler has finished with e, and then returns true. It
-// gives up and returns false if stop is closed, or if any single call of the
-// handler, for e or for an earlier entry, takes longer than patience.
+// returns false if the stop channel is closed or the handler is too slow. The
+// patience argument is the time limit for each single call of the handler,
+// whether that call is for e or for an earlier entry.
 func (q *queue) await(e *entry, patience time.Duration, stop <-chan struct{}) bool {
 	for {
 		q.mu.Lock()

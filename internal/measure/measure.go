@@ -44,10 +44,10 @@ func (r *Recorder[T]) Add(measured T) {
 	}
 }
 
-// restart handles an overflow of the sum by discarding the counts and the sum
-// of all measurements before v. Overflows do occur: with a thousand callers
-// that are always waiting, the sum of their wait times overflows in about a
-// hundred days.
+// restart is called when adding the measurement v has made the sum overflow. It
+// clears the counts, and starts the sum again at v. Overflows do occur: with a
+// thousand callers that are always waiting, the sum of their wait times
+// overflows in about a hundred days.
 //
 // The counts are reset together with the sum, so that averages remain correct,
 // and Prometheus sees an ordinary counter reset.

@@ -29,11 +29,15 @@ import (
 //	acceptor  magic, version, identity, verdict
 //	dialer    verdict
 //
-// An identity is prefixed with its length as a uint16. A verdict is one byte,
-// where zero accepts the connection. Any other value refuses it, and is
-// followed by the reason as text, also prefixed with its length as a uint16. A
-// value of 2 or more identifies the error Config.Causes[value-2]. After a
-// refusal, both ends close the connection.
+// An identity is prefixed with its length as a uint16. A verdict says whether
+// its sender accepts the connection, and begins with one byte:
+//
+//   - 0 accepts the connection.
+//   - 1 refuses the connection.
+//   - A value of 2 or more refuses it with the error Config.Causes[value-2].
+//
+// In a refusal, that byte is followed by the reason as text, which is also
+// prefixed with its length as a uint16. Both ends then close the connection.
 const (
 	magic   = 0xd2 // cannot be mistaken for text or for the start of TLS
 	version = 1
@@ -387,9 +391,10 @@ func sized(b []byte, add func([]byte) []byte) []byte {
 	return b
 }
 
-// call sends a request and reads the response. If written is true, the request
-// has already been sent. A positive timeout limits each period in which no
-// progress is made. With a zero timeout, only ctx limits the call.
+// call sends a request and reads the response. A caller that has already sent
+// the request passes true for the written argument, and call then only reads.
+// If timeout is positive, the call fails when it makes no progress for that
+// long. If timeout is zero, only ctx limits the call.
 func (cn *connection) call(
 	ctx context.Context, timeout time.Duration, kind byte, req []byte, limit int, written bool,
 ) ([]byte, error) {
@@ -418,10 +423,10 @@ func (cn *connection) call(
 	return resp, nil
 }
 
-// awaitResponse waits for the first byte of a response. While the process is
-// busy, it extends the deadline by the extra time that cn.load allows. Timing
-// out would close the connection, and a busy process is also slowest to dial a
-// new one.
+// awaitResponse waits for the first byte of a response. If this process is
+// short of CPU, it extends the deadline by the extra time that cn.load allows.
+// A timeout would be especially costly then, because it closes the connection,
+// and dialing a new one is slow under load.
 func (cn *connection) awaitResponse(ctx context.Context, timeout time.Duration) error {
 	for due := time.Now().Add(timeout); ; {
 		_, err := cn.in.Peek(1)
@@ -499,9 +504,9 @@ func (cn *connection) writeFrame(timeout time.Duration, kind byte, body []byte) 
 }
 
 // readFrame reads a request or a response. It does not trust the announced
-// size, and allocates memory only as the bytes arrive. If timeout is positive,
-// it limits each wait for more of the body. If heard is not nil, it is set as
-// soon as the first byte has arrived.
+// size, and allocates memory only as the bytes arrive. A positive timeout
+// limits each wait for more of the body. As soon as the first byte has arrived,
+// readFrame sets *heard to true, unless that pointer is nil.
 func (cn *connection) readFrame(timeout time.Duration, limit int, heard *bool) (byte, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := cn.in.Peek(1); err != nil {

@@ -18,9 +18,10 @@ import (
 // address is tried in parallel.
 const headStart = 100 * time.Millisecond
 
-// open is like dial, but if the dial fails or hangs, it falls back to a
-// connection that the member has offered (see Net.Offer). If the fallback does
-// not work either, open returns the dial's error.
+// open is like dial, but has a fallback for a dial that fails or hangs. The
+// member that is being dialed may itself have opened a connection for this
+// member to use (see Net.Offer), and open then tries that connection. If the
+// fallback does not work either, open returns the dial's error.
 func (n *Net) open(ctx context.Context, class byte, id string, at target) (*connection, Identity, error) {
 	dialing, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -38,10 +39,10 @@ func (n *Net) open(ctx context.Context, class byte, id string, at target) (*conn
 	return cn, remote, err
 }
 
-// dial opens a connection and performs the handshake. If at has an address,
-// dial uses only that address. Otherwise it tries all known addresses of the
-// member with the given ID. If the peer has announced its identity, dial
-// returns that identity even when it also returns an error.
+// dial opens a connection and performs the handshake. If at.addr is set, dial
+// uses only that address. Otherwise it tries all known addresses of the member
+// with the given ID. If the handshake fails after the peer has announced its
+// identity, dial returns that identity along with the error.
 func (n *Net) dial(ctx context.Context, class byte, id string, at target) (*connection, Identity, error) {
 	if n.cfg.Transport == nil {
 		return nil, Identity{}, ErrNoTransport
@@ -173,9 +174,10 @@ func (n *Net) dialFirst(ctx context.Context, class byte, id string, addrs []stri
 	}
 }
 
-// rankError scores the error from dialing one address by how much it reveals
-// about the member id. If all addresses fail, dialFirst returns the error with
-// the highest score.
+// rankError helps dialFirst choose which error to return when all of a member's
+// addresses have failed. It scores the error from one address, and the highest
+// score wins. An error scores higher the more it reveals about the member with
+// the given ID.
 func rankError(err error, id string) int {
 	var refused *RefusedError
 	var identity *IdentityError

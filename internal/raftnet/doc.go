@@ -60,8 +60,11 @@
 // against the leader's log.
 //
 // While raft is busy with a request from its leader, the Net answers that
-// leader's heartbeats on raft's behalf. The Net also ensures that raft installs
-// a snapshot only if it lacks that state, and that raft knows where its log
-// ends afterwards. This requires a log store that also knows where the log ends
-// after a snapshot, as the store of package raftstore does.
+// leader's heartbeats on raft's behalf.
+//
+// The Net also supervises the installation of snapshots. It keeps raft from
+// installing a snapshot whose state raft already has. After an installation, it
+// corrects raft's record of where the log ends. For that to work, the log store
+// must know where the log ends after a snapshot too, as the store of package
+// raftstore does.
 package raftnet

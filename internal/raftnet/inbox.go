@@ -100,9 +100,10 @@ func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-cha
 	}
 }
 
-// deliver takes the permit, submits a request and waits for raft's response. If
-// ctx is done while raft is handling the request, deliver returns early, and a
-// background goroutine holds the permit until raft responds.
+// deliver passes a request to raft, and waits for raft's response. It holds
+// in.permit during that time, so that no other request can be submitted. If ctx
+// is done while raft is handling the request, deliver returns early. A
+// background goroutine then waits for the response, and releases in.permit.
 func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCResponse, error) {
 	if err := in.acquire(ctx); err != nil {
 		return raft.RPCResponse{}, err
@@ -164,11 +165,14 @@ func (in *inbox) entries(ctx context.Context, w raftRequest, a *raft.AppendEntri
 	return in.deliver(ctx, w, &rest)
 }
 
-// compacted reports whether the leader's entry with the given index and term
-// has been compacted into a snapshot on this member. Compacted entries are
-// committed, so every leader has the same entries, and no comparison is needed.
-// However, if the given term is later than the term of our oldest entry, the
-// leader must have a different log, and the result is false.
+// compacted reports whether this member has already compacted the leader's
+// entry with the given index and term into a snapshot.
+//
+// The entry is no longer available for comparison, but that is not needed,
+// because compacted entries are committed and so are the same on every leader.
+// Only the term is checked. It cannot be later than the term of this member's
+// oldest remaining entry. If it is, the leader has a different log, and the
+// result is false.
 func (in *inbox) compacted(index, term uint64) bool {
 	oldest, oldestTerm := in.oldest()
 	return index < oldest && term <= oldestTerm
@@ -184,10 +188,12 @@ func isHeartbeat(a *raft.AppendEntriesRequest) bool {
 // considers answering it on raft's behalf.
 const heartbeatTimeout = 20 * time.Millisecond
 
-// heartbeat returns the response to a heartbeat. If raft is busy with entries
-// or a snapshot from the same leader and term, the Net answers on raft's
-// behalf, so that the leader does not step down just because a follower's disk
-// is slow. Such a response only tells the leader that this member is alive.
+// heartbeat returns the response to a leader's heartbeat, which normally comes
+// from raft. However, raft may still be busy with entries or a snapshot that
+// the same leader has sent in the same term. In that case this method builds
+// the response itself, so that the leader does not step down just because a
+// follower's disk is slow. Such a response only tells the leader that this
+// member is alive.
 func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest) (raft.RPCResponse, error) {
 	for {
 		short, cancel := context.WithTimeout(ctx, heartbeatTimeout)
@@ -206,11 +212,14 @@ func (in *inbox) heartbeat(ctx context.Context, w raftRequest, a *raft.AppendEnt
 	}
 }
 
-// busyFor reports whether raft is handling a request from the same leader and
-// term as w, so that the Net may answer a heartbeat for it. If that request has
-// taken longer than Config.CallTimeout, raft is considered stuck, and busyFor
-// returns false. This limit does not apply while raft waits for the disk or for
-// a snapshot, because the store and snapshotReader have their own timeouts.
+// busyFor reports whether the Net may answer the heartbeat w on raft's behalf.
+// It may do so while raft is handling another request from the same leader and
+// term.
+//
+// Once that other request has taken longer than Config.CallTimeout, raft is
+// considered stuck, and busyFor returns false. This time limit does not apply
+// while raft waits for the disk or for a snapshot, because the store and
+// snapshotReader have their own timeouts.
 func (in *inbox) busyFor(w raftRequest) bool {
 	if in.stalled() {
 		return false
@@ -222,20 +231,22 @@ func (in *inbox) busyFor(w raftRequest) bool {
 		(writing || in.current.install != nil || time.Since(in.current.since) < in.callTimeout)
 }
 
-// install makes raft install a snapshot, unless raft already has that state. It
-// closes begun once raft has taken the request and is waiting for the contents.
-// Until then, canceling ctx aborts the installation.
+// install makes raft install a snapshot, unless raft already has the state that
+// the snapshot contains. It closes the begun channel once raft has taken the
+// request and is waiting for the contents. Until then, canceling ctx aborts the
+// installation.
 //
-// By itself, raft has two problems. It installs any snapshot, even one that is
-// older than its state. And if its log extended beyond the snapshot, it keeps
-// the old last index afterwards. install works around these with two
-// AppendEntries requests in the leader's name, which assert only that the
-// snapshot's last entry is in the leader's log:
+// install works around two problems of raft, each with an AppendEntries request
+// that it makes up in the leader's name. Both requests assert only that the
+// snapshot's last entry is in the leader's log.
 //
-//  1. Before the installation, the first request asks whether raft already has
-//     the snapshot's last entry.
-//  2. After the installation, the second request makes that entry raft's last
-//     entry. The store already knows the entry, and writes nothing.
+//  1. Raft installs any snapshot, even one that is older than its state. Before
+//     the installation, install therefore sends a request to find out whether
+//     raft already has the snapshot's last entry.
+//  2. If raft's log extended beyond the snapshot, raft keeps the old last index
+//     after the installation. install therefore sends another request
+//     afterwards, which makes the snapshot's last entry raft's last entry. The
+//     store already knows that entry, and writes nothing.
 //
 // install holds the permit to submit requests to raft for the whole
 // installation, so no other request can run between its steps. Raft may still

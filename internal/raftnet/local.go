@@ -25,19 +25,22 @@ func (n *Net) Extend(ctx context.Context, precondition func() bool, term, prevTe
 	return err
 }
 
-// TimeoutNow makes this member's own raft start a campaign, as a leadership
-// transfer would, provided that precondition still returns true. precondition
-// is called only after raft has answered all earlier requests, because raft may
-// have voted for another candidate in one of them. TimeoutNow returns once raft
-// has taken the request, or the request has been dropped.
+// TimeoutNow makes this member's own raft start an election, as a leadership
+// transfer would. It returns once raft has taken the request, or the request
+// has been dropped.
+//
+// The request is dropped if the precondition callback returns false. The
+// callback runs only after raft has answered all earlier requests, because raft
+// may have voted for another candidate in one of them.
 func (n *Net) TimeoutNow(ctx context.Context, precondition func() bool) error {
 	_, err := n.deliverLocal(ctx, precondition, &raft.TimeoutNowRequest{RPCHeader: localHeader})
 	return err
 }
 
-// AbandonPreVote turns this member's own raft back into a follower, if it is
-// waiting for pre-votes in term and precondition still returns true. This is
-// needed because raft ignores TimeoutNow while it waits for pre-votes.
+// AbandonPreVote turns this member's own raft back into a follower, if raft is
+// waiting for pre-votes in the given term. This is needed because raft ignores
+// TimeoutNow while it waits for pre-votes. AbandonPreVote has no effect if the
+// precondition callback returns false.
 //
 // Raft stops waiting for pre-votes when it gets any AppendEntries of that term.
 // AbandonPreVote sends one that cannot match any log, so raft rejects the
@@ -57,8 +60,8 @@ func (n *Net) AwaitRaft(ctx context.Context) error {
 }
 
 // Append makes this member's own raft store entries at the start of its log, as
-// if the leader of term had sent them, provided that precondition still returns
-// true.
+// if a leader had sent them in the given term. It stores nothing if the
+// precondition callback returns false.
 func (n *Net) Append(ctx context.Context, precondition func() bool, term uint64, entries ...*raft.Log) error {
 	got, err := n.deliverLocal(ctx, precondition, &raft.AppendEntriesRequest{
 		RPCHeader: localHeader,

@@ -45,9 +45,10 @@ const (
 	outboundIdle = time.Minute
 
 	// maxPoolConns limits the open connections of one pool. A member has two
-	// pools per peer, and maxInboundPerPeer is twice their combined size. A
-	// peer therefore accepts the connections of a restarted member even while
-	// those of its previous incarnation are still open.
+	// pools per peer, and the peer accepts twice as many connections as both
+	// pools can hold (see maxInboundPerPeer). That leaves room for a restarted
+	// member to connect while the connections of its previous process are still
+	// open.
 	maxPoolConns = 16
 
 	maxInbound        = 4096 // limit on accepted connections; several per member of the largest ensemble
@@ -154,26 +155,28 @@ type Config struct {
 	Met func(remote Identity, dialed bool)
 
 	// IsMember reports whether a peer has proven that it is the member whose ID
-	// it announces. For any other peer, the Net does not remember the address,
-	// does not accept offered connections, and keeps connections only briefly.
-	// IsMember must not block. If it is nil, every peer counts as a member.
+	// it announces. If IsMember returns false, the Net does not remember the
+	// peer's address, does not accept connections that the peer offers, and
+	// keeps connections to it only briefly. IsMember must not block. If it is
+	// nil, every peer counts as a member.
 	IsMember func(remote Identity) bool
 
-	// Admit decides whether to allow a connection, either dialed or accepted,
-	// once the peer has announced its identity. Returning an error refuses the
-	// connection. The peer then gets the error's text in a RefusedError, and if
-	// this member was dialing, the caller gets the error wrapped.
+	// Admit decides whether to allow a connection, either dialed or accepted.
+	// It is called once the peer has announced its identity. If Admit returns
+	// an error, the connection is refused, and the peer gets the error's text
+	// in a RefusedError. If this member was dialing, the call that needed the
+	// connection fails with an error that wraps Admit's error.
 	//
 	// If Admit is nil, all peers are admitted. Regardless of Admit, a
 	// connection is refused if both ends know their Identity.Cluster and the
 	// two differ.
 	Admit func(remote Identity) error
 
-	// CheckPeer is called in addition to Admit when this member has dialed a
-	// peer by ID. If the peer has that ID, but not the data directory that
-	// belongs to the ID, CheckPeer returns an error, which refuses the
-	// connection. Ask calls CheckPeer again before it returns a response. If
-	// CheckPeer is nil, all peers pass.
+	// CheckPeer verifies that a peer has the data directory that belongs to its
+	// ID. It is called in addition to Admit when this member has dialed a peer
+	// by ID. If the peer has the right ID but another directory, CheckPeer
+	// returns an error, and the connection is refused. [Net.Ask] repeats the
+	// check before it returns a response. If CheckPeer is nil, all peers pass.
 	CheckPeer func(remote Identity) error
 
 	// Causes lists the errors from Admit that the peer receives as error
@@ -211,10 +214,13 @@ type Config struct {
 	Oldest func() (index, term uint64)
 
 	// Leads reports whether, in the given term, this member is the leader of
-	// the follower with the given ID. As long as Leads returns true, a failed
-	// call that sends an AppendEntries or a snapshot does not return to raft
-	// until that follower is reachable again. A failed heartbeat always returns
-	// immediately. Leads must not block. Nil means false.
+	// the follower with the given ID. It must not block. A nil Leads is treated
+	// as returning false.
+	//
+	// The Net calls Leads after it has failed to send an AppendEntries or a
+	// snapshot. As long as Leads returns true, the Net waits for the follower
+	// to become reachable again before it reports the failure to raft. A failed
+	// heartbeat is always reported immediately.
 	Leads func(id string, term uint64) bool
 
 	// Regressed is called on the leader when a follower turns out to have lost
@@ -246,21 +252,24 @@ type Config struct {
 	// member. If it is nil, they are discarded.
 	Logger *slog.Logger
 
-	// CallTimeout is the time limit for a raft RPC, not counting the time in
-	// which a large RPC is visibly making progress. Heartbeats, votes, commit
-	// notices and raft's TimeoutNow requests get a quarter of CallTimeout,
-	// because a later response would be useless. It defaults to 10 s.
+	// CallTimeout is the time limit for a raft RPC, and defaults to 10 s. Time
+	// in which a large RPC is visibly making progress does not count towards
+	// the limit. Heartbeats, votes, commit notices and raft's TimeoutNow
+	// requests get only a quarter of CallTimeout, because a later response
+	// would be useless.
 	CallTimeout time.Duration
 
-	// HeartbeatEvery is the interval between heartbeats to a follower. Between
-	// heartbeats, the Net skips raft's other requests to a follower that is up
-	// to date. If HeartbeatEvery is 0, the Net sends everything that raft asks
-	// it to send.
+	// HeartbeatEvery is the interval between heartbeats to a follower. It also
+	// lets the Net save messages: if raft wants to send an AppendEntries to an
+	// up-to-date follower between two heartbeats, the Net reports success
+	// without sending it. If HeartbeatEvery is 0, the Net sends everything that
+	// raft asks it to send.
 	HeartbeatEvery time.Duration
 
-	// Urgent lists the kinds of calls that go to the front of the queue when
-	// they wait for a connection. This matters at the start of a burst of load,
-	// when calls overlap and each new connection takes seconds to open.
+	// Urgent lists the kinds of calls that have priority when several calls are
+	// waiting for a connection. Calls have to wait at the start of a burst of
+	// load, because more of them run at the same time, and each additional
+	// connection takes seconds to open.
 	Urgent []byte
 
 	// Load extends the timeouts of raft's RPCs and of handshakes while
@@ -276,19 +285,20 @@ type Config struct {
 	MaxFrame int
 
 	// Stalled reports whether the disk has failed, or has been unresponsive for
-	// too long to wait for it. While it returns true, the Net sends no
+	// too long to wait for it. While it returns true, this member steps aside
+	// so that the others elect a leader that can write. The Net then sends no
 	// AppendEntries or snapshots, neither requests nor grants votes, and
-	// rejects TimeoutNow, so that the other members elect a leader that can
-	// write. Nil means false.
+	// rejects TimeoutNow. A nil Stalled is treated as returning false.
 	Stalled func() bool
 
 	// Writing reports whether a disk write is in progress, for which raft may
 	// be waiting. Nil means false.
 	Writing func() bool
 
-	// Electing reports whether an election is waiting for a slow disk. While it
-	// returns true, the Net grants no pre-votes, because they would start
-	// another election. Nil means false.
+	// Electing reports whether an election is in progress but is waiting for a
+	// slow disk. While it returns true, the Net grants no pre-votes, because
+	// granting them would start another election. A nil Electing is treated as
+	// returning false.
 	Electing func() bool
 }
 
@@ -563,10 +573,13 @@ func (n *Net) checkRequest(kind byte, req []byte) error {
 	return nil
 }
 
-// do makes a call on a connection from the pool p, and returns the response and
-// the responder's identity. If cn is not nil, the request has already been
-// written to cn. A positive timeout limits each period in which no progress is
-// made. With a zero timeout, only ctx limits the call.
+// do performs one call, and returns the response and the responder's identity.
+// Normally cn is nil, and the request is sent on a connection from the pool p.
+// A caller that has already sent the request passes the connection that it used
+// as cn.
+//
+// If timeout is positive, the call fails when it makes no progress for that
+// long. If timeout is zero, only ctx limits the call.
 func (n *Net) do(
 	ctx context.Context, p *pool, cn *connection, timeout time.Duration, kind byte, req []byte, limit int,
 ) (resp []byte, _ Identity, err error) {

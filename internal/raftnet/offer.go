@@ -8,19 +8,22 @@ import (
 	"time"
 )
 
-// A member that can dial but cannot be dialed, for example because its listener
-// is closed, offers connections to a peer, which holds them until it needs
-// them:
+// A member may be able to dial although it cannot be dialed, for example
+// because its listener is closed. To stay reachable, such a member (the
+// offerer) opens connections to a peer (the holder). The holder keeps these
+// offered connections until it needs to call the offerer:
 //
 //	offerer  dials, performs the handshake, and makes a call of kindOffer
 //	holder   sends an empty response, and keeps the connection
 //	holder   if it cannot dial the offerer, starts a new handshake as the dialer
 //
-// The holder's handshake on an offered connection makes all the usual checks.
-// After it, the connection is like any other that the holder has dialed. A peer
-// of an earlier release does not know about offers, and passes the kindOffer
-// call to Config.Handle. The offerer recognizes such a peer by its response,
-// which is not empty.
+// When the holder starts to use an offered connection, the new handshake makes
+// all the usual checks. After that, the connection is like any other that the
+// holder has dialed.
+//
+// A peer of an earlier release does not know about offers, and passes the
+// kindOffer call to Config.Handle. The offerer recognizes such a peer by its
+// response, which is not empty.
 const (
 	kindOffer = kindReserved - 1
 
@@ -40,9 +43,10 @@ type offer struct {
 	taken chan struct{}
 }
 
-// Offer dials connections that the member id can use to call this member during
-// the next 10 s, even if it cannot dial this member. Offer returns immediately,
-// and ignores failures.
+// Offer lets the peer with the given ID call this member during the next 10 s,
+// even if the peer cannot dial this member. To that end, it opens connections
+// to the peer in the background, for the peer to use. Offer returns
+// immediately, and ignores failures.
 func (n *Net) Offer(id string) { n.offerMore(n.peer(id)) }
 
 func (n *Net) offerMore(p *peer) {
@@ -51,9 +55,10 @@ func (n *Net) offerMore(p *peer) {
 	}
 }
 
-// offer offers one connection to p, and waits until p uses or drops it. A
-// further connection is offered only after p has accepted this offer, so
-// offering to a dead peer costs only one dial.
+// offer opens one connection for the peer p to use, and waits until the peer
+// uses or drops it. Once the peer has accepted the connection, offer calls
+// offerMore to open the next one. Because the connections are opened one after
+// another, a dead peer costs only one dial.
 func (n *Net) offer(p *peer) {
 	taken := false
 	if cn, _, err := n.dial(n.ctx, classCalls, p.id, target{}); err == nil {

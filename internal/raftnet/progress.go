@@ -11,11 +11,11 @@ import (
 	"github.com/zk/zk/internal/load"
 )
 
-// inflightTimeout is how long the leader assumes that an unanswered
-// AppendEntries will soon reach the follower. The leader relies on this
-// assumption when it decides whether to send or skip a commit notice (see
-// Net.Notify). After this time it no longer does, because the request might be
-// stuck.
+// inflightTimeout is how long an unanswered AppendEntries counts as being on
+// its way to the follower. During that time, the leader assumes that the
+// request will soon arrive, and sends or skips commit notices accordingly (see
+// Net.Notify). An older request might be stuck, so the leader no longer relies
+// on it.
 const inflightTimeout = 50 * time.Millisecond
 
 // progress is the leader's record of what it has sent to one follower, and what
@@ -62,9 +62,9 @@ type ackedCommit struct {
 	upTo    uint64
 }
 
-// inTermLocked reports whether term is the current term of the record. If term
-// is newer, it first resets the record to that term, so it returns false only
-// for an older term.
+// inTermLocked returns false if the given term is older than p.term, and true
+// otherwise. If the given term is newer, it also advances p.term, and clears
+// the progress that was recorded in the old term.
 func (p *progress) inTermLocked(term uint64) bool {
 	if term > p.term {
 		p.term, p.matched, p.inflight, p.knownCommit, p.sentCommit, p.partialNotice = term, 0, 0, 0, 0, 0
@@ -96,11 +96,14 @@ func (p *progress) recordSend(args *raft.AppendEntriesRequest) ackedCommit {
 // allows for.
 const slowestByte = time.Millisecond
 
-// appendTimeout returns the timeout for a request with entries. The network's
-// buffers hide the progress of such a request, so on a low-bandwidth link a
-// fixed timeout would make raft resend it forever. The timeout is therefore
-// raised to twice the duration of the previous request. It is not raised beyond
-// the request's size in bytes times slowestByte.
+// appendTimeout returns the timeout for a request with entries. On a
+// low-bandwidth link, a fixed timeout could expire on every attempt, and raft
+// would resend the request forever. The sender cannot watch the request's
+// progress instead, because the network's buffers hide it.
+//
+// The result is therefore twice the duration of the previous request, capped at
+// the time that this request would take on the slowest supported link (see
+// slowestByte). It is never less than the usual timeout.
 func (p *progress) appendTimeout(usual time.Duration, bytes int) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,9 +160,10 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, f
 			p.acked = ackedCommit{storage: from.Storage}
 		}
 		p.acked.upTo = max(p.acked.upTo, args.LeaderCommitIndex)
-		// The else branch skips requests without entries. A commit notice may
-		// be rejected because it arrived before the entries, which does not
-		// mean that the entries have failed.
+		// After a failure, the branch below stops counting entries as in
+		// flight, but only if the failed request had entries. A commit notice
+		// has none. It may be rejected merely because it arrived before the
+		// entries, and those entries may still be on their way.
 	} else if len(args.Entries) > 0 {
 		p.inflight = 0
 	}
@@ -272,9 +276,9 @@ func (p *progress) dueLocked() *raft.AppendEntriesRequest {
 	return nil
 }
 
-// nextNotice takes the next commit notice to send. early is true if the
-// follower has not yet acknowledged the entries that the notice covers. If
-// nextNotice returns nil, the caller must stop sending notices.
+// nextNotice returns the next commit notice to send to the follower. If it
+// returns nil, the caller must stop sending notices. The second result is true
+// if the notice covers entries that the follower has not acknowledged yet.
 func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -291,11 +295,12 @@ func (p *progress) nextNotice() (args *raft.AppendEntriesRequest, early bool) {
 	return args, p.matched < args.PrevLogEntry
 }
 
-// maxOvertakes limits how often a commit notice is sent for entries that are
-// still in flight. A follower rejects a notice that arrives before the entries
-// that it covers. After maxOvertakes such rejections, the entries are
-// considered delayed, and the next notice waits until the follower has
-// acknowledged them.
+// maxOvertakes limits how often the leader sends a commit notice in vain. The
+// leader may send a notice while the entries that it covers are still in
+// flight. If the notice arrives first, the follower rejects it. After
+// maxOvertakes such rejections, the leader assumes that the entries are
+// delayed, and sends the next notice only once the follower has acknowledged
+// them.
 const maxOvertakes = 3
 
 // requeueNotice queues a commit notice again after the follower has rejected it

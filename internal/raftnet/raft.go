@@ -19,10 +19,12 @@ import (
 
 // RaftTransport adapts a Net to the raft.Transport interface.
 //
-// RaftTransport leaves out two of raft's optimizations. It does not support
-// pipelining, because having only one AppendEntries per member in flight
-// ensures that replication cannot get stuck. It also does not use raft's fast
-// path for heartbeats, which races with raft's main loop.
+// RaftTransport leaves out two of raft's optimizations:
+//
+//   - It does not support pipelining. With only one AppendEntries in flight to
+//     each member, replication cannot get stuck.
+//   - It does not use raft's fast path for heartbeats, because that path has a
+//     race with raft's main loop.
 //
 // Raft cannot close a RaftTransport, because the Net must keep working after
 // raft has been shut down.
@@ -221,9 +223,9 @@ func (n *Net) appendEntries(
 var appendBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // startAppend encodes an AppendEntries request, and returns a function that
-// waits for the response. If atOnce is true and a connection is idle,
-// startAppend writes the request itself. Otherwise the returned function writes
-// it.
+// waits for the response. Normally that function also sends the request. If the
+// atOnce argument is true and a connection is idle, startAppend instead sends
+// the request before it returns.
 func (n *Net) startAppend(
 	p *peer, addr raft.ServerAddress, args *raft.AppendEntriesRequest, atOnce bool,
 ) (response func(*raft.AppendEntriesResponse) error, err error) {
@@ -291,16 +293,20 @@ const (
 	// order to resume replication.
 	redialEvery = 100 * time.Millisecond
 
-	// redialAfterRejection replaces redialEvery after a handshake was refused.
-	// Such an attempt costs more than a failed dial, and the peer may be an
-	// unrelated process that now has the member's old address.
+	// redialAfterRejection is how long the leader waits before it redials a
+	// peer that has refused the handshake. It is longer than redialEvery for
+	// two reasons. A refused handshake costs more than a failed dial, and the
+	// peer may be an unrelated process that now has the member's old address.
 	redialAfterRejection = time.Second
 )
 
-// awaitReachable blocks until the follower p is reachable, or this member is no
-// longer its leader in term. Raft doubles its backoff after each failed
-// request, up to 10 s. Blocking here makes a whole outage count as a single
-// failure, so that replication resumes as soon as the follower is back.
+// awaitReachable blocks until the follower p is reachable, or until this member
+// no longer leads that follower in the given term.
+//
+// Its purpose is to resume replication as soon as the follower is back. Raft
+// doubles its backoff after each failed request, up to 10 s. If a failed
+// request blocks here, raft sees the whole outage as a single failure, and the
+// backoff stays short.
 func (n *Net) awaitReachable(p *peer, term uint64) {
 	for n.cfg.Leads(p.id, term) {
 		next := time.Now().Add(redialEvery)
@@ -437,23 +443,23 @@ func (n *Net) Heard(id string) time.Time {
 	return p.progress.lastSuccess
 }
 
-// Notify sends a commit notice to the follower id, so that the follower learns
-// of a commit without waiting for raft's next request. A commit notice is an
-// AppendEntries request that has no entries, and whose previous entry is the
-// committed entry.
+// Notify sends a commit notice to the follower with the given ID, so that the
+// follower learns of a commit without waiting for raft's next request. A commit
+// notice is an AppendEntries request that has no entries, and whose previous
+// entry is the committed entry.
 //
-// The leader calls Notify once per follower and commit, with its own ID as
-// leaderID and its current term as term. The entry at index must be committed,
-// and must have the term indexTerm. Notify does not wait for a response.
+// The leader calls Notify once for each follower and each commit, and passes
+// its own ID and its current term. The arguments index and indexTerm identify a
+// log entry, which must be committed. Notify does not wait for a response.
 //
 // When the notice is sent depends on the follower's state:
 //
-//   - If the follower has acknowledged index, or the entries up to index are in
-//     flight, the notice is sent before Notify returns.
-//   - Otherwise the notice waits until those entries are in flight or
+//   - If the follower has acknowledged the committed entries, or they are on
+//     their way to it, the notice is sent before Notify returns.
+//   - Otherwise the notice is queued until those entries are on their way or
 //     acknowledged. This can happen if other followers formed the quorum.
-//   - If an AppendEntries request carries the commit index anyway, the notice
-//     is dropped.
+//   - If one of raft's own AppendEntries requests carries the new commit index,
+//     the notice is redundant and is dropped.
 //
 // At most one commit notice per follower is in flight. If several more are
 // waiting to be sent, only the newest is kept. If a notice is lost or the

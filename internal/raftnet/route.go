@@ -24,9 +24,10 @@ type route struct {
 	dialed      bool // true if we dialed this address; false if the member only connected to us
 }
 
-// provenWithin is how long a pool keeps a connection to a peer that
-// Config.IsMember has not confirmed. Such a peer might not be the real member.
-// Dialing again can reach the real member once DNS has its current address.
+// provenWithin is how long a pool keeps a connection while Config.IsMember does
+// not confirm the peer's identity. Such a peer might not be the real member, so
+// the pool drops the connection after this time. The next dial can then reach
+// the real member, once DNS has its current address.
 const provenWithin = 2 * time.Second
 
 // learnRoute records the address of cn's peer after a handshake. addr is the

@@ -31,10 +31,10 @@ const (
 	maxRaftResponse = 64        // the maximum size of a response
 )
 
-// decodeRequest decodes and validates a raft request that was received from the
-// member whose ID is from. Any request that it returns is safe to pass to raft.
-// It leaves the Leader and Candidate fields empty, because raft takes the
-// sender from the header.
+// decodeRequest decodes and validates an incoming raft request. Any request
+// that it returns is safe to pass to raft. The from argument is the sender's
+// member ID, which goes into the request's header. Raft takes the sender from
+// that header, so the Leader and Candidate fields are left empty.
 func decodeRequest(kind byte, b []byte, from string) (any, error) {
 	r := codec.NewReader(b)
 	header := raft.RPCHeader{ProtocolVersion: protocolVersion(&r), ID: []byte(from), Addr: []byte(from)}
@@ -112,9 +112,9 @@ func appendRequest(b []byte, req any) ([]byte, error) {
 	return nil, fmt.Errorf("raftnet: cannot send %T", req)
 }
 
-// commitIndexFor returns the commit index to use in a request that contains
-// only the first count entries of req. It caps the commit index at the last of
-// those entries.
+// commitIndexFor returns the commit index to send when req is shortened to the
+// given number of entries. That is req's own commit index, capped at the last
+// entry that is sent.
 //
 // The commit index must be capped because the follower's log is only known to
 // match the leader's up to the request's last entry. Beyond that entry, the log

@@ -168,9 +168,10 @@ func (n *Net) HasConnFrom(id string, incarnation uint64) bool {
 	return n.raftIn[peerIncarnation{id, incarnation}] > 0
 }
 
-// unregisterConn removes cn from the counts of accepted connections. entered
-// says whether registerConn had succeeded. The result reports whether cn was
-// the last raft connection from that incarnation of the peer.
+// unregisterConn removes cn from the counts of accepted connections. The caller
+// passes true for the entered argument if registerConn has succeeded for cn.
+// The result reports whether cn was the last raft connection from that
+// incarnation of the peer.
 func (n *Net) unregisterConn(cn *connection, entered bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -302,9 +303,10 @@ func (w *connWatch) start(timeout time.Duration) {
 // continues; see wait.
 func (w *connWatch) stop() { w.peeking = !w.timer.Stop() }
 
-// wait blocks until a peek that is still in progress has finished, so that the
-// caller may read from the connection again. It returns an error if the
-// connection has failed.
+// wait blocks until the caller may read from the connection again. To detect a
+// broken connection, a connWatch calls Peek on another goroutine, and that call
+// may still be in progress after the handler has returned. wait returns an
+// error if the connection has failed.
 func (w *connWatch) wait() error {
 	if !w.peeking {
 		return nil

@@ -60,11 +60,11 @@ type asyncAppend struct {
 // currentVoters returns the voters of raft's newest configuration. The caller
 // must hold Store.mu for writing.
 //
-// The result is cached, because it is needed for every acknowledgement,
-// including those of observers, and scanning all members each time would be too
-// slow in a large ensemble (D57). Raft allocates a new slice of servers for
-// each configuration, so the slice's address shows whether the cache is still
-// valid.
+// The list of voters is cached, because it is needed for every acknowledgement,
+// even one from an observer. In a large ensemble, scanning all members each
+// time would be too slow (D57). To detect a new configuration, currentVoters
+// compares the address of raft's slice of servers with the cached one. This
+// works because raft allocates a new slice for each configuration.
 func (a *asyncAppend) currentVoters() []raft.ServerID {
 	if a.raft == nil {
 		return nil
@@ -205,8 +205,9 @@ func (s *Store) writePending() {
 func (s *Store) Flushed(index uint64) error { return s.awaitFlush(func() bool { return false }, index) }
 
 // FlushedContext is like [Store.Flushed], but also fails once ctx is canceled.
-// The store registers ctx only once, and keeps watching it until it is
-// canceled, so that further calls with the same context do not allocate.
+// The first call with a given context starts to watch for its cancellation, and
+// that watch stays in place after the call. Further calls with the same context
+// reuse the watch, and so do not allocate.
 func (s *Store) FlushedContext(ctx context.Context, index uint64) error {
 	err := s.awaitFlush(func() bool {
 		s.watchLocked(ctx)
@@ -234,9 +235,9 @@ func (s *Store) watchLocked(ctx context.Context) {
 	})
 }
 
-// awaitFlush blocks until the entries up to index are on disk, or until enough,
-// which is called with s.mu held, returns true. It returns an error if the
-// store has failed or is closed.
+// awaitFlush blocks until the entries up to index are on disk. It returns
+// earlier if the enough callback returns true. That callback runs with s.mu
+// held. awaitFlush returns an error if the store has failed or is closed.
 func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	s.Rounds.release(index)
 	s.mu.Lock()
@@ -254,11 +255,11 @@ func (s *Store) awaitFlush(enough func() bool, index uint64) error {
 	}
 }
 
-// Stored records that follower id has acknowledged the log up to index to this
-// member, as the leader of term. It then blocks until it is safe for raft to
-// count the acknowledgement, which is when the entries are on this member's
-// disk or on the disks of a quorum of followers. If Stored returns an error,
-// raft must not see the acknowledgement.
+// Stored is called on the leader, and records that the given follower has
+// acknowledged the log up to index in the given term. It then blocks until it
+// is safe for raft to count the acknowledgement. That is the case once the
+// entries are on this member's disk, or on the disks of a quorum of followers.
+// If Stored returns an error, raft must not see the acknowledgement.
 func (s *Store) Stored(id raft.ServerID, term, index uint64) error {
 	s.mu.Lock()
 	if term > s.async.term {

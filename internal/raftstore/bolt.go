@@ -26,10 +26,10 @@ type Votes interface {
 // OpenBolt checks and opens the votes file with the given name in dir, and
 // creates the file if it is missing.
 //
-// log names the subdirectory of dir that holds the log's segment files. The
-// first releases kept the log inside the votes file, and OpenBolt moves such a
-// log into segments. If log is "", the caller keeps the log elsewhere, and
-// nothing is moved.
+// The log argument is the name of the subdirectory of dir that holds the log's
+// segment files. The first releases kept the log inside the votes file, and
+// OpenBolt moves such a log into that subdirectory. A caller that keeps the log
+// elsewhere passes "", and nothing is moved.
 func OpenBolt(dir, name, log string) (Votes, error) { return openVotes(osFiles{}, dir, name, log) }
 
 func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
@@ -67,10 +67,11 @@ func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
 	return fsys.bolt(filepath.Join(dir, name))
 }
 
-// settleBolt deals with a temporary votes file that an earlier process has left
-// behind. If the temporary file has a higher incarnation than the regular file,
-// a member has already run on it, so settleBolt renames it to replace the
-// regular file. Otherwise it removes the temporary file.
+// settleBolt cleans up a temporary votes file that an earlier process has left
+// behind. It compares the incarnations in the temporary and the regular file,
+// which grow with each start of the member. If the temporary file's is higher,
+// the member has already run with that file, so settleBolt renames it to
+// replace the regular file. Otherwise it removes the temporary file.
 func settleBolt(d folder, name string) error {
 	tmp := name + tmpSuffix
 	left, err := readBolt(d, tmp, nil)
@@ -192,10 +193,11 @@ func moveLog(fsys fileSystem, dir, name, log string) error {
 	return cmp.Or(err, g.Close())
 }
 
-// checkNotAhead returns an error if the segments in the folder log have newer
-// entries than the log inside the votes file. Such segments cannot be an
-// interrupted copy of that log, and must not be deleted: a member has already
-// run on them, and the votes file is an outdated version that has reappeared.
+// checkNotAhead checks that existing segment files may be deleted before the
+// log is moved out of the votes file. Normally such segments are left over from
+// an interrupted move. If they have newer entries than the votes file, however,
+// a member has already run with them, and the votes file is an outdated version
+// that has reappeared. checkNotAhead then returns an error.
 func checkNotAhead(log, d folder, name string) error {
 	g, err := openSegments(log, segmentSize, false)
 	if _, incomplete := errors.AsType[*CorruptError](err); incomplete {
@@ -224,9 +226,10 @@ func checkNotAhead(log, d folder, name string) error {
 	return nil
 }
 
-// keyLog is a key in the votes file. It has the value segmented if the log is
-// kept in segment files. A release that predates segments does not know the
-// key, and therefore rejects the file as being in a newer format.
+// keyLog is a key in the votes file. If the log is kept in segment files, this
+// key is set, and the variable segmented is its value. A release that predates
+// segments does not know the key, and therefore rejects the file as being in a
+// newer format.
 var keyLog, segmented = []byte("Log"), []byte{1}
 
 // inSegments reports whether the values of a votes file say that the log is

@@ -16,16 +16,17 @@ import (
 // opens a damaged one. It reports damage as a *CorruptError. It passes every
 // key in the file and its value, in order, to the given callback.
 //
-// The check is needed because bbolt has checksums only on its two meta pages,
-// and trusts the rest of the file. Damage can make bbolt panic on a goroutine
-// of its own, where we cannot recover. It can also make bbolt read outside the
-// file, loop forever, or silently miss a bucket, a vote or the end of the log.
-// If one meta page is damaged, bbolt rolls back the last transaction, which may
-// have stored a vote.
+// bbolt cannot be relied on to detect damage, because it has checksums only on
+// its two meta pages, and trusts the rest of the file. Damage can make bbolt
+// panic on a goroutine of its own, where we cannot recover. It can also make
+// bbolt read outside the file, loop forever, or silently miss a bucket, a vote
+// or the end of the log. If one meta page is damaged, bbolt rolls back the last
+// transaction, which may have stored a vote.
 //
-// CheckBolt therefore requires every page that is in use to be laid out exactly
-// as bbolt writes it, and every key to be one that this package uses. The
-// values are protected separately, by checksums of their own.
+// To detect such damage, CheckBolt makes two strict checks. Every page that is
+// in use must be laid out exactly as bbolt writes it, and every key must be one
+// that this package uses. The values need no check here, because they have
+// checksums of their own.
 func CheckBolt(r io.ReaderAt, size int64, each func(bucket string, key, val []byte) error) error {
 	f := boltFile{r: r, each: each}
 	m, err := f.meta(0, size)
@@ -238,9 +239,10 @@ func (f *boltFile) bucket(val []byte, name string) error {
 	return elements(b, nil, nil, ours)
 }
 
-// tree checks the subtree whose root is page id, and calls visit for each
-// element of its leaves. Every key in the subtree must lie in the half-open
-// range [from, below). A nil upper bound means that there is no upper limit.
+// tree checks the subtree whose root is the page with the given ID, and calls
+// the visit callback for each element of its leaves. Every key in the subtree
+// must satisfy from <= key < below. If the below argument is nil, the keys have
+// no upper bound.
 func (f *boltFile) tree(id uint64, from, below []byte, depth int, visit func(element) error) error {
 	if depth > boltDepth {
 		return corruptFile("page %d is too deep", id)
@@ -287,10 +289,11 @@ type element struct {
 	key, val []byte
 }
 
-// elements checks the page b and calls visit for each of its elements. The keys
-// must be ascending and within the bounds from and below, as in boltFile.tree.
-// The layout must be the one that bbolt writes: the page's header, a table of
-// the elements, and then the keys and values without any gaps.
+// elements checks the page b, and calls the visit callback for each of its
+// elements. The keys must be ascending, and must satisfy from <= key < below,
+// as in boltFile.tree. The layout must be the one that bbolt writes: the page's
+// header, a table of the elements, and then the keys and values without any
+// gaps.
 func elements(b, from, below []byte, visit func(element) error) error {
 	id, branch, n := native.Uint64(b), native.Uint16(b[8:]) == boltBranch, int(native.Uint16(b[10:]))
 	next := uint64(boltPageHeader + n*boltElement)

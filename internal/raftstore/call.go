@@ -26,10 +26,12 @@ func spawn(f func() error) <-chan error {
 	return done
 }
 
-// call runs f, which accesses the underlying log, stable store or snapshot
-// store, on a new goroutine, and waits for the result. op describes the
-// operation in errors and warnings, and p selects what happens if f hangs. If
-// the store has failed or is closed, call returns an error without running f.
+// call runs f on a new goroutine, and waits for the result. f accesses the
+// underlying log, stable store or snapshot store. If the Store has failed or is
+// closed, call returns an error without running f.
+//
+// The op argument names the operation in errors and warnings. The patience p
+// selects how long call waits if f hangs.
 //
 // If the call times out, f keeps running in the background, so f must not use
 // any memory that the caller may change after call has returned.
@@ -76,9 +78,9 @@ func (s *Store) callOrFail(op string, p patience, f func() error) error {
 }
 
 // callHere is like callOrFail, but runs f on the calling goroutine, which saves
-// the cost of switching to another one. If f times out, the store fails, but
-// the caller remains blocked in f. It is therefore only for goroutines that
-// nothing waits for.
+// a switch between goroutines. The drawback is that a timeout cannot unblock
+// the caller: the store is marked as failed, but the caller stays in f. Use
+// callHere only on a goroutine whose exit no other code waits for.
 func (s *Store) callHere(op string, f func() error) (err error) {
 	if s.timeout >= 0 {
 		done := make(chan error)

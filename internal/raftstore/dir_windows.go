@@ -39,9 +39,10 @@ func tryLockFile(name string) (*os.File, error) {
 	return os.NewFile(uintptr(h), name), nil
 }
 
-// admitsReaders reports whether the lock file can be opened for reading. A
-// member's lock allows that, so the result distinguishes a member from another
-// program that has opened the file exclusively.
+// admitsReaders helps to find out who is holding the lock file, by reporting
+// whether the file can be opened for reading. If a member holds the file,
+// reading is possible. If another program has opened the file exclusively, it
+// is not.
 func admitsReaders(name string) bool {
 	f, err := os.Open(name)
 	return err == nil && f.Close() == nil

@@ -39,11 +39,13 @@
 // ends the calling goroutine with runtime.Goexit. Raft's deferred functions
 // then run, its pending futures are answered, and its Shutdown method returns.
 //
-// Code that runs raft on top of a Store must follow two rules because of this:
+// Because a Store may end the goroutine that calls it, code that runs raft on
+// top of a Store must follow two rules:
 //
-//   - The transport must not use pipelining. If a replication goroutine is
-//     ended while it is pipelining, it leaves a second goroutine behind, for
-//     which raft's Shutdown waits forever.
-//   - raft.NewRaft and raft.BootstrapCluster must run inside [Store.Guard],
-//     because they call the store on their caller's goroutine.
+//   - Raft's transport must not use pipelining. A pipelining replication
+//     goroutine has a second goroutine beside it. If the Store ends the first,
+//     the second is left behind, and raft's Shutdown waits for it forever.
+//   - raft.NewRaft and raft.BootstrapCluster must run inside [Store.Guard].
+//     They call the Store on their caller's goroutine, so a failure would
+//     otherwise end that goroutine.
 package raftstore

@@ -75,10 +75,11 @@ func syncAll[T any](all []T, syncOne func(T) error) (err error) {
 
 // adopt syncs the complete temporary file tmp, and durably renames it to name.
 //
-// A complete temporary file that is found after a crash is given its final name
-// instead of being deleted, because it may be the only copy of its data. The
-// version of zk that wrote the file may have renamed it, and then relied on it
-// without syncing the directory. A crash can undo such a rename.
+// adopt is for a complete temporary file that is found after a crash. Such a
+// file must not be deleted, because it may be the only copy of its data.
+// Suppose that the release of zk that wrote the file renamed it, and then
+// relied on it without syncing the directory. A crash can undo that rename, and
+// leave the data under the temporary name.
 func adopt(f folder, tmp, name string) error {
 	if err := syncFile(f, tmp); err != nil {
 		return err
@@ -228,8 +229,9 @@ func (d singleTry) rename(from, to string) error { return os.Rename(d.path(from)
 
 func (d singleTry) remove(name string) error { return unlessMissing(os.Remove(d.path(name))) }
 
-// freeOf returns the free bytes on the volume that holds f. known is false if f
-// is not on a volume, or if the volume does not report its free space.
+// freeOf returns the free bytes on the volume that holds the folder f. The
+// second result is false if the folder is not on a volume, or if the volume
+// does not report its free space.
 func freeOf(f folder) (bytes int64, known bool) {
 	volume, ok := f.(interface{ free() (uint64, bool) })
 	if !ok {

@@ -20,10 +20,11 @@ import (
 //
 // On a low-latency network, each member has one entry in flight at a time, and
 // a busy member sends its next entry as soon as the previous one has been
-// applied. Without intervention, busy members would alternate, and each entry
-// would get a round of its own. The leader therefore holds back new entries
-// until the busy members of the last round have sent their next entries. From
-// then on, those members share their rounds.
+// applied. Suppose that two members are busy. If the leader flushed each entry
+// immediately, the two would take turns, and each entry would get a round of
+// its own. To avoid that, the leader holds back new entries until every busy
+// member of the last round has sent its next entry. From then on, the entries
+// of those members share their rounds.
 //
 // An entry with a single write may also be held back to wait for a second write
 // from another member (see wait.Pairing).
@@ -41,9 +42,11 @@ const (
 	// new entries if that round has still not been applied.
 	maxHold = 50 * time.Millisecond
 
-	// fullRound is the payload size at which a round starts without waiting for
-	// more entries. From this size on, a round's bytes cost more than its
-	// messages, so overlapping rounds is faster than waiting to fill them.
+	// fullRound is a threshold for the payload of the entries that are held
+	// back. Once they reach it, their round starts without waiting for more
+	// entries. Making such a round larger would save little, because its bytes
+	// already cost more than its messages. It is faster to let it overlap with
+	// other rounds.
 	fullRound = 32 << 10
 )
 
@@ -86,9 +89,10 @@ type Rounds struct {
 	begun       chan struct{} // closed when the round begins; nil until the round has to wait
 }
 
-// Gather enables group commit. The function origin tells where each entry came
-// from, which determines whether the entry is held back. After calling Gather,
-// the caller must call [Rounds.Await] before it replicates entries.
+// Gather enables group commit. The origin callback reports which member sent a
+// log entry, and that information is used to decide whether to hold the entry
+// back. After calling Gather, the caller must call [Rounds.Await] before it
+// replicates entries.
 func (r *Rounds) Gather(origin func(*raft.Log) Origin) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,9 +148,10 @@ func (r *Rounds) add(logs []*raft.Log) {
 	r.scheduleLocked()
 }
 
-// applied records that the log has been applied up to index. If the last round
-// has now been applied in full, the leader starts to wait briefly for the busy
-// members of that round to send their next entries.
+// applied records that the log has been applied up to index. If that includes
+// all entries of the last round, the busy members of that round are about to
+// send their next entries. This method then sets a short deadline, until which
+// the next round waits for those entries.
 func (r *Rounds) applied(index uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -160,11 +165,11 @@ func (r *Rounds) applied(index uint64) {
 	r.scheduleLocked()
 }
 
-// endAloneLocked is called when another entry arrives, or when the last round
-// has been applied. If that round consisted of a single write, endAloneLocked
-// tells r.pairing how long no other write followed it. r.pairing uses this to
-// decide whether the next write that arrives alone should wait for a second
-// write to share its round.
+// endAloneLocked finishes a measurement for r.pairing, which decides whether a
+// single write should wait for a second write to share its round. If the last
+// round consisted of a single write, endAloneLocked reports how much time has
+// passed since that round began without another write arriving. It is called
+// when another entry arrives, or when the round has been applied.
 func (r *Rounds) endAloneLocked() {
 	if r.alone {
 		r.alone = false

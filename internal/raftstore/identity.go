@@ -84,10 +84,10 @@ func (s *Store) Boot(id string) (Identity, error) {
 // entry, and Renew deletes that entry. In all other cases, Renew returns ident
 // unchanged. Call Renew after [Store.Boot], with Boot's result.
 //
-// During bootstrap, a member makes promises to its peers that it keeps only in
-// memory. A restart loses those promises, so a restarted member needs a new
-// storage ID, which keeps its peers from taking it for the member that made
-// them.
+// The new storage ID is needed because a member keeps what it has agreed with
+// its peers during bootstrap only in memory, and forgets it in a restart. With
+// a new storage ID, the peers treat the restarted member as a different
+// replica, and do not rely on its earlier agreement.
 func (s *Store) Renew(ident Identity) (Identity, error) {
 	if ident.Incarnation>>32 == 1 || s.last > 1 || s.covered.index > 0 || s.ensemble != "" {
 		return ident, nil

@@ -77,9 +77,10 @@ func (s *Store) savedSnapshot() (*Files, error) {
 }
 
 // saveReceived makes the in-memory snapshot with the given ID durable by saving
-// it in the stable store. end is the position of the snapshot's last entry. If
-// the log or a newer snapshot already covers everything up to end, saveReceived
-// saves nothing, and only waits until the log is flushed up to end.
+// it in the stable store. The end argument is the position of the snapshot's
+// last entry. If the log or a newer snapshot already covers that entry, there
+// is no need to save the snapshot. saveReceived then only waits until the log
+// is flushed up to that entry.
 func (s *Store) saveReceived(id string, end position) error {
 	if s.has(end) || end.index <= s.Covered() {
 		return s.Flushed(end.index)

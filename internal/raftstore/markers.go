@@ -121,17 +121,18 @@ func (s *Store) SetListed(ids []string) error { return s.SetMarker(listedName, i
 const entriesMarker = "custom-log"
 
 // HadEntries reports whether a marker in dir says that the member's custom log
-// store must contain entries. It lets the caller detect that the custom log has
-// been lost. An empty log alone does not prove that, because installing a
-// snapshot from the leader also empties the log.
+// store must contain entries. If it returns true and the log is empty, the log
+// has been lost. The marker is needed because a log can also be empty for a
+// good reason: installing a snapshot from the leader empties it.
 func HadEntries(dir string) (bool, error) {
 	values, err := ReadMarker(dir, entriesMarker)
 	return slices.Contains(values, "true"), err
 }
 
-// markEntries updates the marker that HadEntries reads. It is called with true
-// after each append, and with false before all entries are deleted, so the
-// marker never claims entries that the log does not have.
+// markEntries records whether the log has entries, in the marker that
+// HadEntries reads. The marker must never say that an empty log has entries.
+// Callers therefore pass true only after an append, and pass false before they
+// delete all entries.
 func (s *Store) markEntries(has bool) error {
 	if !s.marksEntries || has && s.marked {
 		return nil

@@ -24,19 +24,19 @@ type storedRun struct {
 }
 
 // readStored returns the entry at index from the underlying log, without
-// verifying it. All calls to the log go through the function via.
+// verifying it. It makes all calls to the log through the via callback.
 //
 // As long as entries are requested in order, each read from the log fetches
-// twice as many entries as the previous one, up to maxRunEntries. Any other
-// read from the log resets that number to one. The read-ahead thus grows only
-// as its entries are used, so concurrent readers that keep replacing each
-// other's read-ahead waste no more entries than they use.
+// twice as many entries as the previous one, up to maxRunEntries. After a
+// request that is out of order, it starts again with one entry. This limits the
+// waste when concurrent readers keep replacing each other's prefetched entries:
+// no more entries are wasted than are used.
 //
-// The arguments last and deletes are the store's last index and the value of
-// s.deletes, which the caller must have read together. readStored does not read
-// beyond that last index, because the store counts a deletion in s.deletes
-// before it removes the entries from the underlying log. Entries beyond the
-// last index may therefore still be there, although they count as deleted.
+// The caller must read the store's last index and s.deletes together, and pass
+// them as the arguments last and deletes. readStored never prefetches beyond
+// that last index, because it might find deleted entries there. The store
+// increments s.deletes first, and removes the entries from the underlying log
+// only afterwards.
 func (s *Store) readStored(index, last uint64, deletes int, via func(func() error) error) (*raft.Log, error) {
 	count := uint64(1)
 	if r := s.ahead.Load(); r != nil && r.deletes == deletes && index >= r.first {

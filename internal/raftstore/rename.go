@@ -19,11 +19,11 @@ func IsGenerated(id string) bool {
 // only one in its ensemble. This lets an ensemble that began as a single member
 // without a configured ID grow into one with a list of named peers.
 //
-// In a single-member ensemble, an entry is committed once it is on that
-// member's disk, so rename appends the new raft configuration directly to the
-// log. Boot stores the new ID afterwards. If the process crashes in between,
-// the next call to rename finds the configuration already in the log, and Boot
-// only stores the ID.
+// A rename has two steps. First, this method appends a raft configuration with
+// the new ID directly to the log. That commits the configuration, because the
+// member's disk is the whole quorum. Second, Boot stores the new ID. If the
+// process crashes between the steps, the next call to rename finds the
+// configuration already in the log, and only the second step remains.
 func (s *Store) rename(ident Identity, id string) error {
 	refusal := &IdentityError{Have: ident.ID, Want: id}
 	if !s.renames || !IsGenerated(ident.ID) {

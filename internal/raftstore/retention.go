@@ -20,8 +20,9 @@ const (
 // another MiB. Only one goroutine may receive from it.
 func (r Retention) Grown() <-chan struct{} { return r.Store.grown }
 
-// Tail returns the first index of the longest suffix of the log that takes at
-// most the given number of bytes in memory. The result is never less than from.
+// Tail returns the index at which the newest part of the log begins. That part
+// has as many entries as fit into the given number of bytes in memory. The from
+// argument is a lower bound on the result.
 func (r Retention) Tail(from uint64, bytes int64) uint64 {
 	s := r.Store
 	s.mu.RLock()
@@ -35,9 +36,9 @@ func (r Retention) Tail(from uint64, bytes int64) uint64 {
 	return from
 }
 
-// Uncache evicts the entries up to index from the cache. It keeps about the
-// newest MiB in any case, so that if this member becomes the leader, it can
-// serve followers that are slightly behind from memory.
+// Uncache evicts the entries up to index from the cache, but stops when about
+// 1 MiB of entries is left. If this member becomes the leader, it can then send
+// those newest entries to slightly lagging followers without reading the disk.
 func (r Retention) Uncache(index uint64) {
 	s := r.Store
 	s.mu.Lock()

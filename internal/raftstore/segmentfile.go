@@ -33,12 +33,16 @@ import (
 // The first group of a segment, called the opening, records the segment's
 // number and length.
 //
-// When the log is opened, a damaged group may be either corruption or a write
-// that a crash interrupted. It is corruption if something proves that the group
-// was flushed. Any valid group or end mark after the group is such a proof. So
-// is the seal, which is in a different disk block than the end of the log, and
-// therefore survives the loss of that block. User data cannot be mistaken for a
-// proof, because users do not know the key.
+// When the log is opened and a group is damaged, the cause may be either
+// corruption or a write that a crash interrupted. It is corruption if the file
+// proves that the group was flushed. There are two kinds of proof:
+//
+//   - A valid group or end mark follows the damaged group.
+//   - The seal says that the group was flushed. The seal is in a different disk
+//     block than the end of the log, so it survives the loss of that block.
+//
+// User data in the log cannot be mistaken for a valid group or end mark,
+// because users do not know the segment's random key.
 //
 // A damaged group for which there is no proof that it was flushed is taken to
 // be a write that a crash interrupted. Such a write was never acknowledged, so
@@ -54,9 +58,9 @@ const (
 	keySize  = 8
 	headSize = keySize + 4 + 4
 
-	// sealFollowed is a flag in the number of a segment's seal. It says that
-	// the log continues in the next segment, so that the loss of that segment
-	// can be detected.
+	// sealFollowed is a bit that is set in a segment's seal, alongside the
+	// offset, if the log continues in the next segment. It makes it possible to
+	// detect that the next segment's file has been lost.
 	sealFollowed = 1 << 31
 
 	// These are the limits of the file format.
@@ -65,9 +69,10 @@ const (
 	maxIndex     = math.MaxInt64
 )
 
-// The first byte of a group's body is its type, which says what the rest of the
-// body contains. A future version of the format must use different type
-// numbers, for openings too, so that this release recognizes the log as newer.
+// The first byte of a group's body is one of these types, which says what the
+// rest of the body contains. This release recognizes a log in a newer format by
+// an unknown type. A future version of the format must therefore use different
+// type numbers, including a different number for bodyOpening.
 const (
 	bodyOpening  = 1 // the segment's number and its length
 	bodyEntries  = 2 // log entries, up to the end of the body
@@ -86,8 +91,10 @@ func segmentNumber(name string) uint64 {
 	return n
 }
 
-// putHead writes a head with the given key and number to the beginning of b.
-// Its checksum also covers body, which is nil for a seal or an end mark.
+// putHead writes a head to the beginning of b. A head consists of the segment's
+// key, the given number and a checksum. The checksum covers the key, the number
+// and the given body. A seal and an end mark have no body, so pass nil for
+// them.
 func putHead(b, key []byte, number uint32, body []byte) {
 	copy(b, key)
 	binary.BigEndian.PutUint32(b[keySize:], number)

@@ -117,10 +117,11 @@ func (g *Segments) load(numbers []uint64) (lacks uint64, err error) {
 		return 0, nil
 	case i > 0:
 		return before, missingSegment(before)
-	// No recorded deletion proves that the segments before the oldest existing
-	// one are obsolete. This is not an error, because earlier releases did not
-	// keep such a record. Store.GuardSnapshots checks later that the log begins
-	// early enough.
+	// The segment numbers have no gap, but nothing in the log confirms that any
+	// segments before the first one were deleted on purpose. Accept that,
+	// because earlier releases did not keep such a record. If entries are
+	// really missing, Store.GuardSnapshots notices later that the log does not
+	// begin early enough.
 	default:
 		return before, nil
 	}
@@ -170,10 +171,11 @@ func readSegment(f folder, name string) ([]byte, error) {
 	return b, cmp.Or(err, r.Close())
 }
 
-// openNext advances to the next segment while the log is being loaded. It marks
-// the current segment's seal with sealFollowed and closes that segment. It then
-// replays the next segment, which becomes the newest. The caller must sync the
-// segment that was closed.
+// openNext advances to the next segment while the log is being loaded. First it
+// records in the current segment's seal that another segment follows, and
+// closes the current segment. Then it replays the next segment, which becomes
+// the newest. openNext does not sync the segment that it has closed, so the
+// caller must do that.
 func (g *Segments) openNext() error {
 	if g.file != nil {
 		err := cmp.Or(g.putSeal(sealFollowed), g.file.Close())

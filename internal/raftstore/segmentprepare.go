@@ -44,9 +44,10 @@ type blankSegment struct {
 	size int
 }
 
-// newBlankSegment generates a key for segment n. It returns a description of
-// the segment, and the bytes with which the segment's file must begin, which
-// are the seal and the opening.
+// newBlankSegment describes a new, empty segment with the number n and a fresh
+// random key. It also returns the bytes with which the segment's file must
+// begin: the seal, and the first group, which records the segment's number and
+// length.
 func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 	s := blankSegment{size: size}
 	rand.Read(s.key[:])
@@ -55,9 +56,10 @@ func newBlankSegment(n uint64, size int) (blankSegment, []byte) {
 	return s, b
 }
 
-// prepare starts to create the next segment in the background, with at least
-// room bytes for groups. It returns a function that waits for the result, and
-// that must be called only once.
+// prepare starts to create the next segment in the background. The room
+// argument is the minimum number of bytes that the segment must have for
+// groups. prepare returns a function that waits for the result. Call that
+// function only once.
 func (g *Segments) prepare(room int) func() (blankSegment, error) {
 	n, spare := g.newest+1, g.spares.take()
 	var s blankSegment
@@ -85,9 +87,10 @@ func (g *Segments) prepare(room int) func() (blankSegment, error) {
 	}
 }
 
-// overwrite turns a spare file into a new segment by writing head to its
-// beginning and syncing it. It returns false if the file is not exactly size
-// bytes long, or cannot be written.
+// overwrite turns a spare file into a new segment. It writes the new segment's
+// first bytes, given in the head argument, to the beginning of the file, and
+// syncs the file. It returns false if the file does not have exactly the given
+// size, or cannot be written.
 func (g *Segments) overwrite(spare string, head []byte, size int) bool {
 	r, length, err := g.folder.open(spare)
 	// Sync the directory before changing the file. The file is an obsolete
@@ -149,10 +152,10 @@ func (g *Segments) spareLimit() int {
 	return int(min(maxSpares, free/segmentShare/int64(g.size)))
 }
 
-// retire removes the obsolete segment n from the log. If there are fewer than
-// limit spare files, it keeps the segment's file as a spare, and otherwise it
-// deletes the file. It returns false if the file could be neither renamed nor
-// deleted.
+// retire removes the obsolete segment n from the log. It keeps the segment's
+// file as a spare for reuse, unless the number of spares has reached the given
+// limit. In that case it deletes the file. It returns false if the file could
+// be neither renamed nor deleted.
 func (g *Segments) retire(n uint64, limit int) bool {
 	f, name := withoutRetries(g.folder), segmentName(n)
 	if g.spares.len() < limit && f.rename(name, name+tmpSuffix) == nil {
@@ -162,9 +165,10 @@ func (g *Segments) retire(n uint64, limit int) bool {
 	return f.remove(name) == nil
 }
 
-// MakeRoom deletes the spare files, which the log keeps for reuse as future
-// segments, if the volume has fewer than need bytes free. It may be called
-// concurrently with any other method.
+// MakeRoom frees disk space if the volume has less than the given number of
+// bytes free. It does so by deleting the spare files, which the log keeps for
+// reuse as future segments. It may be called concurrently with any other
+// method.
 func (g *Segments) MakeRoom(need int64) {
 	if g.spares.len() == 0 {
 		return

@@ -18,9 +18,10 @@ const (
 	// wait for it.
 	segmentSize = 4 << 20
 
-	// maxEmptyTime limits how long one compaction spends on replacing obsolete
-	// segments with tiny files (see Segments.reap). Each replacement needs
-	// flushes, and the member stops if a call to the log takes too long.
+	// maxEmptyTime limits the time that one compaction spends on shrinking
+	// obsolete segments that it cannot remove yet (see Segments.reap).
+	// Shrinking a segment needs flushes. Without a limit, the compaction could
+	// exceed the timeout for a call to the log, which would stop the member.
 	maxEmptyTime = time.Second
 
 	// maxGroupBytes is the approximate limit on the bytes in one group, and
@@ -71,9 +72,10 @@ func (p entryLocation) end() uint32 { return p.at + p.size }
 
 var _ raft.LogStore = (*Segments)(nil)
 
-// replay updates the in-memory index with the body of one group. The group ends
-// at offset end in the given segment. size is the length of the segment's file,
-// which is checked against the opening.
+// replay applies the body of one group to the in-memory index. The arguments
+// segment and end locate the group, by the segment's number and the offset at
+// which the group ends. The size argument is the length of the segment's file.
+// It must match the length that is recorded in the segment's first group.
 func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	r := codec.NewReader(body[1:])
 	switch body[0] {
@@ -101,9 +103,9 @@ func (g *Segments) replay(body []byte, segment uint64, end, size int) error {
 	return r.Done()
 }
 
-// follows reports whether an entry with the given index may be appended to a
-// log whose last index is last. If last is 0, the log is empty and may begin at
-// any valid index.
+// follows reports whether an entry with the given index may be appended to the
+// log. The second argument is the log's last index, or 0 if the log is empty.
+// An empty log may begin at any valid index.
 func follows(index, last uint64) bool {
 	return index > 0 && index <= maxIndex && (last == 0 || index == last+1)
 }
@@ -112,11 +114,16 @@ func follows(index, last uint64) bool {
 // index. segment is the segment in which the deletion is recorded.
 //
 // replayDeletion also updates g.needed, the oldest segment that the log still
-// needs, if the deletion proves that older segments are obsolete. The proof
-// holds even if those segments were not replayed. The log has no holes, so if
-// entries remain after the deleted range, none can remain before it. A range
-// that only reaches to the last entry proves nothing, because it may have
-// truncated just the end of the log.
+// needs, if the deletion shows that older segments are obsolete. That works
+// even if those segments were not replayed:
+//
+//   - If the deletion clears the whole log, all earlier segments are obsolete.
+//   - If entries remain after the deleted range, none can remain before it,
+//     because the log has no holes. The segments before the first remaining
+//     entry are then obsolete.
+//   - Any other range that reaches the last entry leaves g.needed unchanged. It
+//     may have truncated just the end of the log, and older segments may still
+//     hold entries.
 func (g *Segments) replayDeletion(from, to, segment uint64) {
 	n := uint64(len(g.locations))
 	switch {
@@ -134,10 +141,9 @@ func (g *Segments) replayDeletion(from, to, segment uint64) {
 }
 
 // putSeal writes the seal of the newest segment, which records where the
-// segment's flushed groups end. All groups must already have been flushed. The
-// argument is the flag sealFollowed if the log continues in another segment,
-// and otherwise 0. putSeal does not sync, so the seal reaches the disk with the
-// next flush.
+// segment's flushed groups end. All groups must already have been flushed. Pass
+// sealFollowed if the log continues in another segment, and 0 otherwise.
+// putSeal does not sync, so the seal reaches the disk with the next flush.
 func (g *Segments) putSeal(followed uint32) error {
 	number := uint32(g.end) | followed | g.sealed&sealFollowed
 	if number == g.sealed {
@@ -224,8 +230,9 @@ func (g *Segments) add(b []byte) error {
 }
 
 // advance seals the newest segment and switches to the next one. If the next
-// segment has not been prepared in the background, advance creates it now, with
-// at least room bytes for groups.
+// segment has not been prepared in the background, advance creates it now. The
+// room argument is then the minimum number of bytes that the new segment must
+// have for groups.
 func (g *Segments) advance(room int) error {
 	s, err := blankSegment{}, errNotFound
 	if g.next != nil {
@@ -303,12 +310,12 @@ func (g *Segments) reap() (err error) {
 	for g.oldest < keep && g.retire(g.oldest, limit) {
 		g.oldest++
 	}
-	// The oldest obsolete segment may still exist, because Windows does not
-	// remove a file that another program has open. Until that segment has been
-	// removed, the later obsolete segments must not be removed either, because
-	// older releases reject a gap in the segment numbers. To free their space
-	// anyway, replace each of the later ones with a tiny segment that only
-	// records the deletion of all earlier entries.
+	// The loop above may have failed to remove an obsolete segment, because
+	// Windows does not remove a file that another program has open. The later
+	// obsolete segments must then stay too, because older releases reject a gap
+	// in the segment numbers. To free their space anyway, replace each of the
+	// later ones with a tiny segment that only records the deletion of all
+	// earlier entries.
 	deletion := appendDeletion(nil, 0, maxIndex)
 	began := time.Now()
 	for n := max(g.oldest, g.emptied) + 1; n < keep && time.Since(began) < maxEmptyTime; n++ {

@@ -66,9 +66,9 @@ func appendTail(b []byte, sum uint32, meta []byte) []byte {
 }
 
 // readTail reads and verifies the tail and the metadata of a snapshot file, but
-// not its data. So that the caller can verify the data, readTail also returns
-// the offset (covered) up to which the file is checksummed, and the expected
-// checksum (sum).
+// not its data. Besides the metadata, it returns two values with which the
+// caller can verify the data: the offset up to which the file is checksummed,
+// and the expected checksum.
 func readTail(r io.ReaderAt, size int64) (m raft.SnapshotMeta, covered int64, sum uint32, err error) {
 	var tail [tailSize]byte
 	at := size - int64(tailSize)

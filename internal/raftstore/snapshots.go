@@ -14,9 +14,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshots wraps a raft.SnapshotStore for a Store. An error from the wrapped
-// store marks the Store as failed. Unlike an error from the log, it is also
-// returned to raft, which tolerates errors from a snapshot store.
+// snapshots is the wrapper that a Store puts around a raft.SnapshotStore. If
+// the wrapped store returns an error, the wrapper marks the Store as failed,
+// and returns the error to raft. That is safe because raft tolerates errors
+// from a snapshot store, whereas an error from the log could make it panic.
 //
 // If a snapshot is damaged, raft may fall back to an older one only if the log
 // contains all entries between the two.
@@ -58,10 +59,12 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 		return nil, &CorruptError{Reason: fmt.Sprintf("the current term %d is older than the newest snapshot's, %d",
 			s.term, metas[0].Term)}
 	case len(metas) == 0 && last == 0 && s.term == 1 && !s.voted:
-		// raft.BootstrapCluster stores term 1 and then the first entry. After a
-		// crash between the two steps, raft would neither bootstrap again nor
-		// make progress. Pretend that no term is stored, which is safe because
-		// term 1 has no leader, vote or acknowledgement.
+		// The member has crashed in the middle of raft.BootstrapCluster, which
+		// stores term 1 first and the first entry afterwards. With a term but
+		// no entry, raft would neither bootstrap again nor make progress.
+		// Report term 0 instead, so that raft can bootstrap again. Forgetting
+		// term 1 is safe, because that term has no leader, vote or
+		// acknowledgement.
 		s.term = 0
 	}
 	if len(metas) > 0 {
@@ -80,9 +83,10 @@ func (s *Store) GuardSnapshots(under raft.SnapshotStore) (raft.SnapshotStore, er
 	return s.snapshots, nil
 }
 
-// dropStaleLog deletes the whole log if it begins at or before the newest
-// snapshot's last entry, but does not contain that entry with the same term.
-// The entries of such a log may never have been committed.
+// dropStaleLog deletes the whole log if it does not match the newest snapshot,
+// because its entries may then never have been committed. A log matches if it
+// contains the snapshot's last entry, with the same index and term. A log that
+// begins after that entry is also kept.
 func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMeta) error {
 	newest := metas[0]
 	if first, last := s.bounds(); last == 0 || first > newest.Index {
@@ -112,9 +116,10 @@ func (s *Store) dropStaleLog(under raft.SnapshotStore, metas []*raft.SnapshotMet
 	return fmt.Errorf("opening snapshot %s: %w", newest.ID, err)
 }
 
-// recordSnapshot records that a snapshot that ends at end is complete. It
-// ignores a snapshot that is not newer than the recorded one, because raft may
-// finish writing an older snapshot after it has installed a newer one.
+// recordSnapshot records that a snapshot is complete, given the position of its
+// last entry. It ignores a snapshot that is not newer than the recorded one,
+// because raft may finish writing an older snapshot after it has installed a
+// newer one.
 func (s *Store) recordSnapshot(end position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -114,9 +114,10 @@ func (s *snapshots) endPartial(bytes int64, complete bool) {
 // includes, or 0 if there is no snapshot.
 func (s *Store) Covered() uint64 { return s.currentStatus().covered.index }
 
-// AppendedAt returns the value that [Store.AppendedBytes] had when index was
-// the last index of the log. The result is negative if some of the entries
-// after index were already in the log when the store was opened.
+// AppendedAt returns the value that the counter [Store.AppendedBytes] had just
+// after the entry at index was appended. The counter starts at 0 when the store
+// is opened. The result is therefore negative if the log already extended
+// beyond index at that time.
 func (s *Store) AppendedAt(index uint64) int64 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -131,10 +132,10 @@ func (s *Store) AppendedAt(index uint64) int64 {
 // one goroutine may receive from it.
 func (s *Store) Appends() <-chan struct{} { return s.appends }
 
-// Trim compacts the log by size. It deletes the entries that the newest
-// snapshot covers, but retains the newest of those entries, up to keep bytes of
-// payload. Raft's own compaction retains a fixed number of entries, regardless
-// of their size.
+// Trim compacts the log by size, whereas raft's own compaction retains a fixed
+// number of entries regardless of their size. Trim deletes the entries that the
+// newest snapshot covers, except for the most recent of them. The keep argument
+// is the maximum total payload, in bytes, of the covered entries that remain.
 func (s *Store) Trim(keep int64) error {
 	s.mu.RLock()
 	to := min(s.covered.index, s.last)

@@ -99,10 +99,10 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 		if v < have {
 			return s.exitOnError(fmt.Errorf("the current term goes back from %d to %d", have, v))
 		}
-		// Flush the log before storing a new term. This member might be a
-		// follower in the new term, and would then acknowledge to the leader
-		// the entries that it has already appended. Those entries must be on
-		// disk before it does so.
+		// Flush the log before storing a new term. Entries that this member
+		// appended in the old term may not be on disk yet. If it is a follower
+		// in the new term, it will acknowledge those entries to the new leader,
+		// and they must be on disk by then.
 		if err := s.Flushed(wholeLog); err != nil {
 			return s.exitOnError(err)
 		}

@@ -52,17 +52,19 @@ const (
 	unlimited
 )
 
-// AllowFor makes the store subtract the delay that m attributes to CPU load
-// before it judges a call to be slow or stalled. On a busy host, every system
-// call may end with a wait for a CPU, which is not the disk's fault.
+// AllowFor keeps the store from blaming the disk for CPU load. On a busy host,
+// every system call may end with a wait for a CPU. The given Meter estimates
+// that delay, and the store subtracts it from a call's duration before it
+// judges the call to be slow or stalled.
 func (s *Store) AllowFor(m *load.Meter) { s.writes.load.Store(m) }
 
 // tick returns the interval at which a running call is checked for a stall.
 func (s *Store) tick() time.Duration { return max(min(s.timeout, defaultStall)/stallTicks, 1) }
 
-// await waits for the result of a call on done. It returns a *StallError if the
-// call runs for longer than p allows. ticks is the number of ticks for which
-// the call has already been running.
+// await waits until the result of a call arrives on the done channel. It
+// returns a *StallError if the call runs for longer than the patience p allows.
+// Time is counted in intervals of s.tick(), and the ticks argument says how
+// many of them have already passed since the call began.
 func (s *Store) await(done <-chan error, op string, p patience, ticks int) error {
 	if p == unlimited || s.timeout < 0 {
 		return <-done
@@ -103,9 +105,10 @@ func (s *Store) logStall(op string, p patience) {
 	}
 }
 
-// paused reports whether a test is using the log store to simulate a paused
-// process. Ticks are not counted in that state, because a process that is
-// really paused sees no ticks either, and so does not blame its disk.
+// paused reports whether a test is simulating a pause of the whole process,
+// which the test signals through the log store's Paused method. During such a
+// pause, await does not count time towards a call's timeout. This matches a
+// real pause, in which await sees no ticks, and so does not blame the disk.
 func (s *Store) paused() bool {
 	log, ok := s.log.(interface{ Paused() bool })
 	return ok && log.Paused()
@@ -128,10 +131,11 @@ func (s *Store) Writing() time.Duration {
 	return s.writes.running()
 }
 
-// BeginClose tells the store that the member is shutting down. From now on, a
-// call times out as soon as it counts as stalled, so that a hung disk does not
-// delay the shutdown for the whole of Config.Timeout. Calls also stop waiting
-// for file descriptors.
+// BeginClose tells the store that the member is shutting down, so that a hung
+// disk does not delay the shutdown for the whole of Config.Timeout. From now
+// on, a disk call times out after the shorter time at which it would normally
+// just be reported as stalled. A call that finds the process out of file
+// descriptors also fails instead of waiting for one.
 func (s *Store) BeginClose() {
 	s.closing.Store(true)
 	endService(s.dir)

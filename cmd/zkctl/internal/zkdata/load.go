@@ -165,8 +165,9 @@ func Load(dirs []string, report transfer.Reporter) (*Tree, error) {
 	if len(snapshots) == 0 {
 		return t, nil
 	}
-	// Check that the log reaches the newest snapshot. A snapshot at the very
-	// start of an epoch is exempt, because its zxid has no entry in the log.
+	// If the log ends before the zxid of the newest snapshot, later writes may
+	// be missing. This check is skipped for a snapshot that was taken at the
+	// very start of an epoch, because no log entry has that snapshot's zxid.
 	newest := snapshots[len(snapshots)-1]
 	problem := "there is no transaction log"
 	if len(logs) > 0 {

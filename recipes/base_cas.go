@@ -213,10 +213,10 @@ func putOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 // ensurePath creates a znode if it does not exist. If the znode exists,
 // ensurePath keeps it from being deleted together with its last child.
 //
-// That protection is needed for containers, the znodes that zk.Parents creates
-// implicitly. A container is deleted after its last child, but writing to the
-// container prevents this. A Stat does not show whether a znode is a container,
-// so ensurePath writes to any znode that might be one.
+// That protection is needed for a parent that zk.Parents has created
+// implicitly. Like a container, such a parent is deleted after its last child,
+// but writing to the parent prevents this. A Stat does not show how a znode was
+// created, so ensurePath writes to any znode that might be such a parent.
 func ensurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
 	_, err := ensureZnode(ctx, s, path, nil, mode)
 	return err

@@ -90,10 +90,9 @@ FROM (`+securedTables+`) secured HAVING count(*) > 0`).Scan(&condition, new(stri
 var errStalePlans = errors.New("row-level security has changed during the transaction")
 
 // recheckPolicies returns an error if row-level security has started to hide
-// rows since the transaction began. It runs after the transaction's statements,
-// but cannot miss a policy that hid rows from them. The statements have locked
-// the table, so nobody can change or drop the policy until the transaction
-// ends.
+// rows since the transaction began. It cannot miss a policy that hid rows from
+// the transaction's earlier statements. Those statements have locked the table,
+// so nobody can change or drop the policy until the transaction ends.
 func recheckPolicies(tx txn) error {
 	if tx.dialect != PostgreSQL {
 		return nil

@@ -37,9 +37,9 @@ type selection struct {
 	args  []any
 	limit int
 
-	// This read skips the held rows whose seq is at most s.passed. To keep jobs
-	// in order, a row that is read must wait if a skipped row has the same
-	// queue and order key.
+	// passed is the highest sequence number (seq) of the held rows that this
+	// read skips. To keep jobs in order, a row that is read must wait if a
+	// skipped row has the same queue and order key.
 	passed int64
 }
 

@@ -18,9 +18,9 @@ type Limits interface {
 	// znodes that have been read so far.
 	Tree(state.Cost) error
 
-	// The Text method is called while a zkctl backup is read. Its argument
-	// estimates how many bytes of memory it takes to build a state from the
-	// part that has been read so far.
+	// Text is called while a zkctl backup is read. Its argument estimates how
+	// many bytes of memory it takes to build a state from the part that has
+	// been read so far.
 	Text(memory int64) error
 }
 

@@ -266,10 +266,10 @@ func (c *withValuesOf) Value(key any) any {
 	return c.values.Value(key)
 }
 
-// awaitDeparture waits for a shard's owner to disappear. holder is the owner's
-// lock znode. It polls until the departed method returns true, then waits for
-// one more ownerCheckInterval, and returns true. It returns false if ctx is
-// done first.
+// awaitDeparture waits for a shard's owner to disappear, given the owner's lock
+// znode. It polls until the departed method returns true, then waits for one
+// more ownerCheckInterval, and returns true. It returns false if ctx is done
+// first.
 func (p *Partitioner) awaitDeparture(ctx context.Context, holder zk.Znode) bool {
 	for {
 		gone := p.departed(ctx, holder)

@@ -108,8 +108,9 @@ func (a *attempt[T]) handle(ctx context.Context) (err error) {
 // example after an error that affects only this worker. If so, conclude
 // releases the claim.
 //
-// It normally returns err. If the claim was lost, it returns nil instead,
-// because another worker gets the job.
+// It normally returns err. It returns nil instead if the claim has already been
+// released or lost, or if err matches ErrLost, ErrBroken or zk.ErrUnavailable.
+// A lost claim is not an error, because another worker gets the job.
 func (a *attempt[T]) conclude(err error) error {
 	if !a.m.Valid() {
 		return nil

@@ -49,10 +49,14 @@ func decodeMulti(d *zkproto.Decoder, r *request) {
 }
 
 // stepOpcode returns the effective opcode of a create step in a multi (a
-// transaction). The client sends both an opcode and flags for the step, and if
-// they disagree, ZooKeeper follows the flags. The exception is the two TTL
-// flags, which are valid only with the opcode createTTL. With any other opcode,
-// stepOpcode returns OpError for them (WP-31).
+// transaction). The client sends both an opcode and flags for the step, and the
+// two can disagree. As in ZooKeeper, these rules then apply (WP-31):
+//
+//   - The container flag creates a container, whatever the opcode is.
+//   - The two TTL flags are valid only with the opcode createTTL. With any
+//     other opcode, stepOpcode returns OpError.
+//   - With any other flag, createTTL becomes a plain create, and the other
+//     opcodes stay as they are.
 func stepOpcode(op zkproto.Opcode, flags int32) zkproto.Opcode {
 	switch {
 	case flags == zkproto.FlagContainer:

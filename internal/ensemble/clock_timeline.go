@@ -32,8 +32,9 @@ type timeline struct {
 	// A new leader may inherit timestamps that are ahead of the voters' clocks,
 	// without knowing when they jumped ahead. This field is then the time on
 	// the voters' clocks at which the leader noticed that. A znode with a lower
-	// mtime may have been written before the jump. The field is 0 if there is
-	// no such jump.
+	// mtime may have been written before the jump. Restoring a backup whose
+	// timestamps are ahead of the clocks sets the field in the same way. The
+	// field is 0 if there is no such jump.
 	suspect int64
 }
 

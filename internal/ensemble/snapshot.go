@@ -168,9 +168,9 @@ func (s *Snapshotter) checkRoom() error {
 // default this is the size of a snapshot, and at least minLogBytes, so that a
 // large state is not rewritten for every small change.
 //
-// If the first argument is true, logLimit returns only a fraction of that
-// amount, and a different fraction on each member. The members thus take their
-// first snapshots at different times, and stay staggered from then on, so that
+// If its argument is true, logLimit returns a different share of that amount on
+// each member, up to the whole amount. The members thus take their first
+// snapshots at different times, and stay staggered from then on, so that
 // snapshots never slow down a whole quorum at the same time.
 func (s *Snapshotter) logLimit(first bool) int64 {
 	n, limit := s.node, s.node.cfg.SnapshotBytes
@@ -221,8 +221,8 @@ func (s *Snapshotter) run() {
 	}
 	n, store := s.node, s.node.store
 	log := raftstore.Retention{Store: store.Store}
-	// logLimit staggers the members by making each member's first snapshot come
-	// early. Ask for that only if this member has no snapshot yet. A member
+	// logLimit staggers the members by lowering the limit for their first
+	// snapshots. Ask for that only if this member has no snapshot yet. A member
 	// that restarts with a snapshot is already staggered, and the lower limit
 	// would make it write a snapshot while it replays its log.
 	for first := store.Covered() == 0; ; {

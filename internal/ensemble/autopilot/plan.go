@@ -13,10 +13,10 @@ package autopilot
 // the ensemble would lose its quorum if the new voter failed right after its
 // promotion.
 //
-// A single lost voter keeps its vote if no observer can take it over. Demoting
-// it would gain nothing: the resulting even number of voters could not tolerate
-// any more failures than the ensemble can now. If two voters are lost, both are
-// demoted.
+// If the number of voters is odd, a single lost voter keeps its vote unless an
+// observer can take it over. Demoting it would gain nothing: the resulting even
+// number of voters could not tolerate any more failures than the ensemble can
+// now. If two voters are lost, both are demoted.
 //
 // A voter that is shutting down also counts as lost. It is demoted only once
 // the other working voters can form a quorum without it.

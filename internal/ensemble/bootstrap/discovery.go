@@ -18,8 +18,8 @@ import (
 // To agree on which instance bootstraps, each instance endorses (supports) one
 // candidate at a time, starting with itself. Once it has endorsed another
 // instance, it switches only if that instance withdraws or has been silent for
-// Timeout. After such a switch, it never votes for the abandoned instance in a
-// raft election.
+// Timeout. After such a switch, it does not vote for the abandoned instance in
+// a raft election, unless it endorses that instance again.
 //
 // An instance may bootstrap only if every instance that it discovers endorses
 // it, and there are enough endorsers to fill the configured number of voters.

@@ -211,9 +211,9 @@ func (b *splitBrain) wasEmptied(s sighting) bool {
 // saw of the other ensemble's members, by address. The mutual argument is true
 // if the other ensemble has found this one too.
 //
-// The size result is the number of running members that the other ensemble
-// reports, provided that it has found this ensemble too. Without Discover, it
-// is also enough that the two have members in common. In all other cases the
+// The size result is the number of running members that a rival reports,
+// provided that the rival has found this ensemble too. Without Discover, it is
+// also enough that the two have members in common. In all other cases the
 // result is 0, because a large ensemble that knows nothing of this one must not
 // be able to stop it.
 func (b *splitBrain) weigh(cluster string, found map[string]sighting, mutual bool) (size int, isRival bool) {

@@ -10,9 +10,10 @@ import (
 
 // fencedTransport wraps transport to keep this member's raft from adopting a
 // term of a later generation. A new generation begins whenever the quorum is
-// recovered (D55). Peers reject requests from other generations, but a peer may
-// enter a new generation while it is handling a request, and then respond with
-// the new term. fencedTransport turns such a response into an error.
+// recovered (D55). A peer that has a log rejects requests from other
+// generations. However, a peer may enter a new generation while it is handling
+// a request, and then respond with the new term. fencedTransport turns such a
+// response into an error.
 //
 // fencedTransport also fails all requests for votes and pre-votes while this
 // member is not allowed to campaign.

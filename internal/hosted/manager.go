@@ -312,7 +312,7 @@ func (m *Manager) Killed(id state.SessionID) bool {
 // A session is orphaned if the replicated state says that this member hosts it,
 // but the running process does not have it. After a restart, closing these
 // sessions releases the previous process's locks immediately instead of after a
-// session timeout.
+// session timeout. The sessions of external clients never count as orphaned.
 //
 // Closing them is safe, because no other process can still be using an orphaned
 // session. Only one process at a time can use a data directory, and the

@@ -260,10 +260,10 @@ type Config struct {
 	CallTimeout time.Duration
 
 	// HeartbeatEvery is the interval between heartbeats to a follower. It also
-	// lets the Net save messages: if raft wants to send an AppendEntries to an
-	// up-to-date follower between two heartbeats, the Net reports success
-	// without sending it. If HeartbeatEvery is 0, the Net sends everything that
-	// raft asks it to send.
+	// lets the Net save messages: if an AppendEntries between two heartbeats
+	// has nothing new for the follower, the Net reports success to raft without
+	// sending it. If HeartbeatEvery is 0, the Net sends everything that raft
+	// asks it to send.
 	HeartbeatEvery time.Duration
 
 	// Urgent lists the kinds of calls that have priority when several calls are

@@ -167,9 +167,9 @@ func (r *Rounds) applied(index uint64) {
 
 // endAloneLocked finishes a measurement for r.pairing, which decides whether a
 // single write should wait for a second write to share its round. If the last
-// round consisted of a single write, endAloneLocked reports how much time has
-// passed since that round began without another write arriving. It is called
-// when another entry arrives, or when the round has been applied.
+// round consisted of a single write, endAloneLocked tells r.pairing how much
+// time has passed since that round began without another write arriving. It is
+// called when another entry arrives, or when the round has been applied.
 func (r *Rounds) endAloneLocked() {
 	if r.alone {
 		r.alone = false

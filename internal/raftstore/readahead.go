@@ -27,10 +27,11 @@ type storedRun struct {
 // verifying it. It makes all calls to the log through the via callback.
 //
 // As long as entries are requested in order, each read from the log fetches
-// twice as many entries as the previous one, up to maxRunEntries. After a
-// request that is out of order, it starts again with one entry. This limits the
-// waste when concurrent readers keep replacing each other's prefetched entries:
-// no more entries are wasted than are used.
+// twice as many entries as the previous one, up to maxRunEntries. If a request
+// is out of order and its entry has not been prefetched, readStored starts
+// again with one entry. This limits the waste when concurrent readers keep
+// replacing each other's prefetched entries: no more entries are wasted than
+// are used.
 //
 // The caller must read the store's last index and s.deletes together, and pass
 // them as the arguments last and deletes. readStored never prefetches beyond

@@ -28,7 +28,8 @@ func join(ctx context.Context, s *zk.Session, path string, work func(context.Con
 	return errors.Join(work(listed), context.Cause(listed))
 }
 
-// leave deletes path. In an outage it stops waiting, but the Delete goes on.
+// leave deletes the znode at path. During an outage it stops waiting for the
+// result, and the deletion continues in the background.
 func leave(s *zk.Session, path string) error {
 	lease, deleted := s.Context(), make(chan error, 1)
 	go func() { deleted <- s.Delete(context.Background(), path, zk.AnyVersion) }()

@@ -122,7 +122,7 @@ func (in Instance[T]) HostPort() string {
 type InstanceType uint8
 
 const (
-	// Dynamic, the default, keeps an instance registered for as long as its
+	// Dynamic (the default) keeps an instance registered for as long as its
 	// process lives. The znode is ephemeral, so after a crash it is deleted
 	// when the session times out. If the session expires while the process is
 	// still running, the instance is registered again.

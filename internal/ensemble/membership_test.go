@@ -42,6 +42,9 @@ func TestJoinTriesEachAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		// A write needs only one follower. If the other one still lagged when
+		// the log is cut, it would be sent a snapshot too.
+		synctest.Wait()
 		if err := a.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}

@@ -281,7 +281,7 @@ type sink struct {
 
 func (k *sink) ID() string { return k.meta.ID }
 
-// Write appends p to the snapshot's data.
+// Write appends p to the snapshot's data. It does not retain p.
 func (k *sink) Write(p []byte) (int, error) {
 	if k.err == nil && k.done {
 		k.err = fs.ErrClosed

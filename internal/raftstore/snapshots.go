@@ -3,7 +3,6 @@
 package raftstore
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -250,7 +249,8 @@ type guardedSink struct {
 	under raft.SnapshotSink
 	end   position
 	of    *snapshots
-	bytes int64 // written so far, and counted in Usage.Partial
+	spare []byte // a buffer that the wrapped sink no longer uses, or nil
+	bytes int64  // written so far, and counted in Usage.Partial
 	ended bool
 	err   error // the result of the first call to Close or Cancel
 }
@@ -264,10 +264,18 @@ func (k *guardedSink) callOrFail(op string, f func() error) error {
 // Write appends p to the snapshot. It passes a copy of p to the wrapped sink,
 // because a call that times out keeps running, and may read its buffer after
 // Write has returned.
+//
+// The buffer of a successful call is reused for the next copy, so that writing
+// a snapshot does not produce as much garbage as the snapshot has bytes. This
+// is done only for zk's own sinks, because a user's sink may retain what it is
+// given.
 func (k *guardedSink) Write(p []byte) (n int, err error) {
-	p = bytes.Clone(p)
+	p, k.spare = append(k.spare[:0], p...), nil
 	if err := k.callOrFail("writing a snapshot", func() error { _, err := k.under.Write(p); return err }); err != nil {
 		return 0, err
+	}
+	if _, own := k.under.(*sink); own {
+		k.spare = p
 	}
 	k.bytes += int64(len(p))
 	k.of.addPartial(int64(len(p)))

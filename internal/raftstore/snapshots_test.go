@@ -3,6 +3,7 @@
 package raftstore
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -348,6 +349,66 @@ func TestSnapshotWriteCopies(t *testing.T) {
 		clear(p) // the race detector would see it
 		close(broken.hang)
 	})
+}
+
+// retainingWriter keeps the slices that it is given, as a user's sink may. If
+// hang is not nil, each write after the first blocks until hang is closed.
+type retainingWriter struct {
+	writer
+	blocks [][]byte
+	hang   chan struct{}
+}
+
+func (w *retainingWriter) Write(p []byte) (int, error) {
+	w.blocks = append(w.blocks, p)
+	if w.hang != nil && len(w.blocks) > 1 {
+		<-w.hang
+	}
+	return len(p), nil
+}
+
+// usersSink is a sink that is not zk's own, although it writes to one.
+type usersSink struct{ raft.SnapshotSink }
+
+// Only zk's own sinks share one buffer among their writes. A user's sink may
+// retain each block, and a write that has timed out still reads its block.
+func TestSnapshotWritesShareABufferOnlyIfThatIsSafe(t *testing.T) {
+	for name, tc := range map[string]struct {
+		users, hangs bool
+		want         string // what the slices that the sink got hold in the end
+	}{
+		"zk's sink":          {want: "cc cc cc"},
+		"a user's sink":      {users: true, want: "aa bb cc"},
+		"a write that hangs": {hangs: true, want: "bb bb"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, _ := logged(t, 1, 9, 2)
+				k, err := guarded(t, s, NewMemory(quiet)).Create(1, 5, 2, configuration, 1, nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				guard, w := k.(*guardedSink), new(retainingWriter)
+				guard.under.(*sink).w = w
+				if tc.users {
+					guard.under = usersSink{guard.under}
+				}
+				if tc.hangs {
+					w.hang = make(chan struct{})
+					defer close(w.hang)
+				}
+				for i, block := range []string{"aa", "bb", "cc"} {
+					if _, err := k.Write([]byte(block)); (err != nil) != (tc.hangs && i > 0) {
+						t.Fatalf("writing %s: %v", block, err)
+					}
+				}
+				synctest.Wait()
+				if got := string(bytes.Join(w.blocks, []byte(" "))); got != tc.want {
+					t.Errorf("the sink's blocks are %q, want %q", got, tc.want)
+				}
+			})
+		})
+	}
 }
 
 // Prune and Trim leave the newest snapshot and the end of the log, and Usage

@@ -17,7 +17,7 @@ import (
 // empty.
 const (
 	pathIndexMemory     = 32 // in the hash table, and among the parent's children
-	sequenceIndexMemory = 72
+	sequenceIndexMemory = 42
 	ownerIndexMemory    = 16
 	queueIndexMemory    = 75
 	directoryMemory     = 176 // the extras and the empty b-tree of a znode with children

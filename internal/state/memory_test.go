@@ -57,6 +57,23 @@ func TestMemoryIsWhatTheHeapHolds(t *testing.T) {
 	}
 }
 
+// The result depends on btreeDegree, and on the size classes of Go's allocator.
+func TestJobOf100BytesTakesAtMost370(t *testing.T) {
+	const count, most = 50_000, 370
+	w := newWorld()
+	id := w.open()
+	path := "/q/" + layout.QueueEntries + "/" + layout.Entry{Priority: 100}.Prefix()
+	before := liveHeap()
+	for range count {
+		w.must(t, id, OpCreate(path, make([]byte, 100), Parents|Sequential))
+	}
+	w.log = nil
+	if each := (liveHeap().HeapAlloc - before.HeapAlloc) / count; each > most {
+		t.Errorf("a job takes %d bytes, want at most %d", each, most)
+	}
+	runtime.KeepAlive(w)
+}
+
 func TestLargeValueTakesWholePages(t *testing.T) {
 	for _, size := range []int{maxSizeClass, maxSizeClass + 1, 1 << 20, 1<<20 + 1} {
 		if got, want := allocated(size), cap(append([]byte(nil), make([]byte, size)...)); got != int64(want) {

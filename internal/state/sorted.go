@@ -9,7 +9,13 @@ import (
 )
 
 const (
-	btreeDegree   = 16
+	// btreeDegree is chosen to suit the size classes of Go's allocator. A split
+	// creates a b-tree node that is half full, and append grows the node's slice
+	// as items are added. With this degree, the slice has to double only once to
+	// hold a full node. With a degree of 16, the slices of the sequence index
+	// would double twice, and be three quarters empty after the next split.
+	btreeDegree = 18
+
 	smallFreeList = btree.DefaultFreeListSize
 )
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/watchqueue"
 )
@@ -332,29 +333,6 @@ func (w *Watch) All() iter.Seq2[Event, error] {
 // Close ends the watch. It is safe to call Close more than once.
 func (w *Watch) Close() { w.lease.Backend.Unwatch(w.r) }
 
-// awaitEvent blocks until an event arrives whose type differs from the argument
-// skip. It then discards any further events that are already buffered, and
-// returns true. It returns false if the watch has ended.
-func (w *Watch) awaitEvent(skip EventType) bool {
-	for found := false; ; {
-		var ev Event
-		var ok bool
-		if !found {
-			ev, ok = <-w.events
-		} else {
-			select {
-			case ev, ok = <-w.events:
-			default:
-				return true
-			}
-		}
-		if !ok || ev.Type == EventSession {
-			return false
-		}
-		found = found || ev.Type != skip
-	}
-}
-
 // WatchValue returns an iterator that yields the current state of a znode, and
 // yields the new state after each change. A slow consumer skips intermediate
 // states and gets only the newest, so it never falls behind. While the znode
@@ -398,6 +376,36 @@ type revision struct {
 	data string
 }
 
+// changeSignal is the watch.Channel of subscribe. That function only needs to
+// know whether it should read again, so a changeSignal stores no events, and
+// never overflows. A channel of events would take the memory of a full buffer
+// in each of what may be thousands of loops.
+type changeSignal struct {
+	skip    EventType     // events of this type are ignored
+	changed chan struct{} // capacity 1; closed when the watch ends
+}
+
+func (c *changeSignal) Send(ev watch.Event) {
+	if t := EventType(ev.Type); t != c.skip && t != EventSession { // Close follows an EventSession
+		wait.Signal(c.changed)
+	}
+}
+func (c *changeSignal) Len() int { return 0 }
+func (c *changeSignal) Cap() int { return 1 + watch.Reserve }
+func (c *changeSignal) Close()   { close(c.changed) }
+
+// await blocks until there has been an event since the previous call, and then
+// returns true. It returns false if the watch has ended, even if there was an
+// event before the end.
+func (c *changeSignal) await() bool {
+	_, open := <-c.changed
+	select {
+	case _, open = <-c.changed:
+	default:
+	}
+	return open
+}
+
 // subscribe implements WatchValue and WatchChildren. It sets a watch on path,
 // and calls the function read to get the initial state. It calls that function
 // again after each event whose type differs from the argument skip.
@@ -410,11 +418,13 @@ func subscribe[T any](
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		w, err := s.Watch(ctx, path, WatchNode|WatchAccess)
+		signal := &changeSignal{skip, make(chan struct{}, 1)}
+		r, _, err := s.watch(ctx, path, WatchNode|WatchAccess, signal)
 		if err != nil {
 			yield(zero, err)
 			return
 		}
+		w := &Watch{lease: s.lease, ctx: ctx, r: r}
 		defer w.Close()
 		unread, refused := revision{zxid: -1}, revision{zxid: -2}
 		for last := unread; ; {
@@ -429,7 +439,7 @@ func subscribe[T any](
 				return
 			}
 			last = now
-			if !w.awaitEvent(skip) {
+			if !signal.await() {
 				yield(zero, w.Err())
 				return
 			}

@@ -50,7 +50,7 @@ type Func func(Event)
 // Send calls f.
 func (f Func) Send(ev Event) { f(ev) }
 
-// Channel is a Sink that buffers events, in a Go channel or in a queue that
+// Channel is a Sink that buffers events, in a Go channel or in something that
 // replaces the channel. It is an interface because the channel's element type
 // is declared in package zk.
 type Channel interface {

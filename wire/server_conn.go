@@ -243,35 +243,45 @@ func (c *conn) read() error {
 		if err != nil {
 			return err
 		}
-		c.listener.Touch()
-		c.lastRecentCode.Store(0)
-		c.usage.received()
-		c.srv.stats.received.Add(1)
-		if len(frame) < 8 {
-			return errBadFrame
-		}
-		r := decodeRequest(frame)
-		if r.showsRecentClient() {
-			c.codes = ExactCodes
-		}
-		r.at, r.codes = time.Now(), c.codes
-		// On a read-only connection, reject writes and syncs here instead of
-		// leaving that to the member. The client may have resumed a regular
-		// (not read-only) session on this connection, and the member would not
-		// reject that session's writes and syncs.
-		if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
-			r.kind, r.code = kindPlain, zk.ErrNotReadOnly
-		}
-		c.checkSASL(&r)
-		if r.code != 0 {
-			c.auditRejected(&r, r.code)
-		}
-		last := r.last
-		c.closeRequested = r.op == zkproto.OpCloseSession && r.code == 0
-		if err := c.push(&r); err != nil || last {
+		if last, err := c.receive(frame); err != nil || last {
 			return err
 		}
 	}
+}
+
+// receive decodes and queues one request, and reports whether the connection
+// must be closed after that request.
+//
+// It is a separate function so that its large variables are not on the stack
+// while the reader waits for a request. Go can then shrink the reader's stack
+// to 4 KiB, which saves a fifth of the memory of an idle session.
+func (c *conn) receive(frame []byte) (last bool, err error) {
+	c.listener.Touch()
+	c.lastRecentCode.Store(0)
+	c.usage.received()
+	c.srv.stats.received.Add(1)
+	if len(frame) < 8 {
+		return false, errBadFrame
+	}
+	r := decodeRequest(frame)
+	if r.showsRecentClient() {
+		c.codes = ExactCodes
+	}
+	r.at, r.codes = time.Now(), c.codes
+	// On a read-only connection, reject writes and syncs here instead of
+	// leaving that to the member. The client may have resumed a regular
+	// (not read-only) session on this connection, and the member would not
+	// reject that session's writes and syncs.
+	if c.readOnly && r.code == 0 && (r.kind == kindWrite || r.op == zkproto.OpSync) {
+		r.kind, r.code = kindPlain, zk.ErrNotReadOnly
+	}
+	c.checkSASL(&r)
+	if r.code != 0 {
+		c.auditRejected(&r, r.code)
+	}
+	last = r.last
+	c.closeRequested = r.op == zkproto.OpCloseSession && r.code == 0
+	return last, c.push(&r)
 }
 
 // push appends a request to the queue, and blocks while the queue is full.

@@ -33,10 +33,13 @@ type wrappingSecret interface {
 }
 
 // sharingSecret is implemented by a Secret that carries the members'
-// connections over one of the program's own servers, such as its HTTP server. A
+// connections over one of the program's own servers, such as its gRPC server. A
 // program stops that server before it calls Shutdown, so the connections would
 // be cut while Shutdown still needs them. Open therefore registers
 // Member.windDown with OnStop, to be called when the server stops (D38).
+//
+// zkgrpc.Port implements this interface. httpport.Port does not, because its
+// connections stay open when the HTTP server stops.
 type sharingSecret interface {
 	OnStop(windDown func(context.Context))
 }

@@ -274,8 +274,8 @@ func (s *Session) Txn(ctx context.Context, ops ...Op) ([]Result, error) {
 // Txn does, and the transaction continues in the background. When it finishes,
 // the session calls the function that you passed as late, with the values that
 // Txn would have returned. It makes this call once, on a separate goroutine.
-// This is the only situation in which that function is called. If you pass nil,
-// the outcome is dropped.
+// This is the only situation in which that function is called. If late is nil,
+// the outcome is discarded.
 //
 // If the connection of a [Remote] breaks, the Remote may learn that the
 // transaction was rejected, but not why. The callback then gets

@@ -379,7 +379,7 @@ type revision struct {
 // changeSignal is the watch.Channel of subscribe. That function only needs to
 // know whether it should read again, so a changeSignal stores no events, and
 // never overflows. A channel of events would take the memory of a full buffer
-// in each of what may be thousands of loops.
+// even while it is empty, and a program may run thousands of these loops.
 type changeSignal struct {
 	skip    EventType     // events of this type are ignored
 	changed chan struct{} // capacity 1; closed when the watch ends

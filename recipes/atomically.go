@@ -68,6 +68,10 @@ import (
 // members are already waiting in it. Joining costs one write. Several
 // transactions of the same member share one place in the queue.
 //
+// If many transactions compete, one that writes 1 KiB or more may also pause
+// after a conflict. The pause grows with the size of its writes and the length
+// of the queue.
+//
 // # Znodes
 //
 // Atomically works on any znodes. Its wait queues, one for each contended

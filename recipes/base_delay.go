@@ -58,8 +58,8 @@ func (c *callStart) on(s *zk.Session) time.Time {
 		return c.first
 	}
 	passed = max(passed, time.Since(c.wall))
-	// The wall clock may also have been set, so never go back behind the first
-	// session's time.
+	// If the wall clock was set ahead during the call, passed is too large. So
+	// never return a start that is earlier than the first session's result.
 	if start := delayStart(s).Add(-passed); start.After(c.first) {
 		return start
 	}

@@ -23,10 +23,10 @@ const refusedToFollow = "an ACL keeps this session from following changes"
 // noAuth reports whether err means that an ACL denied the call.
 func noAuth(err error) bool { return errors.Is(err, zk.ErrNoAuth) }
 
-// warnAndRetryWhileDenied handles a waiting call that has lost its read access because
-// an ACL was changed. It logs a warning, and retries read until access is
-// restored (see retryWhileDenied). If such calls returned the error instead, one
-// wrong ACL would stop all idle instances at the same time.
+// warnAndRetryWhileDenied handles a waiting call that has lost its read access
+// because an ACL was changed. It logs a warning, and retries read until access
+// is restored (see retryWhileDenied). If such calls returned the error instead,
+// one wrong ACL would stop all idle instances at the same time.
 func warnAndRetryWhileDenied(ctx context.Context, s *zk.Session, path string, refusal error, read func() error) error {
 	s.Logger().Warn(refusedToFollow, "path", path, "err", refusal)
 	return retryWhileDenied(ctx, s, read)

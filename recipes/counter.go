@@ -29,6 +29,9 @@ import (
 // during the call. If a call's context is canceled, the change may have taken
 // effect even so, and [zk.MaybeApplied] is then true for the error.
 //
+// Restoring a backup resets the counter to the value that it has in the backup,
+// so the numbers that were handed out since then are handed out again.
+//
 // # Cost
 //
 // Concurrent calls of Add on the same Counter are combined into one write.

@@ -20,10 +20,10 @@ import (
 // been compacted, it then yields a snapshot of the whole subtree instead. You
 // therefore need not handle [zk.ErrCompacted].
 //
-// If an ACL hides a directory from the snapshot, the directory's children are
-// left out too. When the directory becomes readable later, Follow delivers the
-// directory, but not those children. To get them, call Follow again without a
-// cursor, or use a [Cache].
+// If an ACL keeps the session from reading a znode, a snapshot leaves out that
+// znode and its children. When the znode becomes readable later, Follow
+// delivers the znode, but not the children that the snapshot left out. To get
+// those children, call Follow again with opt.After set to 0, or use a [Cache].
 //
 // The sequence ends when ctx is done, when Feed fails, or when src cannot
 // provide another session. That last case arises when a [*zk.Member] or

@@ -146,10 +146,14 @@ func (p *Presence) Published() <-chan bool {
 }
 
 // Err returns nil while the znode exists, and while the Presence is waiting for
-// another session's znode to be deleted. Otherwise it returns the error of the
-// last attempt to publish the znode, which the Presence keeps retrying, or the
-// error of the session that the znode has expired with. During a network
-// partition, Err stays nil until the member learns of the expiry.
+// another session's znode to be deleted. Otherwise it says why the znode is
+// missing:
+//
+//   - If the last attempt to publish the znode has failed, Err returns the
+//     error of that attempt. The Presence keeps retrying.
+//   - If the znode was deleted because its session expired, Err returns the
+//     session's error. During a network partition, Err stays nil until this
+//     process learns of the expiry.
 //
 // Once the Presence has ended, Err returns [zk.ErrClosed] or the session's
 // error.

@@ -18,9 +18,12 @@ import (
 //
 // Commit the operations with a session that has the same path prefix as
 // [Queue.Session]. A Delay counts from the call of EnqueueOps, not from the
-// commit. EnqueueOps takes the current time from the queue's session. If that
-// session expires before the commit, call EnqueueOps again, because the
-// session's time may have been far behind, for example after the machine slept.
+// commit.
+//
+// To compute when a delayed job is due, EnqueueOps takes the current time from
+// the queue's session. If that session expires before the commit, call
+// EnqueueOps again. The expired session's time may have been far behind, for
+// example after the machine slept, and the job would then run too early.
 //
 // EnqueueOps can return the codec's error, the context's error,
 // [zk.ErrBadArguments] for invalid options, and [zk.ErrUnimplemented] if you
@@ -108,8 +111,7 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 }
 
 // entryOps returns the operations that create a job's entry, and the entry's
-// name up to its sequence number.
-// The job's delay counts from start.
+// name up to its sequence number. The job's delay counts from start.
 func (q *Queue[T]) entryOps(
 	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, start *callStart,
 ) (prefix string, ops []zk.Op, err error) {

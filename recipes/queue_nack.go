@@ -25,8 +25,8 @@ import (
 // If ctx is already done, Nack still tries for one second, as Ack does. If the
 // delay cannot be stored because of a limit, such as a full tree or a quota,
 // the job is requeued without the delay. The same happens if an ACL forbids
-// creating the job's new entry. In that case a warning is logged, and a Nack in
-// a handler does use up an attempt.
+// creating the znode for the delayed job. In the case of an ACL, a warning is
+// logged, at most once a minute, and a snooze does use up an attempt.
 //
 // The Curator layout does not support delays. There, Nack with a delay fails
 // with [zk.ErrBadArguments], and the job stays claimed.
@@ -90,6 +90,10 @@ type carryOver struct {
 // If the write that stores the delay exceeds a limit, such as a quota,
 // releaseDelayed requeues the job without the delay. The claim must be deleted
 // in any case, because otherwise the queue could not drain and free up space.
+//
+// The job is also requeued without the delay if an ACL rejects the write, but
+// the attempt is not refunded then. Otherwise a job that snoozes itself could
+// run again and again without a pause.
 func (m *Message[T]) releaseDelayed(prefix string, all carryOver, refunding []zk.Op) error {
 	// If too many writes are pending, this write should wait instead of
 	// failing. A write waits only if its context can be canceled, so use a

@@ -121,6 +121,9 @@ func NewRate(s zk.SessionSource, path string, events int, per time.Duration) *Ra
 //   - It returns the context's error if ctx is canceled during the wait.
 //   - It returns [zk.ErrBadArguments] if n or a field of the Rate is invalid.
 //   - It returns a [*DecodeError] if the stored data cannot be decoded.
+//
+// If [zk.MaybeApplied] is true for the error, the events may have been reserved
+// although Wait has failed.
 func (r *Rate) Wait(ctx context.Context, n int) error {
 	got, s, err := r.reserve(ctx, "wait for rate", n, true)
 	if err != nil {

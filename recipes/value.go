@@ -38,6 +38,11 @@ import (
 // calls to Update on the same Value are combined into one write, so share a
 // Value among the goroutines of a process.
 //
+// A write that has a conflict still sends the whole value through the
+// ensemble's log. If many processes update a value of 1 KiB or more, Update
+// may therefore pause after a conflict, for a time that grows with the size of
+// the value and the number of waiting writers.
+//
 // Watch takes one local read for each change. It sets one local watch, which
 // [zk.Stats] counts as two because it covers both data and children.
 //

@@ -33,8 +33,8 @@ type Stopper struct {
 }
 
 // SetStopping sets whether this member reports in health polls that it is
-// shutting down. The other members give neither a vote nor the leadership to a
-// member that is stopping.
+// shutting down. A member that is stopping is not given a vote, and is chosen
+// as the next leader only if no other voter can take over.
 //
 // Call SetStopping before Depart. The leader polls the members again for each
 // departure, so if two members stop at the same time, the leader knows that at

@@ -86,7 +86,8 @@ func (p *peers) recordedIncarnation(id string) (incarnation uint64) {
 
 // newestIncarnation returns the newest incarnation of a member that this member
 // knows of, either from a handshake or from the replicated state. A follower
-// rarely connects to an observer, so only the state tells it of a restart.
+// rarely connects to an observer, so it usually learns only from the state that
+// an observer has restarted.
 func (p *peers) newestIncarnation(id string) uint64 {
 	return max(p.lastHandshake(id).Incarnation, p.recordedIncarnation(id))
 }

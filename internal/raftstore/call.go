@@ -210,6 +210,7 @@ func (s *Store) Close() error {
 	return s.closeErr
 }
 
-// Released reports whether the underlying stores have been released. That
-// happens after Close has returned if Close has given up on a stalled call.
+// Released reports whether the underlying stores have been released. If Close
+// has given up on a stalled call, Released returns false even after Close has
+// returned, until that call ends.
 func (s *Store) Released() bool { return s.released.Load() }

@@ -50,9 +50,10 @@ type Func func(Event)
 // Send calls f.
 func (f Func) Send(ev Event) { f(ev) }
 
-// Channel is a Sink that buffers events, in a Go channel or in something that
-// replaces the channel. It is an interface because the channel's element type
-// is declared in package zk.
+// Channel is a Sink that passes events to a consumer in this process. It usually
+// buffers them in a Go channel or in a queue, but it may also only signal that
+// there was an event. It is an interface because the channel's element type is
+// declared in package zk.
 type Channel interface {
 	Sink
 	Len() int

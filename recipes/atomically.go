@@ -87,6 +87,7 @@ func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error
 func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt []zk.ReadOption) error {
 	var t casTicket
 	defer t.end()
+	var previous *Tx
 	for conflicts := 0; ; {
 		t.readAt = time.Now()
 		tx := &Tx{session: s, read: map[string]*txNode{}}
@@ -116,14 +117,14 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 			conflicts++
-			t.failedBytes = tx.writtenBytes()
+			t.contendedBytes = min(tx.writtenBytes(), tx.changedBytes(previous))
 			if _, err := t.await(ctx, s, conflictQueuePath(tx.conflictPath), conflicts); err != nil {
 				return err
 			}
 		}
 		// The next snapshot need not be linearizable, because this member has
 		// already applied the conflicting write.
-		opt = nil
+		opt, previous = nil, tx
 	}
 }
 
@@ -131,6 +132,21 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 func (tx *Tx) writtenBytes() (n int) {
 	for _, op := range tx.writes {
 		n += len(op.Data())
+	}
+	return n
+}
+
+// changedBytes returns the total size of the znodes that other writers have
+// changed between two runs of the transaction. previous is the earlier run, or
+// nil if there was none.
+func (tx *Tx) changedBytes(previous *Tx) (n int) {
+	if previous == nil {
+		return 0
+	}
+	for _, now := range tx.order {
+		if was := previous.read[now.path]; was != nil && was.stat.Mzxid != now.stat.Mzxid {
+			n += now.stat.DataLength
+		}
 	}
 	return n
 }

@@ -103,7 +103,7 @@ func changeWith(
 		}
 		current, fresh = true, nil // this member has applied the conflicting write, so its copy is current
 		conflicts++
-		t.failedBytes = len(data)
+		t.contendedBytes = min(len(data), len(z.Data))
 	}
 }
 

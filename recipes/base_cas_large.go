@@ -16,15 +16,19 @@ import (
 // network and the disks. That slows down the wait queue, so that still more
 // writers stop waiting and compete, and the writers never recover. Writers of
 // large values therefore pause for longer after a conflict than other writers.
+//
+// The pause applies only if the competing writes are large too. A single large
+// write among many small ones cannot fill the log, and it would hardly ever
+// succeed if it were the only one that paused.
 
 const (
 	// largeWrite is the size from which a write needs the longer pause.
 	largeWrite = 1 << 10
 
 	// pausePerByte scales the pause after a conflict. The longest pause is
-	// pausePerByte, times the size of the failed write, times the number of
-	// writers in the wait queue. The retries of all writers then add up to
-	// about 4 MB per second, which a link of 100 Mbit/s can carry.
+	// pausePerByte, times casTicket.contendedBytes, times the number of writers
+	// in the wait queue. The retries of all writers then add up to about 4 MB
+	// per second, which a link of 100 Mbit/s can carry.
 	pausePerByte = 500 * time.Nanosecond
 )
 
@@ -33,11 +37,11 @@ const (
 // all queued writers carry so little data that the ordinary conflictBackoff is
 // enough.
 func (t *casTicket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
-	if t.failedBytes < largeWrite {
+	if t.contendedBytes < largeWrite {
 		return 0
 	}
 	queue, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
-	bound := time.Duration(queue.NumChildren) * time.Duration(t.failedBytes) * pausePerByte
+	bound := time.Duration(queue.NumChildren) * time.Duration(t.contendedBytes) * pausePerByte
 	if bound <= conflictBackoff.Max {
 		return 0
 	}

@@ -67,3 +67,30 @@ func TestWritersOfALargeValueBackOff(t *testing.T) {
 		})
 	}
 }
+
+// A large transaction that competes with small ones must not back off for
+// longer than they do. Behind crashed writers its turn never comes, so it would
+// spend its whole timeout pausing (CNT-L1).
+func TestOneLargeTransactionKeepsUpWithSmallOnes(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		s, rival := session(t, ctx, c.Member(0)), session(t, ctx, c.Member(0))
+		report := make([]byte, 500_000)
+		_, err := s.Txn(ctx, zk.OpCreate("/index", nil, zk.Persistent), zk.OpCreate("/report", report, zk.Persistent))
+		must(t, err)
+		queueCrashedWritersIn(t, ctx, c, "/atomically-lock/:index", 40)
+		request, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		runs := 0
+		must(t, recipes.Atomically(request, s, func(tx *recipes.Tx) error {
+			if _, _, err := tx.Get("/index"); err != nil {
+				return err
+			}
+			if runs++; runs <= 8 {
+				_, err := rival.Set(ctx, "/index", []byte("small"), zk.AnyVersion)
+				must(t, err)
+			}
+			return tx.Set("/report", report)
+		}))
+	})
+}

@@ -28,7 +28,9 @@ type casTicket struct {
 	leaves   bool         // the next write also removes the group from the wait queue
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
 
-	failedBytes int // the size of the call's last write that had a conflict
+	// contendedBytes is the size of the call's last write that had a conflict,
+	// but at most the size of the data that the other writers have written.
+	contendedBytes int
 }
 
 // writerGroup coordinates the calls that change the same data through one

@@ -222,6 +222,11 @@ func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 			depth: 3, before: slices.Concat(ops(300, "/d/%d/plan", create), ops(300, "/d/%d/log/a/b/c/d/e/f/g/h/i/j/k/l/m/n/o/p", create)),
 			burst: slices.Concat(ops(300, "/d/%d", set), ops(300, "/d/%d/plan", set)), roundTrips: 8,
 		},
+		"just over half are updated": {before: ops(3000, "/d/%d", create), burst: ops(1600, "/d/%d", set), roundTrips: 10},
+		"children are updated, and many more are added": {
+			depth: 2, before: ops(300, "/d/old-%d", create), roundTrips: 17,
+			burst: slices.Concat(ops(300, "/d/old-%d", set), ops(3000, "/d/new-%d", create)),
+		},
 		"all become large": {
 			before: ops(600, "/d/%d", create), roundTrips: 17,
 			burst: ops(600, "/d/%d", func(path string) zk.Op { return zk.OpSet(path, make([]byte, 16<<10), zk.AnyVersion) }),

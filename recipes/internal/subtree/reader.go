@@ -26,7 +26,7 @@ const listedAtOnce = 64
 const largeZnode = 1 << 10
 
 // sampledPaths is about how many changed znodes a client reads to estimate
-// their size.
+// their size, and how many of them still exist.
 const sampledPaths = 32
 
 // Reader updates a copy of a subtree to the state that a zk.View shows.
@@ -41,7 +41,7 @@ type Reader struct {
 // Refresh reads the paths in todo again, and returns a new version of tree with
 // the results. It fails if the session may not read Root.
 func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
-	if todo.Whole || r.mostlyChanged(tree, todo) && !r.changesAreLarge(todo) {
+	if todo.Whole || r.mostlyChanged(tree, todo) && !r.fasterByPath(tree, todo) {
 		list, err := r.all()
 		if err != nil && !r.leavesOut(r.Root, err) {
 			return nil, err
@@ -120,11 +120,14 @@ func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 	})
 }
 
-// changesAreLarge reports whether the changed znodes hold so much data that a
-// client should read them by path, which then takes fewer round trips than a
-// walk. Events do not say how large a znode is, so changesAreLarge reads a
-// sample of the changed znodes, which costs one round trip.
-func (r *Reader) changesAreLarge(todo *Backlog) bool {
+// fasterByPath reports whether a client needs fewer round trips to read the
+// changed paths than to read everything. That is the case if the changed znodes
+// are large, or if the new copy has too many znodes. Reading everything saves
+// round trips only by skipping the paths that have been deleted.
+//
+// The backlog does not say whether a znode still exists or how large it is, so
+// fasterByPath reads a sample of the changed paths, which costs one round trip.
+func (r *Reader) fasterByPath(tree *Tree, todo *Backlog) bool {
 	if !r.Remote {
 		return false
 	}
@@ -134,11 +137,28 @@ func (r *Reader) changesAreLarge(todo *Backlog) bool {
 		sample = append(sample, some[len(some)/2])
 	}
 	znodes, err := r.get(sample)
-	size := 0
-	for _, z := range znodes {
-		size += len(z.Data)
+	if err != nil {
+		return true // reading by path reports the error
 	}
-	return err != nil || size > len(sample)*largeZnode // reading by path reports the error
+	size, existing := 0, 0
+	for _, z := range znodes {
+		if z.Path != "" {
+			size += len(z.Data)
+			existing++
+		}
+	}
+	total := existing * len(paths) / len(sample) // the estimated number of znodes in the new copy
+	tree.Ascend(func(z zk.Znode) bool {
+		if _, changed := todo.paths[z.Path]; !changed {
+			total++
+		}
+		return true
+	})
+	perRoundTrip := readsAtOnce
+	if r.Depth == 2 {
+		perRoundTrip = listedAtOnce
+	}
+	return size > len(sample)*largeZnode || total*readsAtOnce >= len(paths)*perRoundTrip
 }
 
 // maxOpened is the maximum number of newly readable subtrees that Refresh reads

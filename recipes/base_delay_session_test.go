@@ -102,3 +102,21 @@ func TestRateUsesTheTimeOfANewSession(t *testing.T) {
 		}
 	})
 }
+
+func TestRegisterUsesTheTimeOfANewSession(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		client := cutOffClient(t, ctx, c, time.Hour, 2*time.Second)
+		began := s.Now()
+		here, err := recipes.NewRegistry[string](client, "/services").Offer(ctx, "search", "10.0.0.7:9000", "")
+		must(t, err)
+		defer here.Close()
+		stored, err := recipes.NewRegistry[string](s, "/services").Instances(ctx, "search")
+		must(t, err)
+		got := here.Instance().Registered
+		if got.Before(began) || len(stored) != 1 || !stored[0].Registered.Equal(got) {
+			t.Errorf("registered at %v and stored %v, want one instance with a time after %v", got, stored, began)
+		}
+	})
+}

@@ -28,6 +28,8 @@ type publication struct {
 	ttl     time.Duration // the znode's TTL, or 0; a znode with a TTL is shared with other processes
 	replace bool          // whether to replace a znode that already exists at the start
 
+	timeFrom *zk.Session // the session whose time the first data contains, or nil
+
 	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
 	done  chan struct{} // closed when run has returned
@@ -101,10 +103,19 @@ func (p *publication) retire() error {
 	})
 }
 
+// errOldTime ends a publication that would have to publish its first data on a
+// later session than timeFrom. The time of a session that has ended may be far
+// behind, for example after the machine has slept, so the caller must start
+// again with new data.
+var errOldTime = errors.New("the data contains the time of a session that has ended")
+
 // runSession keeps the znode published on the session s. It returns the
 // session's error when the session ends, or the error that prevented the znode
 // from being published for the first time.
 func (p *publication) runSession(s *zk.Session) error {
+	if old := p.timeFrom; old != nil && old.ID() != s.ID() && old.Err() != nil && p.own == nil && !p.maybeCreated {
+		return errOldTime
+	}
 	for attempt := 0; ; {
 		refused, err := p.refresh(s, attempt)
 		if err != nil {

@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -230,6 +231,16 @@ func dialable(addr string, findHost func(wildcard netip.Addr) netip.Addr) (host 
 // can also return the context's error, the codec's error, and the errors of
 // [zk.Session.Create]. After an error, nothing is left registered.
 func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registration[T], error) {
+	for {
+		if k, err := r.register(ctx, in); !errors.Is(err, errOldTime) {
+			return k, err
+		}
+	}
+}
+
+// register makes one attempt of Register. It returns errOldTime if the session
+// from which it took Instance.Registered has ended before anything was written.
+func (r *Registry[T]) register(ctx context.Context, in Instance[T]) (*Registration[T], error) {
 	s, err := session(ctx, r.Session, "register", r.Base)
 	if err != nil {
 		return nil, err
@@ -237,8 +248,9 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	if in.ID == "" {
 		in.ID = newUUID()
 	}
+	var timeFrom *zk.Session
 	if in.Registered.IsZero() {
-		in.Registered = s.Now()
+		in.Registered, timeFrom = s.Now(), s
 	}
 	in.Registered = in.Registered.Truncate(time.Millisecond) // Curator's JSON stores milliseconds
 	k := &Registration[T]{registry: r, path: zkpath.Join(zkpath.Join(r.Base, in.Name), in.ID), in: in.own()}
@@ -258,12 +270,13 @@ func (r *Registry[T]) Register(ctx context.Context, in Instance[T]) (*Registrati
 	}
 	err = k.publisher.start(ctx, func() *publication {
 		return &publication{
-			src:     r.Session,
-			op:      "registration",
-			path:    k.path,
-			mode:    in.Type.mode(),
-			data:    data,
-			replace: true,
+			src:      r.Session,
+			op:       "registration",
+			path:     k.path,
+			mode:     in.Type.mode(),
+			data:     data,
+			replace:  true,
+			timeFrom: timeFrom,
 		}
 	})
 	if err != nil {

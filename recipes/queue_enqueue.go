@@ -32,8 +32,11 @@ type EnqueueOptions struct {
 	// negative value means no delay, so you can pass time.Until(t) for any time
 	// t. The Curator layout does not support delays.
 	//
-	// As long as the machines' clocks agree, no job is delivered early. If the
-	// local clock is fast, it lengthens the delay by at most a second.
+	// As long as the machines' clocks agree, no job is delivered early, with one
+	// exception. If this machine has just woken from a sleep that its session
+	// has survived, and has not heard from the ensemble since, the delay is
+	// shortened by the length of the sleep. If the local clock is fast, it
+	// lengthens the delay by at most a second.
 	Delay time.Duration
 
 	// ID names the job, so that Queue.Job and Queue.Cancel can find it. An ID

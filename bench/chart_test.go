@@ -4,10 +4,11 @@ package bench
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/xml"
+	"errors"
 	"fmt"
 	"image/color"
+	"math"
 	"regexp"
 	"slices"
 	"strings"
@@ -42,20 +43,10 @@ var curveStyles = []struct {
 	{color.RGBA{0x88, 0x44, 0x99, 0xff}, []vg.Length{1.5, 2}, draw.CrossGlyph{}},
 }
 
-// drawChart returns the curves as SVG, on white. Members read so fast that their curve would flatten the others, so it may
-// leave the chart. The legend then has the points that are missing.
+// drawChart returns the curves as SVG, on a white background. The vertical axis
+// is logarithmic, because members read far faster than any client.
 func drawChart(curves []curve) ([]byte, error) {
-	var highest, highestClient float64
-	for _, c := range curves {
-		_, _, _, rate := plotter.XYRange(c.points)
-		highest = max(highest, rate)
-		if c.name != "zk" {
-			highestClient = max(highestClient, rate)
-		}
-	}
-	top := 1.15 * cmp.Or(highestClient, highest, 1)
-
-	const margin, legendRow, legendColumn = 10, 16, 115
+	const margin, legendRow, legendColumn, legendColumns, labelWidth = 10, 16, 150, 3, 18
 	sans := font.Font{Typeface: "Liberation", Variant: "Sans", Size: 10}
 	canvas := vgsvg.New(480, 310)
 	page := draw.New(canvas)
@@ -66,7 +57,6 @@ func drawChart(curves []curve) ([]byte, error) {
 	p, grid := plot.New(), plotter.NewGrid()
 	grid.Vertical.Color, grid.Horizontal.Color = nil, color.Gray{0xbb}
 	p.Add(grid)
-	var column vg.Length
 	for i, c := range curves {
 		line, marks, err := plotter.NewLinePoints(c.points)
 		if err != nil {
@@ -77,23 +67,34 @@ func drawChart(curves []curve) ([]byte, error) {
 		marks.GlyphStyle = draw.GlyphStyle{Color: style.color, Radius: 3.5, Shape: style.mark}
 		p.Add(line, marks)
 
-		legend := plot.NewLegend() // above the plot, where no line crosses it; the members have the first row
+		legend := plot.NewLegend() // above the plot, where no line crosses it
 		legend.Top, legend.Left, legend.ThumbnailWidth, legend.TextStyle.Font = true, true, 36, sans
-		if c.name != "zk" {
-			legend.XOffs, legend.YOffs = column*legendColumn, -legendRow
-			column++
-		}
-		legend.Add(c.label(top), line, marks)
+		legend.XOffs, legend.YOffs = vg.Length(i%legendColumns*legendColumn), -vg.Length(i/legendColumns*legendRow)
+		legend.Add(c.name, line, marks)
 		legend.Draw(page)
 	}
-	p.X.Label.Text, p.X.Max = "share of reads, %", 100
-	p.Y.Label.Text, p.Y.Max = "calls a second (1 KiB, 64 callers)", top
+	if p.Y.Min <= 0 || p.Y.Min > p.Y.Max {
+		return nil, errors.New("the chart needs at least one point, and only rates above zero")
+	}
+	p.X.Label.Text, p.X.Min, p.X.Max = "share of reads, %", 0, 100
+	p.X.Tick.Marker = percentTicks()
+	p.Y.Scale = plot.LogScale{}
+	ticks := logTicks(p.Y.Min, p.Y.Max)
+	p.Y.Tick.Marker, p.Y.Min, p.Y.Max = ticks, ticks[0].Value, ticks[len(ticks)-1].Value
 	for _, axis := range []*plot.Axis{&p.X, &p.Y} {
-		axis.Min, axis.Padding, axis.Label.Padding = 0, 0, 5
-		axis.Tick.Marker, axis.Tick.Label.Font, axis.Label.TextStyle.Font = plot.TickerFunc(evenTicks), sans, sans
+		axis.Padding, axis.Label.Padding = 0, 5
+		axis.Tick.Label.Font, axis.Label.TextStyle.Font = sans, sans
 	}
 	p.Y.Tick.LineStyle = grid.Horizontal
-	p.Draw(draw.Crop(page, 0, 0, 0, -2.5*legendRow))
+	page = draw.Crop(page, 0, 0, 0, -2.5*legendRow)
+	p.Draw(draw.Crop(page, labelWidth, 0, 0, 0))
+
+	// The vertical label is drawn separately. Package plot would reserve room
+	// for it around the arithmetic middle of the axis, which is near the top of
+	// a logarithmic axis, and so would leave a wide gap above the plot.
+	label, area := p.Y.Label.TextStyle, p.DataCanvas(page)
+	label.Rotation, label.YAlign = math.Pi/2, draw.YTop
+	page.FillText(label, vg.Point{X: page.Min.X, Y: area.Center().Y}, "calls a second (1 KiB, 64 callers), log scale")
 
 	var svg bytes.Buffer
 	_, err := canvas.WriteTo(&svg)
@@ -101,30 +102,28 @@ func drawChart(curves []curve) ([]byte, error) {
 	return bytes.ReplaceAll(svg.Bytes(), []byte("Liberation Sans"), []byte("Liberation Sans,Arial,sans-serif")), err
 }
 
-// label is the curve's name, with its points above top.
-func (c curve) label(top float64) string {
-	var above []string
-	for _, point := range c.points {
-		if point.Y > top {
-			above = append(above, fmt.Sprintf("%s at %.0f %%", rounded(point.Y, 3), point.X))
-		}
-	}
-	if above == nil {
-		return c.name
-	}
-	return c.name + " (" + strings.Join(above, ", ") + ")"
-}
-
-// evenTicks returns at most 11 ticks from zero, in steps of 1, 2 or 5 times a power of ten.
-func evenTicks(_, top float64) (ticks []plot.Tick) {
-	step := 1.0
-	for i := 0; top/step > 10; i++ {
-		step *= []float64{2, 2.5, 2}[i%3]
-	}
-	for at := 0.0; at <= top; at += step {
+// percentTicks returns a tick for every ten percent.
+func percentTicks() (ticks plot.ConstantTicks) {
+	for at := 0.0; at <= 100; at += 10 {
 		ticks = append(ticks, plot.Tick{Value: at, Label: rounded(at, 3)})
 	}
 	return ticks
+}
+
+// logTicks returns ticks at 1 and 3 times the powers of ten. The first tick is
+// at or below low, which must be positive, and the last tick is above high.
+func logTicks(low, high float64) (ticks plot.ConstantTicks) {
+	for power := math.Pow(10, math.Floor(math.Log10(low))); ; power *= 10 {
+		for _, at := range []float64{power, 3 * power} {
+			if at <= low {
+				ticks = nil
+			}
+			ticks = append(ticks, plot.Tick{Value: at, Label: rounded(at, 3)})
+			if at > high {
+				return ticks
+			}
+		}
+	}
 }
 
 func TestChart(t *testing.T) {
@@ -150,8 +149,8 @@ func TestChart(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"zk (200,000 at 90 %, 3,000,000 at 100 %)|zk's clients|ZooKeeper|",
-		"|share of reads, %|0|10|", "|100|0|10,000|", "|80,000|90,000",
+		"zk|zk's clients|ZooKeeper|",
+		"|share of reads, %|0|10|", "|100|3,000|10,000|30,000|", "|3,000,000|10,000,000",
 	} {
 		if got := strings.Join(chart.Texts, "|"); !strings.Contains(got, want) {
 			t.Errorf("got the texts %q, want them to have %q", got, want)
@@ -163,10 +162,33 @@ func TestChart(t *testing.T) {
 	if first := chart.Paths[0]; first.Outline != "M0,0L480,0L480,310L0,310Z" || first.Style != "fill:#FFFFFF" {
 		t.Errorf("the first shape is %v, want a white background", first)
 	}
-	var dashes []string // of the lines with several segments
+	var dashes []string
+	var grid plotter.XYs // the ends of the grid lines, which span the plot
+	var lines []plotter.XYs
 	for _, path := range chart.Paths {
-		if strings.Contains(path.Style, "stroke-width:1.5") && strings.Count(path.Outline, "L") > 1 {
+		switch points := pointsOf(t, path.Outline); {
+		case strings.Contains(path.Style, "stroke:#BBBBBB") && len(points) == 2 && points[1].X-points[0].X > 100:
+			grid = append(grid, points...)
+		case strings.Contains(path.Style, "stroke-width:1.5") && len(points) > 2: // not a line of the legend
+			lines = append(lines, points)
 			dashes = append(dashes, regexp.MustCompile("dasharray:[^;]*").FindString(path.Style))
+		}
+	}
+	if len(lines) != len(curves) {
+		t.Fatalf("got %d lines, want %d", len(lines), len(curves))
+	}
+	left, right, bottom, top := plotter.XYRange(grid)
+	for i, c := range curves {
+		if len(lines[i]) != len(c.points) {
+			t.Fatalf("%s: got a line through %v, want %d points", c.name, lines[i], len(c.points))
+		}
+		for k, point := range c.points {
+			// The position within the plot, as a share of its width and height.
+			x, y := (lines[i][k].X-left)/(right-left), (lines[i][k].Y-bottom)/(top-bottom)
+			wantX, wantY := point.X/100, math.Log(point.Y/3e3)/math.Log(10e6/3e3)
+			if !(math.Abs(x-wantX) < 0.001 && math.Abs(y-wantY) < 0.001 && y >= 0 && y <= 1) {
+				t.Errorf("%s: got %v at (%.3f, %.3f), want it inside the plot at (%.3f, %.3f)", c.name, point, x, y, wantX, wantY)
+			}
 		}
 	}
 	if slices.Sort(dashes); len(slices.Compact(slices.Clone(dashes))) != len(curves) {
@@ -174,5 +196,26 @@ func TestChart(t *testing.T) {
 	}
 	if len(svg) > 30_000 {
 		t.Errorf("got %d bytes, want at most 30,000", len(svg))
+	}
+}
+
+// pointsOf returns the points that an SVG path moves to or draws straight lines to.
+func pointsOf(t *testing.T, outline string) (points plotter.XYs) {
+	t.Helper()
+	for _, match := range regexp.MustCompile(`[ML]([^A-Z]+)`).FindAllStringSubmatch(outline, -1) {
+		var p plotter.XY
+		if _, err := fmt.Sscanf(match[1], "%g,%g", &p.X, &p.Y); err != nil {
+			t.Fatalf("the path %q: %v", outline, err)
+		}
+		points = append(points, p)
+	}
+	return points
+}
+
+func TestChartRejectsWhatALogarithmicAxisCannotShow(t *testing.T) {
+	for name, points := range map[string]plotter.XYs{"no points": nil, "a rate of zero": {{X: 0, Y: 0}, {X: 100, Y: 10}}} {
+		if _, err := drawChart([]curve{{"zk", points}}); err == nil {
+			t.Errorf("%s: got no error, want one", name)
+		}
 	}
 }

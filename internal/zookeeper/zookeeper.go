@@ -79,6 +79,8 @@ type Options struct {
 type Server struct {
 	Addr string // address of the client port
 
+	dir  string   // holds the configuration, the log output and the data
+	args []string // arguments of the java command
 	proc *testproc.Process
 	log  *os.File
 	temp string
@@ -159,17 +161,27 @@ func Start(ctx context.Context, o Options) (_ *Server, err error) {
 	for _, p := range o.Properties {
 		args = append(args, "-D"+p)
 	}
-	args = append(args, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg)
-	cmd := exec.Command("java", args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = o.Dir, s.log, s.log
-	if s.proc, err = testproc.Launch(cmd); err != nil {
+	s.dir, s.args = o.Dir, append(args, "org.apache.zookeeper.server.quorum.QuorumPeerMain", cfg)
+	if err := s.launch(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.proc.Await(ctx, s.serves); err != nil {
-		text, _ := os.ReadFile(s.log.Name())
-		return nil, fmt.Errorf("zookeeper did not start: %w\n%s", err, text)
-	}
 	return s, nil
+}
+
+// launch starts the server's process, and waits until it serves clients.
+func (s *Server) launch(ctx context.Context) error {
+	cmd := exec.Command("java", s.args...)
+	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, s.log, s.log
+	proc, err := testproc.Launch(cmd)
+	if err != nil {
+		return err
+	}
+	s.proc = proc
+	if err := proc.Await(ctx, s.serves); err != nil {
+		text, _ := os.ReadFile(s.log.Name())
+		return fmt.Errorf("zookeeper did not start: %w\n%s", err, text)
+	}
+	return nil
 }
 
 // StartEnsemble starts n servers that form an ensemble, and waits until all of
@@ -213,6 +225,24 @@ func StartEnsemble(ctx context.Context, n int, o Options) (servers []*Server, er
 
 // Pid returns the ID of the server's process.
 func (s *Server) Pid() int { return s.proc.Pid() }
+
+// DataDir returns the directory that holds the server's snapshots and
+// transaction logs. If the directory is removed between [Server.Kill] and
+// [Server.Restart], the server keeps its ID but starts without any data.
+func (s *Server) DataDir() string { return filepath.Join(s.dir, "data", "version-2") }
+
+// Kill kills the server and waits for it to exit. Unlike [Server.Stop], it
+// keeps the server's files, so that the server can be restarted.
+func (s *Server) Kill() { s.proc.Kill() }
+
+// Restart kills the server if it is still running, and starts it again with the
+// same address and configuration. It waits until the server serves clients or
+// ctx is done. Restart must not be called after [Server.Stop], or concurrently
+// with other methods.
+func (s *Server) Restart(ctx context.Context) error {
+	s.Kill()
+	return s.launch(ctx)
+}
 
 func (s *Server) serves() bool {
 	answer, err := s.Word("srvr")

@@ -168,9 +168,11 @@ func takeTurns(b *testing.B, w workload, rounds int, while time.Duration, system
 
 // score is what one system has done in the rounds of a workload.
 type score struct {
-	rates   []float64 // or the times or sizes, in such a row of BenchmarkReading
+	rates   []float64 // or the times or sizes, in BenchmarkReading and BenchmarkMillion
 	tallies []tally
 }
+
+func (s *score) add(figure float64) { s.rates = append(s.rates, figure) }
 
 func (s *score) median() float64 {
 	rates := slices.Sorted(slices.Values(s.rates))

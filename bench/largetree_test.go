@@ -17,7 +17,6 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -304,7 +303,7 @@ func (s largeSetup) serve() error {
 			return err
 		}
 		st := m.Stats()
-		json.NewEncoder(os.Stdout).Encode(largeStatus{st.Loading, st.Loaded, st.SnapshotsSent, peakResidentMiB(), st.Role == zk.RoleLeader})
+		json.NewEncoder(os.Stdout).Encode(largeStatus{st.Loading, st.Loaded, st.SnapshotsSent, peakResidentMiB(os.Getpid()), st.Role == zk.RoleLeader})
 	}
 	port.Close()
 	return m.Shutdown(ctx)
@@ -337,14 +336,4 @@ func (s largeSetup) overwrite(ctx context.Context, m *zk.Member) error {
 		_, err := session.Set(ctx, largePath(rand.N(s.Znodes)), value, zk.AnyVersion)
 		return err
 	})
-}
-
-// peakResidentMiB returns the most memory that this process has had. It is 0
-// except on Linux.
-func peakResidentMiB() int {
-	status, _ := os.ReadFile("/proc/self/status")
-	_, peak, _ := strings.Cut(string(status), "VmHWM:")
-	var kiB int
-	fmt.Sscan(peak, &kiB)
-	return kiB >> 10
 }

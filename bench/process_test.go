@@ -33,11 +33,12 @@ type setup struct {
 	Peers   []string // where members reach each other
 	Clients []string // where clients reach them
 	Listen  string   // where this member listens, if its address in Peers is a relay's
+	Joins   bool     // whether an etcd server without data joins a running cluster
 }
 
 // job is what the callers in one process are to do for a while.
 type job struct {
-	Op      string // see callers and serveAlone; "memory", "live" and "leads" are only questions
+	Op      string // see callers, serveAlone and serveMillion; "memory", "live" and "leads" are only questions
 	Callers int
 	Bytes   int    // of each write; 0 means 100
 	Znodes  int    // of the tree that the job reads, in which each has Bytes; 0 if it needs none
@@ -48,6 +49,10 @@ type job struct {
 	Trace   string  // a file for an execution trace, or ""
 	Rate    float64 // see workload
 	Seed    uint64  // of the arrivals
+
+	// SnapshotAt is how long after the start of a "steady" job the server takes
+	// a snapshot. If it is 0, the job does not ask for a snapshot.
+	SnapshotAt time.Duration
 }
 
 // place is where callers run.
@@ -94,6 +99,8 @@ func serveJobs(s setup) error {
 			fmt.Println(liveMemory())
 		case "fill", "watch", "load":
 			err = j.serveAlone(p, lines)
+		case "populate", "steady", "overwrite", "touch", "probe", "count", "snapshot", "snapshots", "replace":
+			err = j.serveMillion(p)
 		case "leads":
 			fmt.Println(p.(interface{ leads() bool }).leads())
 		default:
@@ -320,14 +327,23 @@ func (j job) run(callers []func() error, end func()) (tally, error) {
 	return done, err
 }
 
-// runAtRandom is run for calls that arrive as a Poisson process, whether or not
-// earlier ones have returned. A call's latency counts from its planned arrival,
-// and every call may finish, so that a stall cannot hide the calls that it delays.
+// runAtRandom is like run, but the calls arrive at random times, and the callers
+// take turns to make them.
 func (j job) runAtRandom(callers []func() error, end func()) (tally, error) {
 	defer end()
+	took, err := j.openLoop(j.For/5, func(n int) error { return callers[n%len(callers)]() })
+	return tallyOf(took), err
+}
+
+// openLoop makes calls that arrive as a Poisson process at the job's rate,
+// whether or not earlier calls have returned. It returns the latencies of the
+// calls that were due after the warm-up. A latency is measured from when the
+// call was due, and every call is allowed to finish, so that a stall cannot hide
+// the calls that it delays.
+func (j job) openLoop(warmUp time.Duration, call func(n int) error) ([]time.Duration, error) {
 	clock, err := newAlarm()
 	if err != nil {
-		return tally{}, err
+		return nil, err
 	}
 	defer clock.close()
 	var (
@@ -338,14 +354,14 @@ func (j job) runAtRandom(callers []func() error, end func()) (tally, error) {
 	)
 	random := rand.New(rand.NewPCG(j.Seed, 0))
 	gap := func() time.Duration { return time.Duration(random.ExpFloat64() / j.Rate * float64(time.Second)) }
-	began, warmUp := time.Now(), j.For/5
+	began := time.Now()
 	for n, at := 0, gap(); at < warmUp+j.For; n, at = n+1, at+gap() {
 		planned := began.Add(at)
 		if err = clock.waitUntil(planned); err != nil {
 			break
 		}
 		calls.Go(func() {
-			err := callers[n%len(callers)]()
+			err := call(n)
 			latency := time.Since(planned)
 			mu.Lock()
 			defer mu.Unlock()
@@ -356,7 +372,7 @@ func (j job) runAtRandom(callers []func() error, end func()) (tally, error) {
 		})
 	}
 	calls.Wait()
-	return tallyOf(took), cmp.Or(err, failed)
+	return took, cmp.Or(err, failed)
 }
 
 // newSetups describes the n members of a new ensemble.
@@ -386,18 +402,24 @@ func startAll(tb testing.TB, system string, n int) (all []process, clients []str
 func startSetups(tb testing.TB, setups []setup) (all []process, clients []string) {
 	tb.Helper()
 	for _, s := range setups {
-		cmd := jobsCommand(s)
-		// etcd's client warns about each call that is canceled at the end of
-		// the job.
-		cmd.Env = append(cmd.Env, "ETCD_CLIENT_DEBUG=fatal")
-		p := testproc.Start(tb, cmd)
-		tb.Cleanup(func() { stop(tb, p) })
-		all = append(all, process{p})
+		p := s.start(tb)
+		tb.Cleanup(func() { stop(tb, p.Process) })
+		all = append(all, p)
 	}
 	for _, p := range all {
 		awaitReady(tb, p.Process)
 	}
 	return all, setups[0].Clients
+}
+
+// start starts a process without waiting until it is ready. If the process is
+// still running when the benchmark ends, it is killed.
+func (s setup) start(tb testing.TB) process {
+	tb.Helper()
+	cmd := jobsCommand(s)
+	// etcd's client warns about each call that is canceled at the end of the job.
+	cmd.Env = append(cmd.Env, "ETCD_CLIENT_DEBUG=fatal")
+	return process{testproc.Start(tb, cmd)}
 }
 
 func (p process) send(tb testing.TB, j job) {

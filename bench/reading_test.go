@@ -166,11 +166,16 @@ func (s *score) spreadCell(base *score) string {
 	if s == nil {
 		return ""
 	}
-	ratio := ""
+	return fmt.Sprintf("%s ±%.0f %%", s.ratioCell(base), 50*(slices.Max(s.rates)-slices.Min(s.rates))/s.median())
+}
+
+// ratioCell formats the median of a score with its ratio to base, which may be nil.
+func (s *score) ratioCell(base *score) string {
+	cell := rounded(s.median(), 3)
 	if base != nil && base != s {
-		ratio = " (" + rounded(s.median()/base.median(), 2) + ")"
+		cell += " (" + rounded(s.median()/base.median(), 2) + ")"
 	}
-	return fmt.Sprintf("%s%s ±%.0f %%", rounded(s.median(), 3), ratio, 50*(slices.Max(s.rates)-slices.Min(s.rates))/s.median())
+	return cell
 }
 
 // rounded formats a number with some significant digits, and commas between thousands.

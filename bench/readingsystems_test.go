@@ -145,7 +145,7 @@ type etcdClient struct{ *lease }
 
 func (s etcdClient) close() { s.c.Close() }
 
-func (s etcdClient) createAll(paths []string, value func(string) []byte) error {
+func (s *lease) createAll(paths []string, value func(string) []byte) error {
 	var ops []clientv3.Op
 	for _, path := range paths {
 		ops = append(ops, clientv3.OpPut(path, string(value(path))))
@@ -154,7 +154,7 @@ func (s etcdClient) createAll(paths []string, value func(string) []byte) error {
 	return err
 }
 
-func (s etcdClient) get(path string) ([]byte, error) {
+func (s *lease) get(path string) ([]byte, error) {
 	r, err := s.c.Get(s.ctx, path, clientv3.WithSerializable())
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (s etcdClient) get(path string) ([]byte, error) {
 	return r.Kvs[0].Value, nil
 }
 
-func (s etcdClient) countChildren(path string) (int, error) {
+func (s *lease) countChildren(path string) (int, error) {
 	r, err := s.c.Get(s.ctx, path+"/", clientv3.WithSerializable(), clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return 0, err
@@ -173,7 +173,7 @@ func (s etcdClient) countChildren(path string) (int, error) {
 	return len(r.Kvs), nil
 }
 
-func (s etcdClient) watch(path string, got func(string)) error {
+func (s *lease) watch(path string, got func(string)) error {
 	for r := range s.c.Watch(s.ctx, path, clientv3.WithCreatedNotify()) {
 		if err := r.Err(); err != nil {
 			return err
@@ -192,7 +192,7 @@ func (s etcdClient) watch(path string, got func(string)) error {
 	return s.ctx.Err()
 }
 
-func (s etcdClient) load(root string) (func(string) string, error) {
+func (s *lease) load(root string) (func(string) string, error) {
 	r, err := s.c.Get(s.ctx, root+"/", clientv3.WithSerializable(), clientv3.WithPrefix())
 	if err != nil {
 		return nil, err

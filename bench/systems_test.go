@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	etcdrecipes "go.etcd.io/etcd/client/v3/experimental/recipes"
 	"go.etcd.io/etcd/server/v3/embed"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/state"
@@ -270,9 +271,15 @@ func (s setup) openEtcd() (place, error) {
 		cluster = append(cluster, fmt.Sprintf("e%d=http://%s", i, addr))
 	}
 	cfg.InitialCluster = strings.Join(cluster, ",")
+	if s.Joins {
+		cfg.ClusterState = embed.ClusterStateFlagExisting
+	}
 	server, err := embed.StartEtcd(cfg)
 	if err != nil {
 		return nil, err
+	}
+	if s.Joins {
+		return awaitJoinedEtcd(server)
 	}
 	select {
 	case <-server.Server.ReadyNotify():
@@ -280,6 +287,19 @@ func (s setup) openEtcd() (place, error) {
 		return nil, errors.New("etcd is not ready after a minute")
 	}
 	c, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://" + s.Clients[s.N]}})
+	return &etcd{server, c}, err
+}
+
+// awaitJoinedEtcd waits until a new member has caught up, and gives it a client
+// that calls it directly. It does not wait for the member to open its client
+// port, which is often delayed by a timeout of 7 s that has nothing to do with
+// the amount of data.
+func awaitJoinedEtcd(server *embed.Etcd) (place, error) {
+	for server.Server.AppliedIndex() == 0 {
+		time.Sleep(5 * time.Millisecond)
+	}
+	c := v3client.New(server.Server)
+	_, err := c.Get(context.Background(), "/")
 	return &etcd{server, c}, err
 }
 

@@ -11,7 +11,7 @@
 //	cd bench && go test -run '^$' -bench 'Writes|Raft' -benchtime 2s
 //	cd bench && go test -run '^$' -bench Rivals -benchtime 1x
 //	cd bench && go test -run '^$' -bench Reading -benchtime 1x
-//	cd bench && go test -run '^$' -bench Million -benchtime 1x
+//	cd bench && go test -run '^$' -bench Million -benchtime 1x -timeout 30m
 //	cd bench && go test -run '^$' -bench Floor -benchtime 1x
 //	cd bench && go test -run '^$' -bench Zones -benchtime 1x
 //	cd bench && go test -run Cost -v

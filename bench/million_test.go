@@ -33,6 +33,8 @@ var (
 // load of 1,000 writes and 100 uncontended locks a second. During the load, the
 // members of zk are told to take a snapshot one after another, ZooKeeper takes
 // its snapshots by itself, and etcd compacts its history once.
+// After the load, it measures the CPU time of a garbage collection in the
+// leader's process, for zk and etcd.
 //
 // It then kills a follower with SIGKILL, and measures how long the follower
 // takes to serve clients again, in three situations:
@@ -78,6 +80,7 @@ func BenchmarkMillion(b *testing.B) {
 // millionScores holds the figures of one system. Latencies are in milliseconds.
 type millionScores struct {
 	writeP50, writeP99, writeP999, lockP99, loadMiB score
+	collection                                      score // in seconds; empty for ZooKeeper
 	restart, lateRestart, catchUp                   restartScores
 }
 
@@ -103,6 +106,7 @@ func (s *millionScores) rows(znodes int) []millionRow {
 		{"write latency, p99.9, ms", &s.writeP999},
 		{"latency of acquiring and releasing a lock, p99, ms", &s.lockP99},
 		{"peak resident memory of a server under the load, MiB", &s.loadMiB},
+		{"CPU time of one garbage collection, s", &s.collection},
 		{"a follower restarts, just after a snapshot for zk, s", &s.restart.seconds},
 		{"its peak resident memory, MiB", &s.restart.peakMiB},
 		{"a follower restarts after " + overwrites + " more writes, s", &s.lateRestart.seconds},
@@ -124,15 +128,18 @@ func millionTable(znodes int, columns []millionColumn) string {
 	fmt.Fprintf(&table, " |\n|---%s|\n", strings.Repeat("|--:", len(columns)))
 	for i, row := range new(millionScores).rows(znodes) {
 		var base *score
-		if zooKeeper, ok := rows["ZooKeeper"]; ok {
+		if zooKeeper, ok := rows["ZooKeeper"]; ok && len(zooKeeper[i].score.rates) > 0 {
 			base = zooKeeper[i].score
 		}
 		fmt.Fprint(&table, "| ", row.name)
 		for _, c := range columns {
-			if s := rows[c.system][i].score; len(s.rates) > 1 {
-				fmt.Fprint(&table, " | ", s.spreadCell(base))
-			} else {
+			switch s := rows[c.system][i].score; len(s.rates) {
+			case 0:
+				fmt.Fprint(&table, " |")
+			case 1:
 				fmt.Fprint(&table, " | ", s.ratioCell(base))
+			default:
+				fmt.Fprint(&table, " | ", s.spreadCell(base))
 			}
 		}
 		table.WriteString(" |\n")
@@ -148,7 +155,8 @@ func TestMillionRunsEveryStepOnASmallTree(t *testing.T) {
 		t.Run(system, func(t *testing.T) {
 			s := size.measure(t, system)
 			for i, row := range s.rows(size.znodes) {
-				if strings.HasSuffix(row.name, "MiB") && runtime.GOOS != "linux" {
+				if strings.HasSuffix(row.name, "MiB") && runtime.GOOS != "linux" ||
+					row.score == &s.collection && system == "ZooKeeper" {
 					continue
 				}
 				if got := row.score.rates; len(got) != 1 || got[0] <= 0 {
@@ -173,12 +181,14 @@ func TestMillionTable(t *testing.T) {
 		return c
 	}
 	both := []millionColumn{column("zk", 1), column("ZooKeeper", 4)}
+	both[1].collection = score{}
 	for _, tt := range []struct {
 		columns []millionColumn
 		want    string
 	}{
 		{both, "| 1,000,000 znodes | zk | ZooKeeper |\n|---|--:|--:|\n| write latency, p50, ms | 1 (0.25) | 4 |\n"},
 		{both, "| a follower restarts after 600,000 more writes, s | 2 (0.25) ±50 % | 8 ±50 % |\n"},
+		{both, "| CPU time of one garbage collection, s | 1 | |\n"},
 		{both[:1], "| write latency, p99, ms | 1 |\n"},
 	} {
 		if got := millionTable(1_000_000, tt.columns); !strings.Contains(got, tt.want) {

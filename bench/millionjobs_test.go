@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"runtime"
+	"runtime/metrics"
 	"slices"
 	"sync"
 	"time"
@@ -72,6 +74,8 @@ func (j job) serveMillion(p place) error {
 		result = p.(snapshotter).snapshotMark()
 	case "replace":
 		err = p.(*etcd).replace(ctx, j.Path)
+	case "collect":
+		result = collectionSeconds()
 	}
 	if err != nil {
 		return err
@@ -153,6 +157,17 @@ func (j job) count(s localReader) (znodes int, _ error) {
 		znodes += n
 	}
 	return znodes, nil
+}
+
+// collectionSeconds runs a garbage collection, and returns its CPU time.
+func collectionSeconds() float64 {
+	runtime.GC() // the next collection then has no garbage to sweep
+	sample := []metrics.Sample{{Name: "/cpu/classes/gc/total:cpu-seconds"}}
+	metrics.Read(sample)
+	before := sample[0].Value.Float64()
+	runtime.GC()
+	metrics.Read(sample)
+	return sample[0].Value.Float64() - before
 }
 
 // snapshotter is a process whose embedded server can be told to take a snapshot.

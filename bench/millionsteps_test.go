@@ -56,6 +56,7 @@ func (size millionSize) measure(tb testing.TB, system string) millionScores {
 	r.ask(r.leader(), job{Op: "populate"}, nil)
 	r.emptyLogs()
 	r.measureLoad()
+	r.measureCollections()
 
 	r.emptyLogs()
 	for range r.rounds {
@@ -137,6 +138,19 @@ func (r *millionRun) steady(rate float64, length time.Duration, snapshotAt [memb
 		locks = append(locks, tally{Calls: len(took.Locks), Quantiles: took.Locks})
 	}
 	return writes, locks
+}
+
+// measureCollections measures what a garbage collection costs the program in
+// which a server is embedded. It does nothing on ZooKeeper.
+func (r *millionRun) measureCollections() {
+	if r.system == "ZooKeeper" {
+		return
+	}
+	for range r.rounds {
+		var seconds float64
+		r.ask(r.leader(), job{Op: "collect"}, &seconds)
+		r.scores.collection.add(seconds)
+	}
 }
 
 // overwrite makes many small writes. It reports an error if a member of zk takes

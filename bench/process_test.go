@@ -99,7 +99,7 @@ func serveJobs(s setup) error {
 			fmt.Println(liveMemory())
 		case "fill", "watch", "load":
 			err = j.serveAlone(p, lines)
-		case "populate", "steady", "overwrite", "touch", "probe", "count", "snapshot", "snapshots", "replace":
+		case "populate", "steady", "overwrite", "touch", "probe", "count", "snapshot", "snapshots", "replace", "collect":
 			err = j.serveMillion(p)
 		case "leads":
 			fmt.Println(p.(interface{ leads() bool }).leads())

@@ -42,6 +42,25 @@ func TestLeaderTellsOfAVoterThatLeftEarlier(t *testing.T) {
 	})
 }
 
+// The leader reports a stopping voter as departed, also to that voter. If the voter
+// leads next, it needs the quorum that it is part of to hand over its vote.
+func TestStoppingVoterCountsItselfTowardsTheQuorum(t *testing.T) {
+	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network, a, b, c *member) {
+		time.Sleep(time.Second)
+		b.Stopper.SetStopping(true)
+		time.Sleep(3 * pollEvery)
+		c.Stopper.SayGoodbye(ctx)
+		c.Close()
+		if err := a.Membership.Transfer(ctx, "op", "b"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(3 * pollEvery)
+		if !b.leading() || b.Roles.quorumHasStopped() {
+			t.Errorf("b leads: %v, and its quorum has stopped: %v; want it to lead a quorum", b.leading(), b.Roles.quorumHasStopped())
+		}
+	})
+}
+
 // The observer has never met the followers, and cannot once the listeners are closed. It must
 // not give up on the job for which they stay (Q-S31), nor wait for them once they have stopped.
 func TestStoppingVotersAreAQuorumUntilTheirLeaderStops(t *testing.T) {

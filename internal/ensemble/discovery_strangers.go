@@ -29,6 +29,7 @@ import (
 
 // caller is an instance that probes this one.
 type caller struct {
+	id     string
 	last   time.Time
 	proven bool // it is proven to be of this installation, so it is probed as if Discover had returned it
 }
@@ -229,7 +230,7 @@ func (d *discovery) noteCaller(from raftnet.Identity, request *codec.Reader) (pr
 		d.dropOldLocked()
 		wait.Signal(d.newCaller)
 	}
-	d.callers[from.Addr] = caller{time.Now(), proven}
+	d.callers[from.Addr] = caller{from.ID, time.Now(), proven}
 	return proven
 }
 

@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -48,6 +49,9 @@ func (n *node) isServer(id string) bool {
 	_, ok := n.indexServers().addrs[id]
 	return ok
 }
+
+// serverIDs returns the IDs of all members in raft's newest configuration.
+func (n *node) serverIDs() []string { return slices.Collect(maps.Keys(n.indexServers().addrs)) }
 
 func (n *node) isVoter(id string) bool { return slices.Contains(n.indexServers().voters, id) }
 

@@ -29,6 +29,8 @@ type Stopper struct {
 	members *Membership
 	needs   *shutdown.Tracker
 
+	discovery *discovery // nil unless Config.Discover is set
+
 	windingDown atomic.Bool // true during WindDown, when the member is stopping but its sessions are still open
 }
 
@@ -57,7 +59,7 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
 	d := s.departure(hasDisk)
-	err := s.handOverVote(ctx, d)
+	err := s.handOverToAnyone(ctx, d)
 	if err != nil {
 		s.node.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", err)
 		return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
@@ -74,6 +76,15 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 
 func (s *Stopper) departure(hasDisk bool) autopilot.Departure {
 	return autopilot.Departure{ID: s.node.cfg.ID, Durable: hasDisk && !s.node.cfg.EphemeralDir}
+}
+
+// withHalfOfTime returns a context that is done after limit, or after half of
+// the time that ctx has left if that is sooner.
+func withHalfOfTime(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	if end, ok := ctx.Deadline(); ok {
+		limit = min(limit, time.Until(end)/2)
+	}
+	return context.WithTimeout(ctx, limit)
 }
 
 func departRequest(d autopilot.Departure) []byte {

@@ -29,11 +29,8 @@ const substituteTimeout = 5 * time.Second
 // the leader's disk nor an observer. PromoteSubstitute therefore uses at most
 // half of ctx's time, and leaves the rest for a transfer.
 func (s *Stopper) PromoteSubstitute(ctx context.Context, hasDisk bool) {
-	n, limit := s.node, substituteTimeout
-	if end, ok := ctx.Deadline(); ok {
-		limit = min(limit, time.Until(end)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	n := s.node
+	ctx, cancel := withHalfOfTime(ctx, substituteTimeout)
 	defer cancel()
 	dialing, stop := n.load.WithTimeout(ctx, offerAfter)
 	defer stop()

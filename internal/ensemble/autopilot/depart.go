@@ -80,6 +80,13 @@ func CanElect(servers []Server) bool {
 		count(servers, func(s Server) bool { return s.Voter })
 }
 
+// HasQuorum reports whether a majority of the voters is working. Unlike
+// CanElect, it also counts the voters that are stopping.
+func HasQuorum(servers []Server) bool {
+	voters := votersOf(servers)
+	return 2*count(voters, Server.works) > len(voters)
+}
+
 // mayKeepVote reports whether the departing member may keep its vote, because
 // too few members remain for a handover to be useful.
 func (d Departure) mayKeepVote(servers []Server) bool {

@@ -126,6 +126,10 @@ func (p *Probe) Obstacle() string {
 	return p.Addr + ": " + text
 }
 
+// IsMember reports whether the probed instance has a log whose configuration
+// lists that instance.
+func (p *Probe) IsMember() bool { return p.LastIndex > 1 && slices.Contains(p.ids(), p.Instance.ID) }
+
 func (p *Probe) endorsesItself() bool {
 	return p.Err == nil && p.Endorses.Ticket != "" && strings.HasSuffix(p.Endorses.Ticket, p.Instance.Storage)
 }

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package ensemble
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk/internal/ensemble/autopilot"
+	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/wait"
+)
+
+// A newcomer is an instance that has found this ensemble through
+// Config.Discover, but is not a member yet. It has met the ensemble, so it will
+// never bootstrap another one (D26). If the last voters stopped before it had
+// joined, and their data was deleted with them, the newcomer would wait for
+// them forever.
+
+// handOverToAnyone calls handOverVote. If that leaves this member with its vote
+// because all members are stopping, and its data does not outlive it, it lets
+// newcomers join and then tries again.
+//
+// A newcomer may be unable to join, so the wait for newcomers ends after
+// callerTTL, and uses at most half of ctx's time.
+func (s *Stopper) handOverToAnyone(ctx context.Context, d autopilot.Departure) error {
+	waiting, cancel := withHalfOfTime(ctx, callerTTL)
+	defer cancel()
+	for {
+		// Read the members first, because a newcomer may join just after the
+		// leader has decided that nobody can take the vote.
+		members := s.node.serverIDs()
+		if err := s.handOverVote(ctx, d); err != nil || d.Durable || !s.awaitNewcomer(waiting, d, members) {
+			return err
+		}
+	}
+}
+
+// awaitNewcomer waits until a newcomer has joined, and reports whether one has.
+// members has the IDs of the earlier members. It waits only while a newcomer is
+// running, none of the earlier members remains to take this member's vote, and
+// the voters that are still running have the quorum to add a member.
+func (s *Stopper) awaitNewcomer(ctx context.Context, d autopilot.Departure, members []string) bool {
+	n := s.node
+	isNew := func(server autopilot.Server) bool { return !slices.Contains(members, server.ID) }
+	for attempt := 0; s.discovery != nil && n.isVoter(d.ID) && ctx.Err() == nil; attempt++ {
+		newcomers := s.discovery.probeNewcomers(ctx, members)
+		// Go by the newcomer's own configuration. Until that lists the
+		// newcomer, it would stop without a goodbye, and the leader would keep
+		// this member waiting for it.
+		if slices.ContainsFunc(newcomers, func(p bootstrap.Probe) bool { return p.IsMember() }) {
+			return true
+		}
+		if len(newcomers) == 0 {
+			break
+		}
+		servers := s.pollServers(ctx)
+		if !autopilot.HasQuorum(servers) || d.NeedsLeader(slices.DeleteFunc(servers, isNew)) {
+			break
+		}
+		if n.life.sleep(ctx, wait.Backoff(attempt)) != nil {
+			break
+		}
+	}
+	return false
+}
+
+// probeNewcomers probes the instances that have recently probed this member,
+// except for the given members. It returns the probes of those that still
+// answer, and do not belong to another ensemble.
+func (d *discovery) probeNewcomers(ctx context.Context, members []string) []bootstrap.Probe {
+	d.mu.Lock()
+	callers := maps.Clone(d.callers)
+	d.mu.Unlock()
+	maps.DeleteFunc(callers, func(_ string, c caller) bool {
+		return time.Since(c.last) > callerTTL || slices.Contains(members, c.id)
+	})
+	ctx, cancel := d.node.load.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	probes, _ := gather(slices.Collect(maps.Keys(callers)), func(addr string) (bootstrap.Probe, error) {
+		p := d.peers.probe(ctx, addr, []byte{onlyLooks})
+		return p, p.Err
+	})
+	return slices.DeleteFunc(slices.Collect(maps.Values(probes)), func(p bootstrap.Probe) bool {
+		of := p.Instance.Cluster
+		return p.Instance.ID != callers[p.Addr].id || of != "" && of != d.peers.cluster()
+	})
+}

@@ -2,7 +2,10 @@
 
 package kubernetes
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestFirstInstall(t *testing.T) {
 	forBoth(t, func(_ *testing.T, c *cluster) { c.install().wantNoOutage() })
@@ -42,7 +45,9 @@ func TestFirstInstallWithAWrongImageIsRepaired(t *testing.T) {
 	t.Parallel()
 	for _, row := range []struct{ name, kind, command string }{
 		{"deployment, in place", "deployment", inPlace},
-		{"deployment, deleted", "deployment", "delete replicasets -l zk-member=app"},
+		// Only the broken pods are deleted. The corrected pods bootstrap as soon as those are gone,
+		// so deleting them too could destroy an ensemble that their successors have met.
+		{"deployment, deleted", "deployment", "delete replicaset app-BROKEN"},
 		{"statefulset, in place", "statefulset", inPlace},
 		// kubectl may take a pod's successor for the pod, and wait for ever.
 		{"statefulset, deleted", "statefulset", "delete pods -l zk-member=app --wait=false"},
@@ -52,9 +57,10 @@ func TestFirstInstallWithAWrongImageIsRepaired(t *testing.T) {
 			w := c.startWriter()
 			c.apply("missing")
 			c.awaitDiscovered(4)
+			broken := c.pods()[0].revision()
 			c.apply("v1")
 			c.awaitPods(1, "have started", pod.started)
-			c.kubectl("%s", row.command)
+			c.kubectl("%s", strings.ReplaceAll(row.command, "BROKEN", broken))
 			c.awaitRollout("v1", 4)
 			w.wantNoOutage()
 		})

@@ -209,6 +209,29 @@ func TestScaleDownOverOnePortPassesOverAClosingObserver(t *testing.T) {
 	}
 }
 
+// All three voters stop together, and only an observer remains. The last of them
+// to lead must hand over although it is one of only two voters by then.
+func TestScaleDownToOneObserverKeepsItsQuorum(t *testing.T) {
+	for write := 10 * time.Millisecond; write <= 50*time.Millisecond; write += testsize.Pick(5*time.Millisecond, time.Millisecond) {
+		t.Run(write.String(), func(t *testing.T) {
+			runDepartures(t, 3, nil, func(d *departureRun) {
+				observer := d.addObserver()
+				d.slowDisks(write)
+				var stopping sync.WaitGroup
+				for i := range 3 {
+					stopping.Go(func() {
+						if err := d.shutDown(i, 20*time.Second); err != nil {
+							d.t.Errorf("m%d: %v", i, err)
+						}
+					})
+				}
+				stopping.Wait()
+				d.write(observer)
+			})
+		})
+	}
+}
+
 // The successor gets the request before the observer has acknowledged its first entry.
 func TestLeadersVoteGoesToAnObserverWithASlowerDisk(t *testing.T) {
 	runDepartures(t, 3, nil, func(d *departureRun) {

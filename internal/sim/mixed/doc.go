@@ -4,7 +4,8 @@
 // releases. It links both versions into one test program, which runs in
 // simulated time, and has three kinds of test:
 //
-//   - Ensembles with members of both versions run under long-lasting faults.
+//   - Ensembles with members of both versions run under long-lasting faults,
+//     and go through a rollout and its rollback.
 //   - The Go client of each version talks to members of the other version.
 //   - The state machines of both versions apply the same random transactions,
 //     and their digests, results and events are compared.

@@ -25,6 +25,8 @@ const (
 )
 
 type member interface {
+	Ready(context.Context) error
+	Shutdown(context.Context) error
 	Close() error
 	Serve(today.Host) (stop func())
 	SlowDisk(time.Duration)

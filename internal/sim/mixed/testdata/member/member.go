@@ -82,6 +82,9 @@ func (m Member) Follow(ctx context.Context, voters []string) error {
 
 func (m Member) Observes() bool { return m.c.Member(0).Role() == zk.RoleNonVoter }
 
+func (m Member) Ready(ctx context.Context) error    { return m.c.Member(0).Ready(ctx) }
+func (m Member) Shutdown(ctx context.Context) error { return m.c.Member(0).Shutdown(ctx) }
+
 func (m Member) Close() error              { return m.c.Close() }
 func (m Member) SlowDisk(d time.Duration)  { m.c.SlowDisk(0, d) }
 func (m Member) StallDisk(d time.Duration) { m.c.StallDisk(0, d) }

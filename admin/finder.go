@@ -309,10 +309,9 @@ func (f *finder) classify(dir string) (string, error) {
 	case parts[recipes.PartTimed] != "":
 		kind = kindTimedLease
 	case parts[recipes.PartItem] != "":
-		// The children are named like queue entries, but dir may instead hold
-		// the claims that consumers create for running jobs, which have the
-		// same names. Claims are ephemeral, so dir is not a queue if the child
-		// is ephemeral.
+		// Both a queue's entries and the claims on its running jobs have such
+		// names. Claims are ephemeral and entries are not, so look at one child
+		// to tell which of the two dir holds.
 		if z, err := f.v.Get(zkpath.Join(dir, parts[recipes.PartItem])); err != nil || z.Stat.EphemeralOwner == 0 {
 			kind = kindQueue
 		}

@@ -62,10 +62,10 @@ func (c *claimer) awaitClaim(
 	return t, err
 }
 
-// poll is called by the poller, which is the one idle worker loop that waits
-// for the next job. It waits until a job is claimed, and then passes the role
-// of poller to the next parked loop. t is the loop's waiter znode, or the zero
-// ticket if it has none.
+// poll waits for the next job and claims it. Of all idle worker loops, only one
+// calls poll at a time. That loop is called the poller, and the others are
+// parked. When poll returns, the next parked loop becomes the poller. t is the
+// calling loop's waiter znode, or the zero ticket if it has none.
 func (c *claimer) poll(
 	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
 ) (_ ticket, err error) {

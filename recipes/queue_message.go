@@ -191,9 +191,9 @@ func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 // same transaction. The job is removed from the queue if and only if those
 // operations are applied.
 //
-// If one of the operations fails, the job stays claimed, and AckWith returns
-// the error that a transaction of only those operations would return. Result
-// counts towards the size of the transaction.
+// If one of the operations fails, the job stays claimed. The error is then the
+// same as if you had committed the operations in a transaction of their own.
+// The message's Result counts towards the size of the transaction.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 	if ctx == nil {
 		return badArgument("ack", m.Path(), "nil context")

@@ -97,10 +97,10 @@ type passedJob struct {
 	at      time.Time
 }
 
-// add records that the worker is about to pass on entry z. It returns false,
-// and records nothing, if z is already in the list, or if the whole list was
-// filled within the last second. The second rule limits the write rate when
-// there are many undecodable jobs.
+// add records that the worker is about to leave entry z to other workers. It
+// returns false, and records nothing, if z is already in the list, or if the
+// list is full and its oldest element is less than a second old. The second
+// rule limits the write rate when there are many undecodable jobs.
 func (p *passedJobs) add(z zk.Znode) bool {
 	known := slices.ContainsFunc(p[:], func(j passedJob) bool { return j.path == z.Path && j.created == z.Stat.Czxid })
 	if known || time.Since(p[0].at) < time.Second {

@@ -276,10 +276,9 @@ func (v *Value[T]) SetIf(ctx context.Context, x T, at zk.Stat) error {
 // Update can call it several times: again after a conflict with another writer,
 // and even after fn has returned an error.
 //
-// If fn returns an error, Update changes nothing and returns that error. Before
-// it does so, Update makes sure that fn did not fail because of an outdated
-// value: the value that fn rejected was current at some point during the call
-// to Update.
+// If fn returns an error, Update changes nothing and returns that error. Such
+// an error is never caused by an outdated value, because Update first checks
+// that the value that fn rejected was current at some point during the call.
 //
 // Update can also return the codec's error, a [*DecodeError] if the stored data
 // cannot be decoded, and the usual write errors.

@@ -101,9 +101,9 @@ const watchEvery = 500 * time.Millisecond
 //   - Once the member has a leader and is up to date, the server serves all
 //     requests.
 //   - If the member loses its leader, the server keeps serving for LeaderGrace,
-//     and then serves nothing.
+//     and then stops serving.
 //   - If Server.ReadOnly is set and the member stays without a leader, the
-//     server goes on to serve reads only. It starts when both LeaderGrace and
+//     server resumes in read-only mode. This happens once both LeaderGrace and
 //     readOnlyAfter have passed since the leader was lost.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace

@@ -273,9 +273,9 @@ func (c *Cluster) Add(ctx context.Context, voter bool) (int, error) {
 
 // Start opens a new member and returns its index. Unlike [Cluster.Add], it lets
 // the test decide how the member bootstraps or joins an ensemble, even in a way
-// that is wrong. Start calls the begin function with the member's
-// configuration, in which everything else is already filled in, and begin sets
-// Peers or Join. The function is called again whenever the member restarts.
+// that is wrong. Start prepares the member's configuration and passes it to the
+// begin function, which only has to set Peers or Join. The function is called
+// again whenever the member restarts.
 //
 // If the member cannot be opened, it remains in the Cluster as a member that is
 // down, and [Cluster.Restart] tries to open it again.

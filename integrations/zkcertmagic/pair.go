@@ -53,10 +53,9 @@ func (s *Storage) storePrivateKey(ctx context.Context, stem string, value []byte
 // replacesPair reports whether privateKey belongs to a new certificate that
 // CertMagic has yet to store, and not to the stored certificate cert.
 //
-// A wrapper around the Storage may have encrypted the private key and the
-// certificate, so that they cannot be compared. replacesPair then goes by the
-// site's lock instead. If this process has taken that lock, the key is assumed
-// to belong to a new certificate.
+// If a wrapper around the Storage has encrypted both, replacesPair cannot check
+// whether the key matches the certificate. It then assumes that the key belongs
+// to a new certificate if this process has taken the site's lock.
 func (s *Storage) replacesPair(stem string, cert, privateKey []byte) bool {
 	if block, _ := pem.Decode(cert); block == nil {
 		_, locked := s.lockOf(stem)

@@ -29,12 +29,11 @@ type timeline struct {
 	last  gap   // the latest jump, which stamps pass on to the state
 	seen  bool  // whether the latest jump happened after the voters' clocks were known
 
-	// A new leader may inherit timestamps that are ahead of the voters' clocks,
-	// without knowing when they jumped ahead. This field is then the time on
-	// the voters' clocks at which the leader noticed that. A znode with a lower
-	// mtime may have been written before the jump. Restoring a backup whose
-	// timestamps are ahead of the clocks sets the field in the same way. The
-	// field is 0 if there is no such jump.
+	// suspect is nonzero if the timestamps have jumped forward at an unknown
+	// time. This happens when a new leader inherits timestamps that are ahead
+	// of the voters' clocks, or when a backup with such timestamps is restored.
+	// suspect is what the voters' clocks showed when the leader noticed the
+	// jump. A znode with a lower mtime may have been written before the jump.
 	suspect int64
 }
 

@@ -77,9 +77,9 @@ func (r *restore) sessions() (ids []state.SessionID) {
 	return ids
 }
 
-// awaitEnd waits until the given sessions have ended. The state discards a
-// restore that makes no progress, so awaitEnd keeps the restore alive in the
-// meantime, by sending restore requests that contain no data.
+// awaitEnd pauses the restore until the given sessions have ended. The state
+// machine would discard a restore that stays idle for too long, so awaitEnd
+// keeps sending restore requests without data while it waits.
 func (r *restore) awaitEnd(ctx context.Context, ids []state.SessionID) error {
 	gone := func(st *state.State) bool {
 		for len(ids) > 0 && st.Session(ids[0]) == nil {

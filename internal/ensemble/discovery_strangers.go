@@ -172,8 +172,9 @@ func (d *discovery) hasSameList(q discoveryRequest) bool {
 //
 //   - Discover returns the same addresses on this instance as on the leader.
 //   - Discover returns at most one address on this instance. This case is for
-//     leaders of earlier releases, which send no hash of their addresses. They
-//     make such a call only if they have discovered a single address.
+//     leaders of earlier releases, which send no hash of their addresses to
+//     compare. Those leaders call a seed only if they have discovered a single
+//     address.
 func (d *discovery) listsOnlySeeds(q discoveryRequest) bool {
 	plain, withOwn := d.listDigests()
 	d.mu.Lock()

@@ -291,9 +291,9 @@ func (s *Leases) send(ctx context.Context, ids []state.SessionID) (rejected []st
 			return s.peers.call(ctx, id, kind, body)
 		}
 	} else if l := s.node.leadership.Load(); l != nil {
-		// This member is the leader, so it cannot be behind. Clear its backlog,
-		// which may still list writes that an earlier leader reported and that
-		// a quorum recovery has since lost.
+		// A leader has all writes, so clear this member's backlog. The backlog
+		// dates from an earlier leader, and may list writes that no longer
+		// exist because a quorum recovery has lost them.
 		s.node.owe(0)
 		return s.acknowledge(ctx, l, ids, witness{})
 	}

@@ -59,9 +59,9 @@ const (
 	resumeAfter = 3 * splitBrainEvery
 
 	// callBackAfter is how long the leader waits before it calls back a member
-	// of another ensemble. The delay gives that member time to read the
-	// rejection of its own call, which tells it that it has reached a different
-	// ensemble.
+	// of another ensemble. That member's call has just been rejected. The delay
+	// gives it time to read the rejection, and so to learn that it has reached
+	// a different ensemble.
 	callBackAfter = 100 * time.Millisecond
 )
 

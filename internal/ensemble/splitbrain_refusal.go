@@ -81,9 +81,10 @@ func (b *splitBrain) admit(remote raftnet.Identity) error {
 	return fmt.Errorf("%w%v", err, r)
 }
 
-// running returns the number of running members of this ensemble, which decides
-// who yields in a split brain. Each side counts only its own members and trusts
-// the count of the other side, so that both compare the same two numbers.
+// running returns the number of running members of this ensemble. In a split
+// brain, the ensemble with the lower number yields. Each side counts only its
+// own members and trusts the count of the other side, so that both compare the
+// same two numbers.
 func (b *splitBrain) running() int {
 	return max(len(b.node.servers())-len(b.health.roster.unreachable()), len(b.node.selfAndLeader()))
 }

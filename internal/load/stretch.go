@@ -38,9 +38,10 @@ func (m *Meter) Allowance() time.Duration { return max(Allowance(m.Delay()), m.L
 // time of one pass through Go's run queue.
 func (m *Meter) Lasting() time.Duration { return Allowance(m.lasting()) }
 
-// Beyond is for calls to a host that may be busier than this one. Given that
-// host's scheduling delay, it returns how much time to add to a timeout that
-// already includes this Meter's allowance.
+// Beyond returns how much longer to wait for a remote host that is busier than
+// this one. delay is the remote host's scheduling delay. The result is the
+// allowance for that delay minus this Meter's own allowance, which the caller's
+// timeout already includes. It is never negative.
 func (m *Meter) Beyond(delay time.Duration) time.Duration {
 	return max(Allowance(delay)-m.Allowance(), 0)
 }

@@ -160,10 +160,10 @@ func (p *progress) recordResult(args *raft.AppendEntriesRequest, success bool, f
 			p.acked = ackedCommit{storage: from.Storage}
 		}
 		p.acked.upTo = max(p.acked.upTo, args.LeaderCommitIndex)
-		// After a failure, the branch below stops counting entries as in
-		// flight, but only if the failed request had entries. A commit notice
-		// has none. It may be rejected merely because it arrived before the
-		// entries, and those entries may still be on their way.
+		// The branch below resets the count of entries in flight when a request
+		// with entries has failed. A failed commit notice must not reset it.
+		// The follower may have rejected the notice only because it overtook
+		// entries that are still on their way.
 	} else if len(args.Entries) > 0 {
 		p.inflight = 0
 	}

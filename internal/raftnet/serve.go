@@ -520,10 +520,10 @@ func (n *Net) recordLeader(cn *connection, term uint64) raftRequest {
 	return raftRequest{from: from, term: term}
 }
 
-// Leader returns the member that has sent entries, a heartbeat or a snapshot to
-// this member in the newest term. Raft either knows that member as the leader
-// already, or is about to learn of it. id is empty if no such request has
-// arrived.
+// Leader returns the newest leader that has contacted this member. Only a
+// leader sends entries, heartbeats and snapshots, so this is the sender of such
+// a request with the highest term. Raft itself may learn of that leader a
+// moment later. id is empty if no such request has arrived.
 func (n *Net) Leader() (id string, incarnation, term uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -68,10 +68,10 @@ func openVotes(fsys fileSystem, dir, name, log string) (Votes, error) {
 }
 
 // settleBolt cleans up a temporary votes file that an earlier process has left
-// behind. It compares the incarnations in the temporary and the regular file,
-// which grow with each start of the member. If the temporary file's is higher,
-// the member has already run with that file, so settleBolt renames it to
-// replace the regular file. Otherwise it removes the temporary file.
+// behind. Each votes file stores an incarnation number, which grows with each
+// start of the member. If the temporary file has a higher number than the
+// regular file, the member has already run with the temporary file, so
+// settleBolt makes it the regular file. Otherwise settleBolt removes it.
 func settleBolt(d folder, name string) error {
 	tmp := name + tmpSuffix
 	left, err := readBolt(d, tmp, nil)

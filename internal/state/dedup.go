@@ -27,10 +27,10 @@ type origin struct {
 	Kept        []KeptBatch
 }
 
-// KeptBatch holds the results of a batch that the submitting member may not
-// have seen yet. A member normally gets the results by applying the batch
-// itself, but if it installs a snapshot that skips the batch, it needs to find
-// them in the state.
+// KeptBatch holds the results of a batch until the member that submitted the
+// batch is known to have them. That member normally gets the results when it
+// applies the batch. If it catches up from a snapshot, it may never apply the
+// batch, and must look the results up in the state.
 type KeptBatch struct {
 	Number   uint64
 	Outcomes []Outcome

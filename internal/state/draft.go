@@ -22,9 +22,10 @@ type draft struct {
 }
 
 // MaxMade limits the total Weight of the missing parents that one transaction
-// may create with the Parents mode. Without a limit, each operation of a few
-// bytes could create hundreds of znodes. A transaction with a single create
-// never exceeds the limit. It is enforced from formatLimits on.
+// may create with the Parents mode. Without a limit, a small transaction could
+// create hundreds of znodes for each of its operations. The limit is high
+// enough for any single create. It applies only if the state's format is at
+// least formatLimits.
 const MaxMade = 20_000
 
 // draftNode holds the fields of a znode that the checks need, as the operations

@@ -92,10 +92,11 @@ func (s *State) beginHistory() {
 	}
 }
 
-// takeZxid advances s.Zxid to the zxid of the next request. The first request
-// under a new leader starts a new range of zxids, unless the zxid is already
-// ahead of the clock. Because only a request starts a range, elections without
-// writes do not fill up the history.
+// takeZxid advances s.Zxid to the zxid of the next request. For the first
+// request under a new leader, it jumps to the zxid that corresponds to the
+// current time, unless s.Zxid is already at least that high. Each jump adds a
+// range to the history. Only requests cause jumps, so elections without writes
+// do not make the history grow.
 func (s *State) takeZxid() {
 	if h := &s.history; h.term != s.Term && s.Format >= FormatRanges {
 		h.term = s.Term

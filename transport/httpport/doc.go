@@ -24,11 +24,11 @@
 //
 // # Shutdown
 //
-// You can call http.Server.Shutdown and Member.Shutdown in either order. If
-// your HTTP handlers use the member, shut down the HTTP server first. The other
-// members can then no longer dial this member, but they can still communicate
-// with it. Existing connections stay open, and if another member needs a new
-// connection, this member dials it instead.
+// zk works whether you call http.Server.Shutdown before or after
+// Member.Shutdown. If your HTTP handlers use the member, shut down the HTTP
+// server first. The other members can then no longer dial this member, but
+// existing connections stay open. If another member needs a new connection,
+// this member opens one to that member.
 //
 // In two cases, shut down the member before the HTTP server:
 //

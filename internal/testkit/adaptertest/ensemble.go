@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Ensemble is a test cluster that hands out the instances of a simulated
-// service. Depending on how [Run] has set it up, the instances are either the
+// Ensemble is a test cluster that stands in for a service with several
+// instances. Depending on how [Run] has set it up, the instances are either the
 // cluster's members or Go clients of those members. All instances use the
 // credentials that [Auth] returns.
 type Ensemble struct {

@@ -138,13 +138,10 @@ func (g *queueCommands) deadLettersCommand() *cobra.Command {
 	})
 }
 
-// selectsJobs checks that the user has selected jobs in exactly one of three
-// ways:
-//
-//   - With the command's bulk flag, such as --all. The argument flag is that
-//     flag's name, and the argument many is true if the user has given it.
-//   - With --id.
-//   - With job names after the queue's path.
+// selectsJobs checks that the user has selected jobs in exactly one way: with
+// the command's bulk flag (such as --all), with --id, or with job names after
+// the queue's path. flag is the name of the bulk flag, and many reports whether
+// the user has given it.
 func selectsJobs(cmd *cobra.Command, args []string, flag string, many bool, id string) error {
 	if many && id != "" {
 		return exit.Usagef("%s and --id exclude each other", flag)

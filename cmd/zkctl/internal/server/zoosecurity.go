@@ -68,9 +68,9 @@ func (r *zooReader) readClientAuth(secure zoocfg.Setting) {
 }
 
 // readIneffective handles the SASL settings of zoo.cfg that provide no
-// protection by themselves. It ignores them with a warning. It recognizes them
-// only by their exact keys, so that a misspelled security setting is not
-// ignored too, but prevents the member from starting.
+// protection by themselves, and ignores them with a warning. It matches only
+// their exact keys, because a misspelled security setting must prevent the
+// member from starting.
 func (r *zooReader) readIneffective() {
 	take := func(why string, keys ...string) {
 		for _, key := range keys {

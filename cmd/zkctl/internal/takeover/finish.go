@@ -10,11 +10,12 @@ import (
 )
 
 // This file implements the end of a takeover. Copying ZooKeeper's files takes
-// time, during which an operator may stop members and go back to ZooKeeper.
-// Before any member serves, all members therefore report a second time how new
-// their ZooKeeper files are. The other members rely on this second report, so a
-// member refuses to start if ZooKeeper has written to its files after the
-// report.
+// time, and an operator may restart ZooKeeper in the meantime, which makes the
+// copy outdated. To detect this, every member reports a second time how new its
+// ZooKeeper files are, and no member serves before all have done so.
+//
+// A member refuses to start if ZooKeeper has written to the files after that
+// second report, because the other members rely on the report.
 
 // askAgain starts the second round of offers, in which the members report again
 // how new their ZooKeeper files are. It is called once this member has verified

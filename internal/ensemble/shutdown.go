@@ -58,7 +58,7 @@ func (s *Stopper) SetStopping(stopping bool) {
 func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
 	defer cancel()
-	d := s.departure(hasDisk)
+	d, earlier := s.departure(hasDisk), s.node.serverIDs()
 	err := s.handOverToAnyone(ctx, d)
 	if err != nil {
 		s.node.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", err)
@@ -67,8 +67,9 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 	// A member without a disk now has itself removed from the ensemble. The
 	// exception is the last voters when all members are stopping. A leader
 	// cannot remove itself, so each of those voters would pass the leadership
-	// to another in order to be removed, over and over.
-	if !hasDisk && (!s.node.isVoter(d.ID) || d.NeedsLeader(s.pollServers(ctx))) {
+	// to another in order to be removed, over and over. The same
+	// holds if only a newcomer remains, and it was too slow to take the vote.
+	if !hasDisk && (!s.node.isVoter(d.ID) || d.NeedsLeader(withoutNewObservers(s.pollServers(ctx), earlier))) {
 		s.leaveThroughElections(ctx)
 	}
 	return nil

@@ -67,6 +67,15 @@ func (s *Stopper) awaitNewcomer(ctx context.Context, d autopilot.Departure, memb
 	return false
 }
 
+// withoutNewObservers removes the observers whose IDs are not in earlier. The
+// configuration lists a newcomer while it still copies the tree, so one that was
+// too slow to take a vote would otherwise count as a member that remains.
+func withoutNewObservers(servers []autopilot.Server, earlier []string) []autopilot.Server {
+	return slices.DeleteFunc(servers, func(s autopilot.Server) bool {
+		return !s.Voter && !slices.Contains(earlier, s.ID)
+	})
+}
+
 // probeNewcomers probes the instances that have recently probed this member,
 // except for the given members. It returns the probes of those that still
 // answer, and do not belong to another ensemble.

@@ -90,6 +90,20 @@ func TestLastVotersHandOverToANewcomer(t *testing.T) {
 	}
 }
 
+// A newcomer that still copies the tree is in the configuration already. Voters
+// without a disk must not take it for a member that remains, and try to leave.
+func TestSlowNewcomerDelaysVotersWithoutDisksOnlyBriefly(t *testing.T) {
+	noDisk := func(_ int, cfg *zk.Config) { cfg.EphemeralDir, cfg.Storage = false, zk.Storage{} }
+	runWithNewcomer(t, 1, noDisk, func(d *departureRun) {
+		for i := range newcomer {
+			d.Network().Narrow(zktest.Name(i), zktest.Name(newcomer), 20_000)
+		}
+		_, err := rig.Session(d.t, d.ctx, d.Member(0)).Set(d.ctx, "/kept", make([]byte, 500_000), zk.AnyVersion)
+		testkit.Must(d.t, err)
+		d.shutDownTogether(20*time.Second, 9*time.Second)
+	})
+}
+
 // A member whose leader has already stopped waits for an election timeout, with
 // or without a newcomer. The limits allow for that.
 func TestNewcomerThatCannotJoinDelaysAShutdownOnlyBriefly(t *testing.T) {

@@ -68,9 +68,10 @@ import (
 // members are already waiting in it. Joining costs one write. Several
 // transactions of the same member share one place in the queue.
 //
-// If many transactions compete, one that writes 1 KiB or more may also pause
-// after a conflict. The pause grows with the size of its writes and the length
-// of the queue.
+// If many transactions compete for a znode of 1 KiB or more, one that writes at
+// least 1 KiB may also pause after a conflict. The pause grows with the length
+// of the queue, and with the size of the transaction's writes or of the
+// contended znodes, whichever is smaller.
 //
 // # Znodes
 //

@@ -17,9 +17,10 @@ import (
 // writers stop waiting and compete, and the writers never recover. Writers of
 // large values therefore pause for longer after a conflict than other writers.
 //
-// The pause applies only if the competing writes are large too. A single large
-// write among many small ones cannot fill the log, and it would hardly ever
-// succeed if it were the only one that paused.
+// The pause applies only if the contended data is large too, which shows that
+// the competing writes are large. A single large write among many small ones
+// cannot fill the log, and it would hardly ever succeed if it were the only one
+// that paused.
 
 const (
 	// largeWrite is the size from which a write needs the longer pause.

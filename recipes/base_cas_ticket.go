@@ -29,7 +29,7 @@ type casTicket struct {
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
 
 	// contendedBytes is the size of the call's last write that had a conflict,
-	// but at most the size of the data that the other writers have written.
+	// but at most the size of the contended znodes.
 	contendedBytes int
 }
 

@@ -34,8 +34,8 @@ type EnqueueOptions struct {
 	//
 	// As long as the machines' clocks agree, no job is delivered early, with one
 	// exception. If this machine has just woken from a sleep that its session
-	// has survived, and has not heard from the ensemble since, the delay is
-	// shortened by the length of the sleep. If the local clock is fast, it
+	// has survived, and has not heard from the ensemble since, the delay can be
+	// shortened by up to the length of the sleep. If the local clock is fast, it
 	// lengthens the delay by at most a second.
 	Delay time.Duration
 

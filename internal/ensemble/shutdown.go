@@ -67,8 +67,8 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 	// A member without a disk now has itself removed from the ensemble. The
 	// exception is the last voters when all members are stopping. A leader
 	// cannot remove itself, so each of those voters would pass the leadership
-	// to another in order to be removed, over and over. The same
-	// holds if only a newcomer remains, and it was too slow to take the vote.
+	// to another in order to be removed, over and over. The same holds if only
+	// a newcomer remains, and it was too slow to take the vote.
 	if !hasDisk && (!s.node.isVoter(d.ID) || d.NeedsLeader(withoutNewObservers(s.pollServers(ctx), earlier))) {
 		s.leaveThroughElections(ctx)
 	}

@@ -39,9 +39,12 @@ func (s *Stopper) handOverToAnyone(ctx context.Context, d autopilot.Departure) e
 }
 
 // awaitNewcomer waits until a newcomer has joined, and reports whether one has.
-// members has the IDs of the earlier members. It waits only while a newcomer is
-// running, none of the earlier members remains to take this member's vote, and
-// the voters that are still running have the quorum to add a member.
+// members has the IDs of the earlier members. The wait ends early in three
+// cases:
+//
+//   - No newcomer is running.
+//   - A leader could hand the vote to one of the earlier members instead.
+//   - Too few voters are still running to add a member.
 func (s *Stopper) awaitNewcomer(ctx context.Context, d autopilot.Departure, members []string) bool {
 	n := s.node
 	isNew := func(server autopilot.Server) bool { return !slices.Contains(members, server.ID) }

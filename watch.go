@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/zk/zk/internal/session"
-	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/watchqueue"
 )
@@ -377,33 +376,37 @@ type revision struct {
 }
 
 // changeSignal is the watch.Channel of subscribe. That function only needs to
-// know whether it should read again, so a changeSignal stores no events, and
-// never overflows. A channel of events would take the memory of a full buffer
-// even while it is empty, and a program may run thousands of these loops.
+// know whether it should read again, so a changeSignal counts events without
+// storing them. It overflows like any other watch, so [Stats.WatchOverflows]
+// reveals a slow loop, but its buffer takes no memory. That matters because a
+// program may run thousands of these loops.
 type changeSignal struct {
 	skip    EventType     // events of this type are ignored
-	changed chan struct{} // capacity 1; closed when the watch ends
+	changed chan struct{} // one element for each unread event; closed when the watch ends
 }
 
 func (c *changeSignal) Send(ev watch.Event) {
 	if t := EventType(ev.Type); t != c.skip && t != EventSession { // Close follows an EventSession
-		wait.Signal(c.changed)
+		c.changed <- struct{}{}
 	}
 }
-func (c *changeSignal) Len() int { return 0 }
-func (c *changeSignal) Cap() int { return 1 + watch.Reserve }
+func (c *changeSignal) Len() int { return len(c.changed) }
+func (c *changeSignal) Cap() int { return cap(c.changed) }
 func (c *changeSignal) Close()   { close(c.changed) }
 
-// await blocks until there has been an event since the previous call, and then
+// await blocks until there is an unread event, discards all unread events, and
 // returns true. It returns false if the watch has ended, even if there was an
 // event before the end.
 func (c *changeSignal) await() bool {
 	_, open := <-c.changed
-	select {
-	case _, open = <-c.changed:
-	default:
+	for open {
+		select {
+		case _, open = <-c.changed:
+		default:
+			return true
+		}
 	}
-	return open
+	return false
 }
 
 // subscribe implements WatchValue and WatchChildren. It sets a watch on path,
@@ -418,7 +421,7 @@ func subscribe[T any](
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
 		var zero T
-		signal := &changeSignal{skip, make(chan struct{}, 1)}
+		signal := &changeSignal{skip, make(chan struct{}, s.lease.Limits.WatchBuffer+watch.Reserve)}
 		r, _, err := s.watch(ctx, path, WatchNode|WatchAccess, signal)
 		if err != nil {
 			yield(zero, err)

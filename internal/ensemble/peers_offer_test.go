@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -74,7 +75,12 @@ func TestStoppingVoterReachesALeaderThatItKnowsAsAnObserver(t *testing.T) {
 		p := plan{Config: Config{ID: "o", Join: []string{"a"}, NonVoter: true, Transport: network.Host("o")}}
 		listeners.apply(&p)
 		o := open(t, p)
-		requireCurrent(t, o, c)
+		requireCurrent(t, o)
+		// c learns o's address by applying o's join. A read barrier would not
+		// wait for that, because the join may not be committed yet.
+		for (!slices.Contains(c.peers.others(), "o") || c.peers.lastAddr("o") == "") && ctx.Err() == nil {
+			time.Sleep(time.Millisecond)
+		}
 		listeners.close("c")
 		network.Isolate("c")
 		promoted := make(chan error, 1)

@@ -80,8 +80,9 @@ type serverStats struct {
 	absences uint64 // a hash of the members it knows to be absent (digestAbsences); 0 from earlier releases
 
 	// The following fields are not sent. The member that polls fills them in.
-	received  time.Time
-	roundTrip time.Duration
+	received    time.Time
+	roundTrip   time.Duration
+	incarnation uint64 // its newest known incarnation when the answer arrived
 }
 
 func appendStats(b []byte, s serverStats) []byte {
@@ -322,6 +323,7 @@ func (h *health) callPoll(id string, timeout time.Duration, body pollBody) (serv
 	stats, err := readStats(h.peers.call(ctx, id, kindHealth, body(id, expected.digest)))
 	stats.roundTrip = time.Since(began)
 	if err == nil {
+		stats.incarnation = h.peers.newestIncarnation(id)
 		if stats.list.digest == expected.digest && stats.list.List == nil {
 			stats.list = expected
 		}

@@ -458,3 +458,26 @@ func TestReturnedObserverGetsTheVote(t *testing.T) {
 		}
 	}
 }
+
+// While a voter is lost, each poll of the leader lasts a second, and so does an
+// observer's goodbye. The observer can thus answer that it is stopping, and be
+// running again before the poll ends. That answer must not count for its new
+// process. The time of the shutdown varies over one cycle of polls.
+func TestObserverThatRestartsDuringAPollGetsTheVote(t *testing.T) {
+	for phase := time.Duration(0); phase < 3*time.Second; phase += testsize.Pick(750*time.Millisecond, 250*time.Millisecond) {
+		t.Run(fmt.Sprint(phase), func(t *testing.T) {
+			runDepartures(t, 3, lastingDisks, func(d *departureRun) {
+				observer := d.addObserver()
+				follower, lost := (d.leader()+1)%3, (d.leader()+2)%3
+				d.Isolate(lost)
+				testkit.Must(d.t, d.Crash(lost))
+				time.Sleep(15*time.Second + phase)
+				testkit.Must(d.t, d.shutDown(observer, 10*time.Second))
+				d.restart(observer)
+				time.Sleep(time.Second)
+				testkit.Must(d.t, d.shutDown(follower, 10*time.Second))
+				d.wantVoter(observer)
+			})
+		})
+	}
+}

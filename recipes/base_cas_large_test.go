@@ -63,6 +63,9 @@ func TestWritersOfALargeValueBackOff(t *testing.T) {
 				if each > 7 || took > 15*time.Second {
 					t.Errorf("want at most 7 attempts each, and at most 15s for all")
 				}
+				// Virtual time stops with the test. A writer group that has not expired
+				// by then would keep the member and its large log in memory.
+				time.Sleep(time.Second)
 			})
 		})
 	}

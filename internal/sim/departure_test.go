@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -477,6 +478,32 @@ func TestObserverThatRestartsDuringAPollGetsTheVote(t *testing.T) {
 				time.Sleep(time.Second)
 				testkit.Must(d.t, d.shutDown(follower, 10*time.Second))
 				d.wantVoter(observer)
+			})
+		})
+	}
+}
+
+// An observer can stop twice during one slow poll. What its first process has
+// answered must not replace the goodbye of its second process. The contexts are
+// short so that the goodbyes don't wait a whole second for the lost voter.
+func TestObserverThatStopsTwiceDuringAPollCountsAsShutDown(t *testing.T) {
+	for phase := time.Duration(0); phase < 3*time.Second; phase += 250 * time.Millisecond {
+		t.Run(fmt.Sprint(phase), func(t *testing.T) {
+			runDepartures(t, 3, lastingDisks, func(d *departureRun) {
+				observer, leader := d.addObserver(), d.leader()
+				lost, id := (leader+1)%3, d.Member(observer).ID()
+				d.Isolate(lost)
+				testkit.Must(d.t, d.Crash(lost))
+				time.Sleep(15*time.Second + phase)
+				testkit.Must(d.t, d.shutDown(observer, 300*time.Millisecond))
+				d.restart(observer)
+				testkit.Must(d.t, d.shutDown(observer, 100*time.Millisecond))
+				time.Sleep(10 * time.Second)
+				members, err := d.Member(leader).Members(d.ctx)
+				testkit.Must(d.t, err)
+				if !slices.ContainsFunc(members, func(m zk.MemberInfo) bool { return m.ID == id && m.ShutDown }) {
+					d.t.Errorf("Members = %+v, want %s to be shut down", members, id)
+				}
 			})
 		})
 	}

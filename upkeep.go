@@ -98,8 +98,8 @@ func (m *Member) Warnings() (list []Warning) {
 }
 
 // timeAhead returns how far the ensemble's time is ahead of this member's
-// clock, or 0 if it is not ahead. An ensemble's time that seems to be behind
-// does not prove that a clock is wrong: the member may merely be catching up,
+// clock, or 0 if it is not ahead. A difference in the other direction does not
+// prove that a clock is wrong, because the member may merely be catching up,
 // and know only an old timestamp.
 func (m *Member) timeAhead() time.Duration {
 	if m.ClusterID() == "" {

@@ -375,11 +375,11 @@ type revision struct {
 	data string
 }
 
-// changeSignal is the watch.Channel of subscribe. That function only needs to
-// know whether it should read again, so a changeSignal counts events without
-// storing them. It overflows like any other watch, so [Stats.WatchOverflows]
-// reveals a slow loop, but its buffer takes no memory. That matters because a
-// program may run thousands of these loops.
+// changeSignal is the watch.Channel that receives the events of a WatchValue or
+// WatchChildren loop. Such a loop only needs to know whether to read again, so
+// changeSignal counts the events without storing them. This saves memory in
+// programs that run thousands of loops. If a loop is slow, its watch still
+// overflows like any other, and [Stats.WatchOverflows] counts the overflow.
 type changeSignal struct {
 	skip    EventType     // events of this type are ignored
 	changed chan struct{} // one element for each unread event; closed when the watch ends

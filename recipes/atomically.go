@@ -137,9 +137,9 @@ func (tx *Tx) writtenBytes() (n int) {
 	return n
 }
 
-// changedBytes returns the total size of the znodes that other writers have
-// changed between two runs of the transaction. previous is the earlier run, or
-// nil if there was none.
+// changedBytes returns the total size of the znodes that two runs of the
+// transaction have both read, and that other writers have changed in between.
+// previous is the earlier run, or nil if there was none.
 func (tx *Tx) changedBytes(previous *Tx) (n int) {
 	if previous == nil {
 		return 0

@@ -28,7 +28,9 @@ type publication struct {
 	ttl     time.Duration // the znode's TTL, or 0; a znode with a TTL is shared with other processes
 	replace bool          // whether to replace a znode that already exists at the start
 
-	timeFrom *zk.Session // the session whose time the first data contains, or nil
+	// timeFrom is the session whose Now method supplied a timestamp in the
+	// initial data, or nil if there is no such timestamp.
+	timeFrom *zk.Session
 
 	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
@@ -103,10 +105,10 @@ func (p *publication) retire() error {
 	})
 }
 
-// errOldTime ends a publication that would have to publish its first data on a
-// later session than timeFrom. The time of a session that has ended may be far
-// behind, for example after the machine has slept, so the caller must start
-// again with new data.
+// errOldTime ends a publication if the session in timeFrom has ended before the
+// znode was first written. The timestamp in the data may then be far too early,
+// for example after the machine has slept, so the caller must start again with
+// a new timestamp.
 var errOldTime = errors.New("the data contains the time of a session that has ended")
 
 // runSession keeps the znode published on the session s. It returns the

@@ -32,11 +32,14 @@ type EnqueueOptions struct {
 	// negative value means no delay, so you can pass time.Until(t) for any time
 	// t. The Curator layout does not support delays.
 	//
-	// As long as the machines' clocks agree, no job is delivered early, with one
-	// exception. If this machine has just woken from a sleep that its session
-	// has survived, and has not heard from the ensemble since, the delay can be
-	// shortened by up to the length of the sleep. If the local clock is fast, it
-	// lengthens the delay by at most a second.
+	// As long as the machines' clocks agree, a job is delivered early only if
+	// this machine has just woken from a sleep, and has not heard from the
+	// ensemble since. The delay can then be shortened by up to the length of the
+	// sleep. If the session has expired during the sleep, Enqueue computes the
+	// correct delay on the new session, but operations that Queue.EnqueueOps or
+	// Queue.PrepareEnqueue has already returned keep the shortened delay.
+	//
+	// If the local clock is fast, it lengthens the delay by at most a second.
 	Delay time.Duration
 
 	// ID names the job, so that Queue.Job and Queue.Cancel can find it. An ID

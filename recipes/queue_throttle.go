@@ -305,9 +305,9 @@ func (t *throttle) holdBack(now time.Time, load int) bool {
 	}
 	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
 		// The load has fallen, although this call of Work has neither started
-		// nor ended a job. Another call of Work may be cutting down its own
-		// running jobs. Restart the time for which this throttle holds back
-		// before it guesses that its jobs are not CPU-bound.
+		// nor ended a job. Another call of Work may be reducing its own running
+		// jobs. Reset heldSince, so that this throttle waits longer before it
+		// guesses that its jobs are not CPU-bound.
 		t.heldSince = now
 	}
 	t.lowestLoad, t.limit = min(t.lowestLoad, load), min(t.limit, max(t.jobs+t.room(load), 0))

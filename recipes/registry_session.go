@@ -45,9 +45,9 @@ func (n *nextSession) used(s *zk.Session) {
 
 // pending reports whether the Provider is between sessions, and should
 // therefore pick from the instances that it last read. Once the Provider's
-// session has ended, the source src gets the time sessionPatience to return a
-// new session or an error. pending returns true if src has returned neither by
-// then.
+// session has ended, pending waits for src to return a new session or an error.
+// It returns true if src has returned neither within sessionPatience of first
+// being asked.
 func (n *nextSession) pending(ctx context.Context, src zk.SessionSource) bool {
 	if last := n.last.Load(); last == nil || last.Err() == nil || ctx == nil {
 		return false

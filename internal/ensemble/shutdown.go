@@ -64,11 +64,11 @@ func (s *Stopper) Depart(ctx context.Context, hasDisk bool) error {
 		s.node.log.Warn("shutting down while still a voter: the ensemble may lose its quorum", "err", err)
 		return &zkerr.Error{Op: "shutdown", Code: state.ErrNoQuorumForConfig, Err: err}
 	}
-	// A member without a disk now has itself removed from the ensemble. The
-	// exception is the last voters when all members are stopping. A leader
-	// cannot remove itself, so each of those voters would pass the leadership
-	// to another in order to be removed, over and over. The same holds if only
-	// a newcomer remains, and it was too slow to take the vote.
+	// A member without a disk now has itself removed from the ensemble, unless
+	// it is still a voter and no other member remains. A leader cannot remove
+	// itself, so the last voters would otherwise pass the leadership to each
+	// other over and over. A newcomer that was too slow to take the vote does
+	// not count as remaining.
 	if !hasDisk && (!s.node.isVoter(d.ID) || d.NeedsLeader(withoutNewObservers(s.pollServers(ctx), earlier))) {
 		s.leaveThroughElections(ctx)
 	}

@@ -19,9 +19,9 @@ import (
 // joined, and their data was deleted with them, the newcomer would wait for
 // them forever.
 
-// handOverToAnyone calls handOverVote. If that leaves this member with its vote
-// because all members are stopping, and its data does not outlive it, it lets
-// newcomers join and then tries again.
+// handOverToAnyone calls handOverVote, which leaves this member with its vote
+// if all members are stopping. If this member's data will be deleted with it,
+// handOverToAnyone then waits for a newcomer to join, and tries again.
 //
 // A newcomer may be unable to join, so the wait for newcomers ends after
 // callerTTL, and uses at most half of ctx's time.
@@ -50,9 +50,10 @@ func (s *Stopper) awaitNewcomer(ctx context.Context, d autopilot.Departure, memb
 	isNew := func(server autopilot.Server) bool { return !slices.Contains(members, server.ID) }
 	for attempt := 0; s.discovery != nil && n.isVoter(d.ID) && ctx.Err() == nil; attempt++ {
 		newcomers := s.discovery.probeNewcomers(ctx, members)
-		// Go by the newcomer's own configuration. Until that lists the
-		// newcomer, it would stop without a goodbye, and the leader would keep
-		// this member waiting for it.
+		// A newcomer counts as joined only once its own raft configuration
+		// lists it. If the newcomer shut down before then, it would send no
+		// goodbye, and the leader would keep waiting to give it this member's
+		// vote.
 		if slices.ContainsFunc(newcomers, func(p bootstrap.Probe) bool { return p.IsMember() }) {
 			return true
 		}
@@ -70,9 +71,11 @@ func (s *Stopper) awaitNewcomer(ctx context.Context, d autopilot.Departure, memb
 	return false
 }
 
-// withoutNewObservers removes the observers whose IDs are not in earlier. The
-// configuration lists a newcomer while it still copies the tree, so one that was
-// too slow to take a vote would otherwise count as a member that remains.
+// withoutNewObservers removes from servers the observers that have joined since
+// the handover began. earlier has the IDs of the members at that time. Raft's
+// configuration lists a newcomer while it is still copying the tree, so a
+// newcomer that was too slow to take the vote would otherwise seem able to take
+// it.
 func withoutNewObservers(servers []autopilot.Server, earlier []string) []autopilot.Server {
 	return slices.DeleteFunc(servers, func(s autopilot.Server) bool {
 		return !s.Voter && !slices.Contains(earlier, s.ID)

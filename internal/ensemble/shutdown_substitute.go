@@ -18,16 +18,16 @@ const substituteTimeout = 5 * time.Second
 // listener is already closed. Such a leader promotes an observer in its place,
 // and then steps down, preferably in favour of that observer.
 //
-// If this member's listener is closed, the host program shuts down its network
+// A closed listener suggests that the host program shuts down its network
 // server before it stops the member. In a rollout, the other voters are
 // probably about to close their listeners too. If one of them became the
 // leader, it could not connect to the others, and the ensemble could lose its
 // quorum permanently (D38).
 //
-// A leader whose listener is still open begins its shutdown by transferring the
-// leadership instead. A transfer is more dependable, because it needs neither
-// the leader's disk nor an observer. PromoteSubstitute therefore uses at most
-// half of ctx's time, and leaves the rest for a transfer.
+// A leader whose listener is still open transfers the leadership first, and
+// lets its successor move the vote. A transfer is more dependable, because it
+// needs neither the leader's disk nor an observer. PromoteSubstitute therefore
+// uses at most half of ctx's time, and leaves the rest for a transfer.
 func (s *Stopper) PromoteSubstitute(ctx context.Context, hasDisk bool) {
 	n := s.node
 	ctx, cancel := withHalfOfTime(ctx, substituteTimeout)

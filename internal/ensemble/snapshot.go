@@ -168,10 +168,10 @@ func (s *Snapshotter) checkRoom() error {
 // default this is the size of a snapshot, and at least minLogBytes, so that a
 // large state is not rewritten for every small change.
 //
-// If its argument is true, logLimit returns a different share of that amount on
-// each member, up to the whole amount. The members thus take their first
-// snapshots at different times, and stay staggered from then on, so that
-// snapshots never slow down a whole quorum at the same time.
+// If first is true, logLimit returns a fraction of the usual limit, up to the
+// whole limit, and the fraction differs between members. The members thus take
+// their first snapshots at different times, and stay staggered from then on, so
+// that snapshots never slow down a whole quorum at the same time.
 func (s *Snapshotter) logLimit(first bool) int64 {
 	n, limit := s.node, s.node.cfg.SnapshotBytes
 	if limit == 0 {

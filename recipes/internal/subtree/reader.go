@@ -25,8 +25,8 @@ const listedAtOnce = 64
 // readsAtOnce znodes in one round trip.
 const largeZnode = 1 << 10
 
-// sampledPaths is about how many changed znodes a client reads to estimate
-// their size, and how many of them still exist.
+// sampledPaths is the approximate number of changed paths that fasterByPath
+// reads as a sample.
 const sampledPaths = 32
 
 // Reader updates a copy of a subtree to the state that a zk.View shows.
@@ -90,11 +90,11 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 // mostlyChanged reports whether so much of tree has changed that it is cheaper
 // to read everything again than to read each changed path.
 //
-// The estimate ignores changed paths that are not in tree yet. Such a path may
-// be too deep for the copy. It may also be a new, large znode, which a client
-// loads faster by path than with a walk. Because large znodes make a walk slow,
-// every 256 bytes of data in tree add as much to the estimated cost of reading
-// everything as one more znode does.
+// A changed path that is not in tree yet does not count as a changed znode.
+// Such a path may be too deep for the copy. It may also be a new, large znode,
+// which a client loads faster by path than with a walk. Because large znodes
+// make a walk slow, every 256 bytes of data in tree add as much to the
+// estimated cost of reading everything as one more znode does.
 func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 	// With a depth above 2, reading everything can cost a client two round
 	// trips for each directory.
@@ -120,10 +120,14 @@ func (r *Reader) mostlyChanged(tree *Tree, todo *Backlog) bool {
 	})
 }
 
-// fasterByPath reports whether a client needs fewer round trips to read the
-// changed paths than to read everything. That is the case if the changed znodes
-// are large, or if the new copy has too many znodes. Reading everything saves
-// round trips only by skipping the paths that have been deleted.
+// fasterByPath reports whether a client should read only the changed paths,
+// because reading the whole subtree would not save round trips. Reading the
+// whole subtree saves round trips only by skipping the paths that have been
+// deleted. Reading by path is therefore preferred in two cases:
+//
+//   - The changed znodes are large.
+//   - The subtree now has at least as many znodes as there are changed paths.
+//     If Depth is 2, a quarter as many are enough, because listing is slower.
 //
 // The backlog does not say whether a znode still exists or how large it is, so
 // fasterByPath reads a sample of the changed paths, which costs one round trip.

@@ -153,7 +153,11 @@ func (cn *connector) monitor() (*monitor.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &monitor.Client{Addrs: cfg.Servers, Timeout: cn.timeout, TLS: cn.tls}, nil
+	return new(cn.monitorOf(cfg.Servers)), nil
+}
+
+func (cn *connector) monitorOf(servers []string) monitor.Client {
+	return monitor.Client{Addrs: servers, Timeout: cn.timeout, TLS: cn.tls}
 }
 
 // connect opens a session.
@@ -165,7 +169,7 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	}
 	return &tree.Client{
 		Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot, MaxFrame: cfg.MaxFrame,
-		Notef: cn.out.Notef,
+		Monitor: cn.monitorOf(cfg.Servers), Notef: cn.out.Notef,
 	}, nil
 }
 

@@ -142,13 +142,16 @@ func serve(t *testing.T, args ...string) (*process, string) {
 var eventually = testkit.Poll(10*time.Millisecond, waitTimeout)
 
 // embed runs a member and its port in this process, with a library's defaults.
-func embed(t *testing.T) (*zk.Member, string) {
+func embed(t *testing.T) (*zk.Member, string) { return embedWith(t, &wire.Server{}) }
+
+// embedWith is like embed, but serves the port with s.
+func embedWith(t *testing.T, s *wire.Server) (*zk.Member, string) {
 	m, err := zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	t.Cleanup(func() { m.Close() })
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	s := &wire.Server{Member: m}
+	s.Member = m
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve(l) }()
 	t.Cleanup(func() {

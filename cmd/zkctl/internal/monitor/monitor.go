@@ -28,6 +28,9 @@ type Client struct {
 	TLS     certs.Files
 }
 
+// errNotAllowed means that the server's configuration has disabled a word.
+var errNotAllowed = errors.New("the server does not answer the word")
+
 // query sends a four-letter word to one server, and returns the response.
 func (m *Client) query(ctx context.Context, addr, word string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(m.Timeout, 5*time.Second))
@@ -57,8 +60,8 @@ func (m *Client) query(ctx context.Context, addr, word string) (string, error) {
 	case err != nil && len(b) == 0:
 		return "", exit.WithCode(err, zk.ErrUnavailable)
 	case strings.Contains(string(b), "is not in the whitelist"):
-		return "", fmt.Errorf("the server does not answer the word %s: allow it with zkctl serve --words, "+
-			"wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", word)
+		return "", fmt.Errorf("%w %s: allow it with zkctl serve --words, "+
+			"wire.Server.Words or ZooKeeper's 4lw.commands.whitelist", errNotAllowed, word)
 	case strings.Contains(string(b), "not currently serving requests"):
 		const why = "it has no quorum, has just started, or waits for a takeover or zkctl migrate: its log says which"
 		return "", exit.WithCode(errors.New(why), zk.ErrNotReadOnly)
@@ -120,6 +123,16 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 		}
 	}
 	return list, errs
+}
+
+// FindsMember reports whether the word srvr shows that any of the servers is a
+// zk member. A member has "-zk" in its version, unless wire.Server.Version has
+// replaced that version. A server that has disabled srvr is a member too,
+// because Apache ZooKeeper always allows that word.
+func (m *Client) FindsMember(ctx context.Context) bool {
+	answers, errs := m.QueryAll(ctx, "srvr")
+	return errors.Is(errors.Join(errs...), errNotAllowed) ||
+		slices.ContainsFunc(answers, func(answer string) bool { return strings.Contains(answer, "-zk,") })
 }
 
 // Session describes a session, based on the responses to the four-letter words

@@ -7,12 +7,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/subject"
-	"github.com/zk/zk/wire"
 )
 
 // The entries of an ACL for one certificate, in the spellings of its subject.
@@ -65,18 +63,6 @@ func TestOnlyHiddenSpellingsAreNoDifference(t *testing.T) {
 			t.Errorf("%s: the plan is %q, want %d changes", name, p.Text(), row.changes)
 		}
 	}
-}
-
-// A legacy client cannot ask whether its server hides spellings, so it must set the ACL.
-func TestLegacyServerHidesNoSpelling(t *testing.T) {
-	e := newEnsemble(t)
-	must(t, e.importText(exportWith(byGo)))
-	c, err := wire.Dial(t.Context(), wire.ClientConfig{Servers: []string{e.addr}, Legacy: true})
-	must(t, err)
-	defer c.Close()
-	e.c = &tree.Client{Client: c, RequestTimeout: time.Minute, Legacy: true}
-	must(t, e.importText(exportWith(byGo, byJava)))
-	e.wantStored(byGo, byJava)
 }
 
 // Otherwise a script that removes the entry which it has granted would revoke nothing.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/zkpath"
 	"github.com/zk/zk/wire"
@@ -30,6 +31,8 @@ type Client struct {
 	CountsUp       bool          // the server cannot set a sequence counter directly
 	Member         *bool         // the cached result of IsMember, or nil
 	MaxFrame       int           // the maximum size of a request; 0 means MaxRequest
+
+	Monitor monitor.Client // sends four-letter words to the same servers
 
 	Notef func(format string, args ...any) // warns the user; may be nil
 }
@@ -49,16 +52,15 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 
 // IsMember reports whether the server is a zk member. It returns false for
 // Apache ZooKeeper, and for members that are too old to be told apart from it.
-// With Legacy, it always returns false.
 //
 // The first call probes the server with an operation that only members can
-// decode, on a znode that does not exist. Later calls return the cached result.
+// decode, on a znode that does not exist. A legacy client cannot send that
+// operation, so it uses the four-letter word srvr instead, and assumes
+// ZooKeeper if no server answers. Later calls return the cached result.
 // IsMember is not safe for concurrent use.
 func (c *Client) IsMember(ctx context.Context) (bool, error) {
-	// A legacy client rejects the operation itself, with the same code that a
-	// member would send.
-	if c.Legacy {
-		return false, nil
+	if c.Member == nil && c.Legacy {
+		c.Member = new(c.Monitor.FindsMember(ctx))
 	}
 	if c.Member == nil {
 		err := c.WithTimeout(ctx, func(ctx context.Context) error {

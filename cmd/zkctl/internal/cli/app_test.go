@@ -241,6 +241,9 @@ func TestCommandsWorkWithOldServers(t *testing.T) {
 		{"", "ls -R /none", exit.NoNode, ""},
 		{"", "get /a", 0, "hello\n"},
 		{"", "set -v 0 /a more", 0, ""},
+		{"", "setquota -n 10 /a", 0, ""},
+		{"", "listquota /a", 0, "count = 4\nbytes = 4\ncountLimit = 10\nbytesLimit = -1\n" +
+			"countHardLimit = -1\nbytesHardLimit = -1\n"},
 		{"", "watch /a", exit.Usage, ""},
 		{"create -e /mine x\nls /\ndelete /mine\n", "", 0, "/mine\na\nmine\nzookeeper\n"},
 		{"", "deleteall --yes /a/b", 0, ""},

@@ -166,8 +166,7 @@ func Set(ctx context.Context, c *tree.Client, path string, given map[string]int6
 // Read returns the limits of the quota on path, and how much is used.
 func Read(ctx context.Context, c *tree.Client, path string) (limits, used map[string]int64, err error) {
 	at := Root + path
-	results, err := c.MultiRead(ctx, zk.ReadRequest{Path: at + "/zookeeper_limits"},
-		zk.ReadRequest{Path: at + "/zookeeper_stats"})
+	results, err := c.ReadData(ctx, []string{at + "/zookeeper_limits", at + "/zookeeper_stats"})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -209,7 +209,8 @@ type Error struct {
 	// MaybeApplied is true if, and only if, the call was a write whose outcome
 	// is unknown. For example, the request was in flight when the caller
 	// stopped waiting, when the member stopped, or when a Remote's session
-	// expired. Reads never set MaybeApplied.
+	// expired. Reads never set MaybeApplied. Some calls of package recipes make
+	// several writes, and also set it if they fail after one of those writes.
 	MaybeApplied bool
 
 	// Err is the underlying cause, such as a context's error or a disk error,

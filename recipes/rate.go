@@ -143,7 +143,8 @@ func (r *Rate) Wait(ctx context.Context, n int) error {
 
 // Take is like [Rate.Wait], but does not wait. If n events may happen now, it
 // counts them against the limit and returns true. Otherwise it returns false
-// and reserves nothing.
+// and reserves nothing. If [zk.MaybeApplied] is true for an error, the events
+// may have been counted although Take has failed.
 func (r *Rate) Take(ctx context.Context, n int) (ok bool, err error) {
 	got, _, err := r.reserve(ctx, "take from rate", n, false)
 	return err == nil && got.granted, err

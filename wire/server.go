@@ -73,7 +73,8 @@ type Server struct {
 	// Version is the version string that the commands srvr, stat, envi and mntr
 	// report. It defaults to [DefaultVersion]. Monitoring tools parse this
 	// string, so it should begin with a ZooKeeper version number and have the
-	// same format as the default.
+	// same format as the default. Keep "-zk" after the number, because that is
+	// how zkctl --legacy tells a member from Apache ZooKeeper.
 	Version string
 
 	// Tick is the value that the conf command reports as ZooKeeper's tickTime

@@ -125,14 +125,23 @@ func (m *Client) Statuses(ctx context.Context) ([]Status, []error) {
 	return list, errs
 }
 
-// FindsMember reports whether the word srvr shows that any of the servers is a
-// zk member. A member has "-zk" in its version, unless wire.Server.Version has
-// replaced that version. A server that has disabled srvr is a member too,
-// because Apache ZooKeeper always allows that word.
-func (m *Client) FindsMember(ctx context.Context) bool {
-	answers, errs := m.QueryAll(ctx, "srvr")
-	return errors.Is(errors.Join(errs...), errNotAllowed) ||
-		slices.ContainsFunc(answers, func(answer string) bool { return strings.Contains(answer, "-zk,") })
+// IsMember uses the word srvr to find out whether the servers are zk members. A
+// member has "-zk" in its version. A server that has disabled srvr is a member
+// too, because Apache ZooKeeper always allows that word. IsMember fails if no
+// server answers.
+func (m *Client) IsMember(ctx context.Context) (bool, error) {
+	list, errs := m.Statuses(ctx)
+	for i, s := range list {
+		switch {
+		case errors.Is(errs[i], errNotAllowed):
+			return true, nil
+		case s.Version != "":
+			return strings.Contains(s.Version, "-zk"), nil
+		case errs[i] == nil:
+			errs[i] = fmt.Errorf("%s: the answer has no version", s.Server)
+		}
+	}
+	return false, fmt.Errorf("srvr does not show whether the server is zk or ZooKeeper: %w", errors.Join(errs...))
 }
 
 // Session describes a session, based on the responses to the four-letter words

@@ -55,12 +55,15 @@ func (c *Client) WithTimeout(ctx context.Context, fn func(context.Context) error
 //
 // The first call probes the server with an operation that only members can
 // decode, on a znode that does not exist. A legacy client cannot send that
-// operation, so it uses the four-letter word srvr instead, and assumes
-// ZooKeeper if no server answers. Later calls return the cached result.
-// IsMember is not safe for concurrent use.
+// operation, so it uses the four-letter word srvr instead. Later calls return
+// the cached result. IsMember is not safe for concurrent use.
 func (c *Client) IsMember(ctx context.Context) (bool, error) {
 	if c.Member == nil && c.Legacy {
-		c.Member = new(c.Monitor.FindsMember(ctx))
+		member, err := c.Monitor.IsMember(ctx)
+		if err != nil {
+			return false, err
+		}
+		c.Member = &member
 	}
 	if c.Member == nil {
 		err := c.WithTimeout(ctx, func(ctx context.Context) error {

@@ -206,11 +206,11 @@ type Error struct {
 	Path string // the path of the znode concerned, if any
 	Code Code
 
-	// MaybeApplied is true if, and only if, the call was a write whose outcome
-	// is unknown. For example, the request was in flight when the caller
-	// stopped waiting, when the member stopped, or when a Remote's session
-	// expired. Reads never set MaybeApplied. Some calls of package recipes make
-	// several writes, and also set it if they fail after one of those writes.
+	// MaybeApplied is true if the call was a write whose outcome is unknown.
+	// For example, the request was in flight when the caller stopped waiting,
+	// when the member stopped, or when a Remote's session expired. The only
+	// other case is that some calls of package recipes set it if they fail
+	// after one of their writes was applied. Reads never set MaybeApplied.
 	MaybeApplied bool
 
 	// Err is the underlying cause, such as a context's error or a disk error,
@@ -302,7 +302,8 @@ func (e *TxnError) Unwrap() error { return e.Steps[e.Index] }
 func CodeOf(err error) Code { return state.CodeOf(err) }
 
 // MaybeApplied reports whether err comes from a write whose outcome is unknown,
-// which means that the write may or may not have been applied.
+// which means that the write may or may not have been applied. See
+// [Error.MaybeApplied] for the details.
 func MaybeApplied(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.MaybeApplied

@@ -356,8 +356,9 @@ func (k *Registration[T]) Update(ctx context.Context, in Instance[T]) error {
 }
 
 // Err returns nil while the instance is registered, and also while another
-// process has taken over the instance's ID. Otherwise it returns the reason why
-// the instance is not registered. See [Presence.Err] for the details.
+// process has taken over the ID of a [Dynamic] instance. Otherwise it returns
+// the reason why the instance is not registered. See [Presence.Err] for the
+// details.
 func (k *Registration[T]) Err() error { return k.publisher.lastError() }
 
 // Deregister removes the instance from the registry, even if it is [Static] or

@@ -20,8 +20,9 @@ import (
 // them forever.
 
 // handOverToAnyone calls handOverVote, which leaves this member with its vote
-// if all members are stopping. If this member's data will be deleted with it,
-// handOverToAnyone then waits for a newcomer to join, and tries again.
+// if all members are stopping. If this member has kept its vote, and its data
+// will be deleted with it, handOverToAnyone waits for a newcomer to join, and
+// then tries again.
 //
 // A newcomer may be unable to join, so the wait for newcomers ends after
 // callerTTL, and uses at most half of ctx's time.

@@ -281,8 +281,15 @@ func TestTimeoutAmongTooManyJobsUsesNoAttempt(t *testing.T) {
 				if name == "own timeout" {
 					h.inner, h.retry.Timeout = h.retry.Timeout, 0
 				}
-				defer h.slowWrites()()
+				speedUp := sync.OnceFunc(h.slowWrites())
+				defer speedUp()
 				defer h.work(40)()
+				// Speed up the disk before the first timeout. A slow disk can commit
+				// the claims of many retries at once. The model would start those jobs
+				// at the same instant, before the throttle can measure their delay,
+				// and they would time out again.
+				time.Sleep(10 * time.Second)
+				speedUp()
 				h.wantWithin(2*time.Minute, "done", &h.done, 22)
 				h.want("timed out", &h.timedOut, 1, 22)
 				if n := deadLetters(); n > 0 {

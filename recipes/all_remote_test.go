@@ -129,14 +129,20 @@ func TestViewsOfRecipesSurviveMoves(t *testing.T) {
 // A client that is next in the wait queue gets the lock with the event of the
 // release, and needs no round trip for it.
 func TestLockReachesClientWithoutRoundTrip(t *testing.T) {
+	for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
+		t.Run(layout.String(), func(t *testing.T) { lockReachesClient(t, layout) })
+	}
+}
+
+func lockReachesClient(t *testing.T, layout recipes.Layout) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const oneWay, waiters = 10 * time.Millisecond, 4
-		h, err := recipes.NewLock(c.Member(0), "/lock").Acquire(ctx)
+		h, err := (&recipes.Lock{Session: c.Member(0), Path: "/lock", Layout: layout}).Acquire(ctx)
 		must(t, err)
 		c.ClientNetwork().Latency(oneWay, 0)
 		granted := make(chan *recipes.Held)
 		for range waiters {
-			lock := recipes.NewLock(client(t, ctx, c), "/lock")
+			lock := &recipes.Lock{Session: client(t, ctx, c), Path: "/lock", Layout: layout}
 			go func() {
 				h, err := lock.Acquire(ctx)
 				if err != nil {

@@ -17,8 +17,8 @@ import (
 // readers there are. To keep that cheap, the names of all readers that this
 // package creates start with one of these prefixes. The readers then sort next
 // to each other in byte order, and a listing can skip them all in one step. No
-// writer's name has such a prefix, because the prefix includes a UUID version
-// that writers do not use.
+// writer's name has such a prefix, because the prefix includes a version digit
+// that no random UUID has.
 const (
 	curatorReaders = layout.Protected + "00000000-0000-" + string(ownUUIDVersion)
 	kazooReaders   = "000000000000" + string(ownUUIDVersion)

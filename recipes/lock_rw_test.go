@@ -565,9 +565,16 @@ func TestRWLockManyGoroutines(t *testing.T) {
 // A client takes a shortcut when the last contender ahead of it is deleted, but
 // a downgrade puts a reader in that contender's place.
 func TestLockWaitsForADowngradedWriter(t *testing.T) {
+	for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
+		t.Run(layout.String(), func(t *testing.T) { lockWaitsForDowngrade(t, layout) })
+	}
+}
+
+func lockWaitsForDowngrade(t *testing.T, layout recipes.Layout) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)
-		rw, lock := recipes.NewRWLock(c.Member(0), "/l"), recipes.NewLock(client(t, ctx, c), "/l")
+		rw := &recipes.RWLock{Session: c.Member(0), Path: "/l", Layout: layout}
+		lock := &recipes.Lock{Session: client(t, ctx, c), Path: "/l", Layout: layout}
 		write := granted(t, start(ctx, rw.Lock))
 		next := start(ctx, lock.Acquire)
 		still(t, "the writer holds the lock", next)
@@ -580,6 +587,10 @@ func TestLockWaitsForADowngradedWriter(t *testing.T) {
 			}
 		}
 		must(t, read.Release(ctx))
-		must(t, granted(t, next).Release(ctx))
+		held := granted(t, next)
+		if _, err := rw.Downgrade(ctx, held); !errors.Is(err, zk.ErrBadArguments) {
+			t.Errorf("got %v for the downgrade of a Lock, want ErrBadArguments", err)
+		}
+		must(t, held.Release(ctx))
 	})
 }

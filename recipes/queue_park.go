@@ -87,9 +87,10 @@ func (m *Message[T]) awaitDue(ctx context.Context, delay time.Duration) {
 	}
 }
 
-// maxParked limits the parked jobs of one session, because each of them takes a
-// goroutine and one of the session's ephemeral znodes.
-const maxParked = 1000
+// maxParked returns how many jobs s may park. Each parked job takes a goroutine
+// and an ephemeral znode, and the session needs most of its ephemeral znodes for
+// its workers and locks.
+func maxParked(s *zk.Session) int { return min(1000, s.MaxEphemerals()/10) }
 
 // parking counts the parked jobs of each session that has any. The key is the
 // session's Done channel, which a Session shares with those derived from it.
@@ -103,7 +104,7 @@ var parking = struct {
 func reserveParking(s *zk.Session) bool {
 	parking.Lock()
 	defer parking.Unlock()
-	if parking.bySession[s.Done()] >= maxParked {
+	if parking.bySession[s.Done()] >= maxParked(s) {
 		return false
 	}
 	parking.bySession[s.Done()]++

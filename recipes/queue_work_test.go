@@ -216,8 +216,9 @@ func TestDueBacklogBeforeAnIDIsScannedOnce(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		jobs := recipes.NewQueue[string](source(ctx, c.Member(0)), "/app/jobs")
 		for range backlog {
-			must(t, putAfter(ctx, jobs, "due", 0))
+			must(t, putAfter(ctx, jobs, "due", time.Millisecond))
 		}
+		time.Sleep(time.Second)
 		must(t, jobs.PutID(ctx, "with id", "a"))
 		before := c.Member(0).Stats().Scanned
 		for range backlog {

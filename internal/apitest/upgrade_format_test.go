@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -114,6 +115,14 @@ func TestFormatRisesOnlyWhenAllMembersKnowIt(t *testing.T) {
 		must(t, err)
 		<-c.Member(i).Done()
 		rig.Wants(t, c.Member(i).Err(), zk.ErrUnimplemented)
+		if text := c.Member(i).Err().Error(); !strings.Contains(text, "a newer release of this module is needed") {
+			t.Errorf("got %v, want that a newer release is needed", text)
+		}
+		members, err := m.Members(ctx)
+		must(t, err)
+		if slices.ContainsFunc(members, func(i zk.MemberInfo) bool { return i.ID == "m4" }) {
+			t.Errorf("got the members %v, want m4 to be missing", members)
+		}
 		if f := formatOf(t, ctx, m); f != state.NewestFormat {
 			t.Errorf("got format %d, want the newest", f)
 		}

@@ -113,13 +113,10 @@ func (c *prefetchCheck) work(ctx context.Context, s *zk.Session) {
 	lease := s.Context()
 	retry := recipes.Retry[int]{Prefetch: 8, Times: prefetchTimes, Failed: recipes.NewQueue[int](s, prefetchDeadPath)}
 	recipes.NewQueue[int](s, prefetchPath).Work(ctx, 1, retry, func(ctx context.Context, m *recipes.Message[int]) error {
-		other := ""
-		if m.Attempt() > 1 {
-			other = otherRetry(ctx, m)
-		}
+		other := otherRetry(ctx, m)
 		c.mu.Lock()
 		if other != "" && lease.Err() == nil { // the claims of a lost lease go in the background
-			c.wrong = fmt.Errorf("job %d runs after a crash while its worker holds %s, want no other retry", m.Value, other)
+			c.wrong = fmt.Errorf("job %d runs while its worker holds %s, want no other retry", m.Value, other)
 		}
 		c.runs[m.Value]++
 		c.starts = append(c.starts, jobStart{m.Value, m.Token()})

@@ -111,6 +111,37 @@ func TestMemberBeyondLoopbackNeedsSecretAndDir(t *testing.T) {
 	rig.Wants(t, err, zk.ErrBadArguments)
 }
 
+// Open takes any TLS listener for protection, so one that asks for no client
+// certificate must not let peers in.
+func TestTLSListenerAdmitsOnlyPeersWithCertificates(t *testing.T) {
+	for auth, admits := range map[tls.ClientAuthType]bool{tls.NoClientCert: false, tls.RequireAnyClientCert: true} {
+		synctest.Test(t, func(t *testing.T) {
+			network, secret := memnet.New(1), transport.NewSecret()
+			open := func(id string, join ...string) *zk.Member {
+				own, err := secret.Config(id)
+				must(t, err)
+				cfg := &tls.Config{Certificates: own.Certificates, ClientAuth: auth, InsecureSkipVerify: true}
+				host := network.Host(id)
+				l := tls.NewListener(bareListener{bareTransport{host, t.Context()}}, cfg)
+				tr := transport.Wrap(l, func(ctx context.Context, addr string) (net.Conn, error) {
+					conn, err := host.Dial(ctx, addr)
+					if err != nil {
+						return nil, err
+					}
+					return tls.Client(conn, cfg), nil
+				})
+				return rig.Open(t, zk.Config{ID: id, Transport: tr, Advertise: id, Join: join})
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			must(t, open("a").Ready(ctx))
+			if err := open("b", "a").Ready(ctx); (err == nil) != admits {
+				t.Errorf("%v: got %v, want the peer to join: %v", auth, err, admits)
+			}
+		})
+	}
+}
+
 func TestInsecureMemberBeyondLoopbackWarns(t *testing.T) {
 	for _, secret := range []zk.Secret{nil, transport.NewSecret()} {
 		var log logLines

@@ -160,6 +160,27 @@ func TestRolloutOfFirstSecretStallsAndIsTakenBack(t *testing.T) {
 	})
 }
 
+// Joined halts the rollout only where going on would lose the data.
+func TestRolloutOfFirstSecretThatWaitsForJoinedKeepsTheData(t *testing.T) {
+	withService(t, nil, func(t *testing.T, s *service) {
+		secret := transport.NewSecret()
+		time.Sleep(2 * time.Second) // the members store their ensemble's ID
+		for i := range s.members {
+			must(t, s.members[i].Shutdown(s.ctx))
+			s.start(i, secret)
+			time.Sleep(20 * time.Second)
+			if err := s.members[i].Joined(); (err == nil) != s.lasting {
+				t.Fatalf("got %v, want the instance to have joined: %v", err, s.lasting)
+			}
+			if !s.lasting {
+				s.members[i].Close()
+				s.start(i, nil)
+				return
+			}
+		}
+	})
+}
+
 func TestLeakedSecretIsShutOut(t *testing.T) {
 	old, next := transport.NewSecret(), transport.NewSecret()
 	withService(t, old, func(t *testing.T, s *service) {

@@ -69,3 +69,27 @@ func TestZkctlEnsembleSurvivesLeaderKill(t *testing.T) {
 	})
 	s.run("leader_kill", func(t *testing.T) { goLeaderKill(t, e, gozk.WorldACL(gozk.PermAll)) })
 }
+
+// ZooKeeper hides password hashes from a user without the admin permission, and
+// cannot copy an ACL for zkctl. The new znodes must not become open instead.
+func TestZkctlCreatesNothingOpenBelowAHiddenACL(t *testing.T) {
+	t.Parallel()
+	if *against != "zk" {
+		t.Skip("SKIPPED: it always uses ZooKeeper")
+	}
+	servers, program := openServers(t, apacheServers(t), nil).connect(), testproc.Build(t, "../../cmd/zkctl")
+	zkctl := func(args ...string) *exec.Cmd {
+		return exec.Command(program, append([]string{"--server", servers, "--auth", "digest:app:password"}, args...)...)
+	}
+	testproc.Output(t, zkctl("create", "/app", "", "auth::cdrw"))
+	for _, args := range [][]string{{"create", "/app/key"}, {"lock", "/app/lock", "true"}} {
+		if got := testproc.Run(t, zkctl(args...)); got.Code != 8 || !strings.Contains(got.Stderr, "an ACL of") {
+			t.Errorf("%v: got %+v, want exit code 8 and the remedy", args, got)
+		}
+	}
+	if got := testproc.Output(t, zkctl("ls", "/app")); got != "" {
+		t.Errorf("got the children %q, want none", got)
+	}
+	testproc.Output(t, zkctl("create", "/app/lock", "", "auth::cdrw"))
+	testproc.Output(t, zkctl("lock", "/app/lock", "true"))
+}

@@ -169,7 +169,7 @@ func (cn *connector) connect(ctx context.Context, cfg wire.ClientConfig) (*tree.
 	}
 	return &tree.Client{
 		Client: c, RequestTimeout: cn.timeout, Legacy: cn.legacy, Chroot: cfg.Chroot, MaxFrame: cfg.MaxFrame,
-		Monitor: cn.monitorOf(cfg.Servers), Notef: cn.out.Notef,
+		Monitor: cn.monitorOf(cfg.Servers),
 	}, nil
 }
 

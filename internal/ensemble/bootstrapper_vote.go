@@ -75,6 +75,13 @@ func (n *node) endJoin() {
 	}
 }
 
+// HasCopy reports whether this member has caught up with its ensemble at some
+// time, possibly before it was restarted.
+func (e *Ensemble) HasCopy() bool {
+	// Read the ID first, because persistCluster stores it after the marker.
+	return e.Reads.Current() || e.node.store.Ensemble() != "" && len(e.node.markers.copying.get()) == 0
+}
+
 // AwaitsVote reports whether this member has asked to join as a voter, and the
 // leader has not yet decided. Until the leader has decided, stopping another
 // member may cost the ensemble its quorum.

@@ -21,6 +21,8 @@ type markers struct {
 
 	join *marker // the progress of this member's join (see bootstrapper_vote.go)
 
+	copying *marker // the ensemble's ID, from when this member learns it until the member first catches up
+
 	// unfinished holds the generation of a recovery that this member has not
 	// yet seen succeed, followed by the IDs of the members before that
 	// recovery.
@@ -39,6 +41,7 @@ func newMarkers(n *node) markers {
 		met:         named("met"),
 		unproven:    named("unproven"),
 		join:        named("join"),
+		copying:     named("copying"),
 		unfinished:  named("unfinished"),
 		superseded:  named("superseded"),
 		leftOut:     named("left-out"),
@@ -47,7 +50,7 @@ func newMarkers(n *node) markers {
 }
 
 func (all markers) aboutLog() []*marker {
-	return []*marker{all.join, all.unfinished, all.superseded, all.leftOut, all.outnumbered}
+	return []*marker{all.join, all.copying, all.unfinished, all.superseded, all.leftOut, all.outnumbered}
 }
 
 // loadMarkers reads the markers from the store. It must run before calls from
@@ -117,9 +120,9 @@ func (x *marker) update(change func([]string) []string) (changed bool) {
 }
 
 // impose is like update, but the change takes effect immediately, and is stored
-// in the background. It is for markers that stop this member from serving. Such
-// a change must not wait for the disk, because a leader can keep renewing
-// leases while its disk is stalled.
+// in the background. It is for callers that must not wait for the disk. For
+// example, a marker that stops this member from serving must take effect while
+// the disk is stalled, because a leader can keep renewing leases in that time.
 func (x *marker) impose(change func([]string) []string) (changed bool) {
 	for !changed {
 		old := x.values.Load()

@@ -76,11 +76,10 @@ func (p *Storage) checkUnchanged(dir string) error {
 		if slices.Contains(had, field) {
 			continue
 		}
-		// This field of Storage has a custom store now, but the marker file in
-		// dir does not list the field as set in the last run. That does not
-		// prove that the store is new, because earlier releases wrote no marker
-		// file. Accept the custom store unless the default store in dir has
-		// newer data.
+		// The field has a custom store, but dir's marker does not list the field.
+		// Either the store is new, or the last run used an earlier release, which
+		// wrote no marker. Accept the custom store unless the default store in dir
+		// has newer data.
 		end, err := p.end(field)
 		if err != nil {
 			return err

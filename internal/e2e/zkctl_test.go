@@ -92,4 +92,13 @@ func TestZkctlCreatesNothingOpenBelowAHiddenACL(t *testing.T) {
 	}
 	testproc.Output(t, zkctl("create", "/app/lock", "", "auth::cdrw"))
 	testproc.Output(t, zkctl("lock", "/app/lock", "true"))
+
+	// Where everyone may create the directory, an open one gives nothing away.
+	testproc.Output(t, zkctl("create", "/shared", "", "world:anyone:cdrw,digest:ops:hash:cdrwa"))
+	testproc.Output(t, zkctl("lock", "/shared/jobs/lock", "true"))
+
+	testproc.Output(t, zkctl("setAcl", "/zookeeper/quota", "auth::cdrw"))
+	if got := testproc.Run(t, zkctl("setquota", "-n", "10", "/app")); got.Code != 8 {
+		t.Errorf("setquota: got %+v, want exit code 8", got)
+	}
 }

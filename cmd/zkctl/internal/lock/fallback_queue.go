@@ -24,29 +24,27 @@ import (
 func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token zk.Zxid, err error) {
 	unique := layout.Lock.CuratorPrefix(tree.UUID())
 	err = c.WithTimeout(ctx, func(ctx context.Context) error {
-		acl, err := c.InheritedACL(ctx, path)
-		if err != nil {
-			return err
+		// If the ACL cannot be copied, use only an existing directory. Its ACL
+		// decides who may take or break the lock, so the contender can be open.
+		acl, hidden := c.InheritedACL(ctx, path)
+		if errors.Is(hidden, zk.ErrNoAuth) {
+			acl = zk.OpenACL()
+		} else if hidden != nil {
+			return hidden
 		}
-		if err := tree.CreateParents(ctx, c, path, acl); err != nil {
-			return err
-		}
-		mode := zk.Container
-		if c.Legacy {
-			mode = zk.Persistent
-		}
-		dir := wire.OpCreate(path, nil, mode).WithACL(acl...)
 		contender := wire.OpCreate(zkpath.Join(path, unique), holderData(), zk.Ephemeral|zk.Sequential).WithACL(acl...)
 		for {
-			if _, err := c.Do(ctx, dir); err != nil && !errors.Is(err, zk.ErrNodeExists) {
-				return err
-			}
 			r, err := c.Do(ctx, contender)
 			e, _ := errors.AsType[*zk.Error](err)
 			switch {
 			case err == nil:
 				me = r.Path
-			case errors.Is(err, zk.ErrNoNode): // the server has deleted the empty container in the meantime
+			case errors.Is(err, zk.ErrNoNode) && hidden != nil:
+				return fmt.Errorf("%w, or first create %s with an ACL of its own", hidden, path)
+			case errors.Is(err, zk.ErrNoNode):
+				if err := createDir(ctx, c, path, acl); err != nil {
+					return err
+				}
 				continue
 			case e != nil && e.MaybeApplied && ctx.Err() == nil:
 				names, _, err := c.Children(ctx, path)
@@ -70,6 +68,22 @@ func enqueue(ctx context.Context, c *tree.Client, path string) (me string, token
 		}
 	})
 	return me, token, err
+}
+
+// createDir creates the lock's directory at path and its parents, as far as they
+// are missing.
+func createDir(ctx context.Context, c *tree.Client, path string, acl []zk.ACL) error {
+	if err := tree.CreateParents(ctx, c, path, acl); err != nil {
+		return err
+	}
+	mode := zk.Container
+	if c.Legacy {
+		mode = zk.Persistent
+	}
+	if _, err := c.Do(ctx, wire.OpCreate(path, nil, mode).WithACL(acl...)); !errors.Is(err, zk.ErrNodeExists) {
+		return err
+	}
+	return nil
 }
 
 // awaitFirst waits until the caller's znode, whose path is the argument me, is

@@ -21,7 +21,7 @@ type markers struct {
 
 	join *marker // the progress of this member's join (see bootstrapper_vote.go)
 
-	copying *marker // the ensemble's ID, from when this member learns it until the member first catches up
+	copying *marker // set while this member knows its ensemble's ID, but has never caught up; holds that ID
 
 	// unfinished holds the generation of a recovery that this member has not
 	// yet seen succeed, followed by the IDs of the members before that

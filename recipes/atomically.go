@@ -11,6 +11,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -80,17 +83,17 @@ import (
 // when it is empty.
 func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error, opt ...zk.ReadOption) error {
 	if fn == nil {
-		return badArgument("atomically", "", "nil function")
+		return fault.BadArgument("atomically", "", "nil function")
 	}
-	return onSession(ctx, src, "atomically", "/", func(s *zk.Session) error { return atomically(ctx, s, fn, opt) })
+	return base.OnSession(ctx, src, "atomically", "/", func(s *zk.Session) error { return atomically(ctx, s, fn, opt) })
 }
 
 func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt []zk.ReadOption) error {
-	var t casTicket
-	defer t.end()
+	var t cas.Ticket
+	defer t.End()
 	var previous *Tx
 	for conflicts := 0; ; {
-		t.readAt = time.Now()
+		t.ReadAt = time.Now()
 		tx := &Tx{session: s, read: map[string]*txNode{}}
 		err := s.View(ctx, func(v *zk.View) error {
 			tx.view = v
@@ -118,8 +121,8 @@ func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt [
 				return err
 			}
 			conflicts++
-			t.contendedBytes = min(tx.writtenBytes(), tx.changedBytes(previous))
-			if _, err := t.await(ctx, s, conflictQueuePath(tx.conflictPath), conflicts); err != nil {
+			t.ContendedBytes = min(tx.writtenBytes(), tx.changedBytes(previous))
+			if _, err := t.Await(ctx, s, conflictQueuePath(tx.conflictPath), conflicts); err != nil {
 				return err
 			}
 		}
@@ -162,21 +165,21 @@ func conflictQueuePath(path string) string {
 // awaitWriters lets other writers go first if they are queued for a znode that
 // the transaction has read. If it reports that it waited, those writers may
 // have changed the data, so the transaction must run again.
-func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err error) {
+func (tx *Tx) awaitWriters(ctx context.Context, t *cas.Ticket) (waited bool, err error) {
 	if len(tx.writes) == 0 {
 		return false, nil
 	}
 	conflicts := 0
-	if !hasWaiters(ctx, tx.session, atomicallyLockDir) {
+	if !cas.HasWaiters(ctx, tx.session, atomicallyLockDir) {
 		// A negative count tells await that every wait queue is empty, which
 		// saves a read for each znode.
 		conflicts = -1
-		if !anyWriterGroup() {
+		if !cas.AnyWriterGroup() {
 			return false, nil
 		}
 	}
-	for i := 0; i < len(tx.order) && t.group == nil && !waited && err == nil; i++ {
-		waited, err = t.await(ctx, tx.session, conflictQueuePath(tx.order[i].path), conflicts)
+	for i := 0; i < len(tx.order) && t.Group == nil && !waited && err == nil; i++ {
+		waited, err = t.Await(ctx, tx.session, conflictQueuePath(tx.order[i].path), conflicts)
 	}
 	return waited, err
 }
@@ -188,7 +191,7 @@ func (tx *Tx) awaitWriters(ctx context.Context, t *casTicket) (waited bool, err 
 // Use a Tx only on the goroutine that runs that function. After the function
 // has returned, the methods of the Tx fail with [zk.ErrClosed].
 type Tx struct {
-	_ noCopy
+	_ base.NoCopy
 
 	session *zk.Session
 	view    *zk.View
@@ -227,13 +230,13 @@ type txNode struct {
 // for changes.
 func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 	if tx.view == nil {
-		return nil, opError(op, path, zk.ErrClosed)
+		return nil, fault.OpError(op, path, zk.ErrClosed)
 	}
 	if n := tx.read[path]; n != nil {
 		return n, nil
 	}
 	z, err := tx.view.Get(path)
-	if err != nil && !noNode(err) {
+	if err != nil && !fault.NoNode(err) {
 		return nil, tx.noteViewError(err)
 	}
 	n := &txNode{
@@ -253,7 +256,7 @@ func (tx *Tx) lookupNode(op, path string) (*txNode, error) {
 func (tx *Tx) lookupExisting(op, path string) (*txNode, error) {
 	n, err := tx.lookupNode(op, path)
 	if err == nil && !n.exists {
-		return nil, opError(op, path, zk.ErrNoNode)
+		return nil, fault.OpError(op, path, zk.ErrNoNode)
 	}
 	return n, err
 }
@@ -359,7 +362,7 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 	}
 	dir, name := zkpath.Split(at)
 	if name == "" {
-		return opError("create", path, zk.ErrNodeExists)
+		return fault.OpError("create", path, zk.ErrNodeExists)
 	}
 	p, err := tx.parent(dir, mode&zk.Parents != 0)
 	if err != nil {
@@ -373,7 +376,7 @@ func (tx *Tx) Create(path string, data []byte, mode zk.CreateMode) error {
 			return err
 		}
 		if n.exists {
-			return opError("create", path, zk.ErrNodeExists)
+			return fault.OpError("create", path, zk.ErrNodeExists)
 		}
 		n.exists, n.created, n.written, n.data = true, true, true, string(data)
 		if mode&zk.Ephemeral != 0 {
@@ -395,11 +398,11 @@ func (tx *Tx) parent(dir string, missing bool) (*txNode, error) {
 	case err != nil:
 		return nil, err
 	case p.exists && p.owner != 0:
-		return nil, opError("create", dir, zk.ErrNoChildrenForEphemerals)
+		return nil, fault.OpError("create", dir, zk.ErrNoChildrenForEphemerals)
 	case p.exists:
 		return p, nil
 	case !missing:
-		return nil, opError("create", dir, zk.ErrNoNode)
+		return nil, fault.OpError("create", dir, zk.ErrNoNode)
 	}
 	if up, name := zkpath.Split(dir); name != "" {
 		above, err := tx.parent(up, true)
@@ -447,11 +450,11 @@ func (tx *Tx) Delete(path string) error {
 		return err
 	}
 	if len(n.children()) > 0 || n.unnamed > 0 {
-		return opError("delete", path, zk.ErrNotEmpty)
+		return fault.OpError("delete", path, zk.ErrNotEmpty)
 	}
 	dir, name := zkpath.Split(path)
 	if name == "" {
-		return opError("delete", path, zk.ErrBadArguments) // the root cannot be deleted
+		return fault.OpError("delete", path, zk.ErrBadArguments) // the root cannot be deleted
 	}
 	p, err := tx.lookupExisting("delete", dir)
 	if err != nil {
@@ -505,7 +508,7 @@ func (tx *Tx) guards() []zk.Op {
 // commit applies the transaction's writes if nothing that it has read has
 // changed. Otherwise it returns again as true, and the user's function must run
 // again.
-func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) {
+func (tx *Tx) commit(ctx context.Context, t *cas.Ticket) (again bool, err error) {
 	for _, h := range tx.held {
 		if err := h.Err(); err != nil {
 			return false, err
@@ -525,14 +528,14 @@ func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) 
 	guards := len(ops)
 	ops = append(ops, tx.writes...)
 	writes := len(ops)
-	_, err = tx.session.Txn(ctx, append(ops, t.dequeueOps()...)...)
+	_, err = tx.session.Txn(ctx, append(ops, t.DequeueOps()...)...)
 	txn, ok := errors.AsType[*zk.TxnError](err)
 	switch {
 	case err == nil:
-		t.recordWrite()
+		t.RecordWrite()
 		return false, nil
 	case ok && txn.Index >= writes: // another client deleted our wait queue znode
-		t.recordWrite()
+		t.RecordWrite()
 		return true, nil
 	case !ok || txn.Index >= guards:
 		return false, err
@@ -543,5 +546,5 @@ func (tx *Tx) commit(ctx context.Context, t *casTicket) (again bool, err error) 
 		return false, err
 	}
 	tx.conflictPath = ops[txn.Index].Path()
-	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || noNode(err), err
+	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion) || fault.NoNode(err), err
 }

@@ -10,6 +10,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // callsSuffix is appended to a Barrier's path to get the directory in which
@@ -27,23 +30,23 @@ var errBarrierInUse = errors.New("recipes: the barrier stays set until the sessi
 // ACL or a limit rejects the registration, the call continues without one. So
 // does a call at the path "/", which cannot have a sibling.
 func (z *barrierZnode) register(ctx context.Context, s *zk.Session, path string) error {
-	if c := z.call.Load(); path == "/" || c != nil && c.s.ID() == s.ID() {
+	if c := z.call.Load(); path == "/" || c != nil && c.Session.ID() == s.ID() {
 		return nil
 	}
 	// Also set and delete the registration once, to check that ACLs allow both.
 	// A registration that cannot be deleted would keep the barrier set for as
 	// long as the session lives, and one that cannot be set would make a nested
 	// call wait forever for an answer (see awaitCall).
-	create := zk.OpCreate(zkpath.Join(path+callsSuffix, newUUID()), labelOf(s), zk.Ephemeral|zk.Parents)
-	c, err := createContender(ctx, s, zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)),
+	create := zk.OpCreate(zkpath.Join(path+callsSuffix, contend.NewUUID()), base.LabelOf(s), zk.Ephemeral|zk.Parents)
+	c, err := contend.CreateContender(ctx, s, zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)),
 		create, zk.OpSet(create.Path(), nil, zk.AnyVersion), zk.OpDelete(create.Path(), zk.AnyVersion), create)
-	if noAuth(err) || overLimit(err) {
+	if fault.NoAuth(err) || fault.OverLimit(err) {
 		s.Logger().Warn("an overlapping call may lift a barrier while a function runs under it",
 			"path", path, "err", err)
 		return nil
 	}
 	z.call.Store(c)
-	return repeatable(err)
+	return base.Repeatable(err)
 }
 
 // unregister deletes the call's registration, if it has one.
@@ -57,17 +60,17 @@ func (z *barrierZnode) unregister(ctx context.Context, path string) error {
 	// this call was still registered. This call must then lift the barrier in
 	// spite of the takeover, even if its lift is late (see "Late lifts" in
 	// Barrier.Do).
-	dir, _, err := c.s.Exists(ctx, path+callsSuffix, zk.Linearizable)
-	if zk.Token(dir.Pzxid) > c.token {
+	dir, _, err := c.Session.Exists(ctx, path+callsSuffix, zk.Linearizable)
+	if zk.Token(dir.Pzxid) > c.Token {
 		z.anyVersion.Store(true)
 	}
 	if err == nil || ctx.Err() == nil { // delete the registration even if the read has failed
-		err = c.remove(ctx)
+		err = c.Remove(ctx)
 	}
-	if noAuth(err) {
-		z.compareACL(ctx, c.s, path) // the operator may have changed the barrier's ACL too
+	if fault.NoAuth(err) {
+		z.compareACL(ctx, c.Session, path) // the operator may have changed the barrier's ACL too
 	}
-	if err != nil && !sessionOver(err) {
+	if err != nil && !fault.SessionOver(err) {
 		return err
 	}
 	z.call.CompareAndSwap(c, nil)
@@ -100,7 +103,7 @@ func liftUnlessInUse(ctx context.Context, s *zk.Session, path string, steps ...z
 // the lift does not depend on this process (see liftAfterOthers).
 func (b *Barrier) handOver(ctx context.Context, s *zk.Session, z *barrierZnode) error {
 	settled := b.liftAfterOthers(z)
-	rest, cancel := finishContext(ctx, s, closeTimeout)
+	rest, cancel := base.FinishContext(ctx, s, base.CloseTimeout)
 	defer cancel()
 	select {
 	case err := <-settled:
@@ -117,7 +120,7 @@ func (b *Barrier) handOver(ctx context.Context, s *zk.Session, z *barrierZnode) 
 		ended = ctx
 	case <-ended.Done():
 	}
-	return fmt.Errorf("%w: %w", errBarrierInUse, unknownOutcome(ended, "lift barrier", b.Path))
+	return fmt.Errorf("%w: %w", errBarrierInUse, fault.UnknownOutcome(ended, "lift barrier", b.Path))
 }
 
 // liftAfterOthers lifts z in the background, once the calls of Do that are
@@ -135,7 +138,7 @@ func (b *Barrier) liftAfterOthers(z *barrierZnode) <-chan error {
 	settled := make(chan error, 2)
 	running := sync.OnceFunc(func() { settled <- nil })
 	go func() {
-		err := writeDetached(b.Session, "lift barrier", b.Path, func(ctx context.Context, s *zk.Session) error {
+		err := base.WriteDetached(b.Session, "lift barrier", b.Path, func(ctx context.Context, s *zk.Session) error {
 			err := z.unregister(ctx, b.Path)
 			if err == nil {
 				err = awaitCalls(ctx, s, b.Path+callsSuffix, running)
@@ -148,7 +151,7 @@ func (b *Barrier) liftAfterOthers(z *barrierZnode) <-chan error {
 			}
 			return err
 		})
-		if err != nil && !sessionOver(err) && !noAuth(err) {
+		if err != nil && !fault.SessionOver(err) && !fault.NoAuth(err) {
 			z.s.Logger().Warn("a barrier was not lifted after overlapping calls", "path", b.Path, "err", err)
 		}
 		settled <- err
@@ -161,11 +164,11 @@ func (b *Barrier) liftAfterOthers(z *barrierZnode) <-chan error {
 func awaitCalls(ctx context.Context, s *zk.Session, dir string, running func()) error {
 	names, _, err := s.Children(ctx, dir)
 	for _, name := range names {
-		if err := awaitCall(ctx, s, zkpath.Join(dir, name), running); !noNode(err) {
+		if err := awaitCall(ctx, s, zkpath.Join(dir, name), running); !fault.NoNode(err) {
 			return err
 		}
 	}
-	if noNode(err) {
+	if fault.NoNode(err) {
 		return nil
 	}
 	return err
@@ -201,14 +204,14 @@ func awaitCall(ctx context.Context, s *zk.Session, path string, running func()) 
 // answerCalls restores the data of the registration c whenever another call has
 // cleared it (see awaitCall). By doing so, it promises that this call will lift
 // the barrier. It returns when ctx is done or the registration is gone.
-func (z *barrierZnode) answerCalls(ctx context.Context, c *contender, path string) {
-	stillSet, answer := zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)), zk.OpSet(c.path, labelOf(c.s), zk.AnyVersion)
-	retryWhileDenied(ctx, c.s, func() error {
+func (z *barrierZnode) answerCalls(ctx context.Context, c *contend.Contender, path string) {
+	stillSet, answer := zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)), zk.OpSet(c.Path, base.LabelOf(c.Session), zk.AnyVersion)
+	base.RetryWhileDenied(ctx, c.Session, func() error {
 		for {
-			data, _, changed, err := c.s.GetW(ctx, c.path)
+			data, _, changed, err := c.Session.GetW(ctx, c.Path)
 			if err == nil && len(data) == 0 {
 				z.anyVersion.Store(true) // the other call may have taken the barrier over
-				_, err = c.s.Txn(ctx, stillSet, answer)
+				_, err = c.Session.Txn(ctx, stillSet, answer)
 			}
 			if err != nil {
 				return err

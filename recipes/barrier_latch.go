@@ -9,6 +9,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/shutdown"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Latch is a distributed count-down latch. [Latch.Wait] blocks until
@@ -55,7 +58,7 @@ import (
 // PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
 // other times.
 type Latch struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -75,15 +78,15 @@ var errNoCount = errors.New("not a count")
 
 func (l *Latch) begin(ctx context.Context, op string) (*zk.Session, error) {
 	if l.Count < 0 {
-		return nil, badArgument(op, l.Path, "the count is negative")
+		return nil, fault.BadArgument(op, l.Path, "the count is negative")
 	}
-	return session(ctx, l.Session, op, l.Path)
+	return base.Session(ctx, l.Session, op, l.Path)
 }
 
 // remaining returns how many more calls of CountDown are needed to open the
 // latch, given its znode z.
 func (l *Latch) remaining(z zk.Znode) (int, error) {
-	if unwritten(z.Stat) || z.Stat.Version == 0 && z.Data == "" {
+	if cas.Unwritten(z.Stat) || z.Stat.Version == 0 && z.Data == "" {
 		return l.Count, nil
 	}
 	n, err := strconv.Atoi(z.Data)
@@ -91,7 +94,7 @@ func (l *Latch) remaining(z zk.Znode) (int, error) {
 		err = errNoCount
 	}
 	if err != nil {
-		return 0, &DecodeError{z.Path, z.Stat.Mzxid, err}
+		return 0, fault.Undecodable(z, err)
 	}
 	if z.Data[0] == '+' {
 		return max(l.Count-int(z.Stat.Version), 0), nil
@@ -120,7 +123,7 @@ func (l *Latch) CountDown(ctx context.Context) (remaining int, err error) {
 		return 0, err
 	}
 	var counted bool
-	err = changeOn(ctx, l.Session, "count down", l.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = cas.ChangeOn(ctx, l.Session, "count down", l.Path, func(z zk.Znode) ([]byte, bool, error) {
 		n, err := l.remaining(z)
 		counted = err == nil && n > 0
 		if !counted {
@@ -163,13 +166,13 @@ func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err
 	}
-	return onSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
+	return base.OnSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
 }
 
 func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 	// Use a linearizable read, because a member that lags may still show an
 	// earlier latch at the same path.
-	z, err := peek(ctx, s, l.Path, zk.Linearizable)
+	z, err := cas.Peek(ctx, s, l.Path, zk.Linearizable)
 	if err != nil {
 		return err
 	}
@@ -181,9 +184,9 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 	}
 	atFirst, _ := l.remaining(z)
 	var latch zk.Zxid // the czxid first seen, to detect that the znode was deleted and created again
-	for z, err := range logLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
+	for z, err := range base.LogLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
 		if err != nil {
-			return endOfWait(ctx, s, err)
+			return fault.EndOfWait(ctx, s, err)
 		}
 		if latch == 0 {
 			latch = z.Stat.Czxid

@@ -14,6 +14,9 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Counter is an atomic integer that all instances share. Use it for a sequence
@@ -57,7 +60,7 @@ import (
 // DistributedAtomicLong. Set [Encoding] to share it with Curator's SharedCount
 // or DistributedAtomicInteger, or with kazoo's Counter.
 type Counter struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session  zk.SessionSource
 	Path     string
@@ -67,7 +70,7 @@ type Counter struct {
 	// Nothing is stored until the counter is first changed.
 	Initial int64
 
-	adds combiner
+	adds cas.Combiner
 }
 
 // NewCounter returns a Counter at the given path.
@@ -182,19 +185,19 @@ func (c *Counter) decode(z zk.Znode) (int64, error) {
 	}
 	v, err := c.Encoding.decode(z.Data)
 	if err != nil {
-		return 0, &DecodeError{z.Path, z.Stat.Mzxid, err}
+		return 0, fault.Undecodable(z, err)
 	}
 	return v, nil
 }
 
 // begin returns the session for a call, and checks that Initial and values fit the encoding.
 func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Session, error) {
-	s, err := session(ctx, c.Session, op, c.Path)
+	s, err := base.Session(ctx, c.Session, op, c.Path)
 	if err != nil {
 		return nil, err
 	}
 	if c.Encoding > ASCII {
-		return nil, badArgument(op, c.Path, "unknown encoding")
+		return nil, fault.BadArgument(op, c.Path, "unknown encoding")
 	}
 	for _, v := range append(values, c.Initial) {
 		if !c.Encoding.fits(v) {
@@ -220,7 +223,7 @@ func (c *Counter) Get(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	z, err := peek(ctx, s, c.Path)
+	z, err := cas.Peek(ctx, s, c.Path)
 	if err != nil {
 		return 0, err
 	}
@@ -234,7 +237,7 @@ func (c *Counter) Set(ctx context.Context, v int64) error {
 	if _, err := c.begin(ctx, "set counter", v); err != nil {
 		return err
 	}
-	return putOn(ctx, c.Session, "set counter", c.Path, c.Encoding.encode(v))
+	return cas.PutOn(ctx, c.Session, "set counter", c.Path, c.Encoding.encode(v))
 }
 
 // CompareAndSwap sets the counter to new if its current value equals old, and
@@ -249,7 +252,7 @@ func (c *Counter) CompareAndSwap(ctx context.Context, old, new int64) (swapped b
 	if _, err := c.begin(ctx, "compare and swap", new); err != nil {
 		return false, err
 	}
-	err = changeOn(ctx, c.Session, "compare and swap", c.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = cas.ChangeOn(ctx, c.Session, "compare and swap", c.Path, func(z zk.Znode) ([]byte, bool, error) {
 		v, err := c.decode(z)
 		swapped = err == nil && v == old
 		return c.Encoding.encode(new), swapped, err
@@ -270,7 +273,7 @@ func (c *Counter) Add(ctx context.Context, delta int64) (before, after int64, er
 	if _, err := c.begin(ctx, "add"); err != nil {
 		return 0, 0, err
 	}
-	err = c.adds.change(ctx, c.Session, "add", c.Path, func(z zk.Znode) ([]byte, bool, error) {
+	err = c.adds.Change(ctx, c.Session, "add", c.Path, func(z zk.Znode) ([]byte, bool, error) {
 		v, err := c.decode(z)
 		if err != nil {
 			return nil, false, err
@@ -301,7 +304,7 @@ func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 // Block is a range of a counter's values that [Counter.Block] has reserved for
 // one caller. It is safe for concurrent use.
 type Block struct {
-	_ noCopy
+	_ base.NoCopy
 
 	first, size int64
 	used        atomic.Int64
@@ -317,7 +320,7 @@ type Block struct {
 // the errors of [Counter.Add].
 func (c *Counter) Block(ctx context.Context, size int64) (*Block, error) {
 	if size < 1 {
-		return nil, badArgument("block", c.Path, "a block needs at least one value")
+		return nil, fault.BadArgument("block", c.Path, "a block needs at least one value")
 	}
 	before, _, err := c.Add(ctx, size)
 	if err != nil {

@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Schedule determines when a Cron job is due. Use [Every] or [Daily] for simple
@@ -71,7 +73,7 @@ func (d daily) String() string { return fmt.Sprintf("daily at %02d:%02d", d.hour
 // like Daily(25, 0), or has no further tick.
 func NextTick(schedule Schedule, after time.Time, zone *time.Location) (time.Time, error) {
 	if schedule == nil {
-		return time.Time{}, badArgument("next tick", "", "nil Schedule")
+		return time.Time{}, fault.BadArgument("next tick", "", "nil Schedule")
 	}
 	ticks := calendar{schedule: schedule, zone: cmp.Or(zone, time.UTC)}
 	tick := ticks.next(after)
@@ -79,7 +81,7 @@ func NextTick(schedule Schedule, after time.Time, zone *time.Location) (time.Tim
 		return time.Time{}, err
 	}
 	if tick.IsZero() {
-		return time.Time{}, badArgument("next tick", "", fmt.Sprintf("the schedule has no tick after %v", after))
+		return time.Time{}, fault.BadArgument("next tick", "", fmt.Sprintf("the schedule has no tick after %v", after))
 	}
 	return tick, nil
 }
@@ -103,7 +105,7 @@ func (c *calendar) check(op, path string) error {
 	if c.stuckAt.IsZero() {
 		return nil
 	}
-	return badArgument(op, path, fmt.Sprintf("invalid schedule: Next(%v) is not after that time", c.stuckAt))
+	return fault.BadArgument(op, path, fmt.Sprintf("invalid schedule: Next(%v) is not after that time", c.stuckAt))
 }
 
 // maxShift is the largest amount by which a time zone's clocks can change at

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata" // the host may have no zones
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/testsize"

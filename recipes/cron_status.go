@@ -11,6 +11,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // CronStatus describes the last and the next run of a Cron job, as returned by
@@ -88,7 +91,7 @@ type cronRecord struct {
 // decoded record and the znode. If the znode does not exist, the record and the
 // znode's Stat are zero.
 func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronRecord, z zk.Znode, err error) {
-	z, err = peek(ctx, s, zkpath.Join(path, layout.CronStatus))
+	z, err = cas.Peek(ctx, s, zkpath.Join(path, layout.CronStatus))
 	if err != nil || z.Stat.Czxid == 0 {
 		return r, z, err
 	}
@@ -96,7 +99,7 @@ func readCronRecord(ctx context.Context, s *zk.Session, path string) (r cronReco
 		err = errors.New("not the status of a cron job")
 	}
 	if err != nil {
-		return cronRecord{}, z, &DecodeError{z.Path, z.Stat.Mzxid, err}
+		return cronRecord{}, z, fault.Undecodable(z, err)
 	}
 	return r, z, nil
 }
@@ -134,13 +137,13 @@ func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus
 // [*DecodeError] if the job's stored data cannot be decoded. It can also return
 // the usual read errors.
 func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
-	err = eachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
+	err = base.EachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
 		r, z, _, err := readCronStatus(ctx, s, c.Path)
 		if err != nil {
 			return err
 		}
 		if z.Stat.Czxid == 0 {
-			return opError("cron status", c.Path, zk.ErrNoNode)
+			return fault.OpError("cron status", c.Path, zk.ErrNoNode)
 		}
 		if r.unfinished() {
 			leader, err := c.election().firstVisible(ctx, s)

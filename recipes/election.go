@@ -15,6 +15,9 @@ import (
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Election elects one leader among the candidates on a path. The candidate that
@@ -65,7 +68,7 @@ import (
 // implementations. However, LeaderLatch, LeaderSelector and kazoo do not
 // recognize each other's candidates, so use at most one of them on a path.
 type Election struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -84,7 +87,7 @@ type Election struct {
 	Rest time.Duration
 
 	once  sync.Once
-	mixed layoutMix
+	mixed contend.LayoutMix
 }
 
 // NewElection returns an Election on the given path. It does not start a
@@ -98,9 +101,9 @@ func NewElection(s zk.SessionSource, path string) *Election {
 // LeaderSelector does.
 func (e *Election) prefix() string {
 	if e.Layout == Selector {
-		return contenderPrefix(layout.Lock, Curator)
+		return contend.Prefix(layout.Lock, Curator)
 	}
-	return contenderPrefix(layout.Latch, e.Layout)
+	return contend.Prefix(layout.Latch, e.Layout)
 }
 
 func isCandidate(name string) bool {
@@ -111,7 +114,7 @@ func isCandidate(name string) bool {
 // candidateLayout reports whether name is the name of a candidate's znode, and
 // if so, which layout it follows.
 func candidateLayout(name string) (Layout, bool) {
-	if l, ok := contenderLayout(layout.Latch, name); ok {
+	if l, ok := contend.ContenderLayout(layout.Latch, name); ok {
 		return l, true
 	}
 	return Selector, layout.Lock.Contends(name)
@@ -119,12 +122,12 @@ func candidateLayout(name string) (Layout, bool) {
 
 // waitQueue returns the election's waiting rule: a candidate waits for all
 // earlier candidates, whatever their layout.
-func (e *Election) waitQueue() waitQueue {
-	e.once.Do(func() { e.mixed.what, e.mixed.path = "Election", e.Path })
-	return waitQueue{afterScan: e.mixed.warnIfMixed, blocks: func(name string) bool {
+func (e *Election) waitQueue() contend.WaitQueue {
+	e.once.Do(func() { e.mixed.What, e.mixed.Path = "Election", e.Path })
+	return contend.WaitQueue{AfterScan: e.mixed.WarnIfMixed, Blocks: func(name string) bool {
 		layout, ok := candidateLayout(name)
 		if ok && layout != cmp.Or(e.Layout, Curator) {
-			e.mixed.found.Store(true)
+			e.mixed.Found.Store(true)
 		}
 		return ok
 	}}
@@ -149,32 +152,34 @@ type Leadership struct{ *Held }
 //   - It returns [zk.ErrBadArguments] if the value argument is "__REVOKE__" or
 //     "unlock". These values are reserved as the markers for [Revoke].
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	s, err := session(ctx, e.Session, "campaign", e.Path)
+	s, err := base.Session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
 		return nil, err
 	}
 	if revokes(value) {
-		return nil, badArgument("campaign", e.Path, "the value is reserved as the revocation marker")
+		return nil, fault.BadArgument("campaign", e.Path, "the value is reserved as the revocation marker")
 	}
 	prefix := e.prefix()
 	own := newCandidacy(s, prefix)
-	c, err := createContender(ctx, s,
+	c, err := contend.CreateContender(ctx, s,
 		zk.OpCreate(zkpath.Join(e.Path, prefix), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
-		own.end(sessionOver(err))
+		own.end(fault.SessionOver(err))
 		return nil, err
 	}
-	r, err := c.acquire(ctx, e.waitQueue())
+	r, err := c.Acquire(ctx, e.waitQueue())
 	if err != nil {
-		own.end(sessionOver(err))
-		c.removeAsync()
+		own.end(fault.SessionOver(err))
+		c.RemoveAsync()
 		return nil, err
 	}
 	own.elected(r)
-	return &Leadership{&Held{grant: r}}, nil
+	return &Leadership{newHeld(r)}, nil
 }
 
-func revokes(value []byte) bool { return string(value) == revokeData || string(value) == unlockData }
+func revokes(value []byte) bool {
+	return string(value) == contend.RevokeData || string(value) == contend.UnlockData
+}
 
 // Proclaim replaces the value that others see for this leader. It never takes
 // effect once another candidate has become the leader, and returns [ErrLost] or
@@ -187,7 +192,7 @@ func (l *Leadership) Proclaim(ctx context.Context, value []byte) error {
 		return err
 	}
 	if revokes(value) {
-		return badArgument("proclaim", l.Path(), "the value is reserved as the revocation marker")
+		return fault.BadArgument("proclaim", l.Path(), "the value is reserved as the revocation marker")
 	}
 	_, err := l.Session().Txn(ctx, l.Guard(), zk.OpSet(l.Path(), value, zk.AnyVersion))
 	if lost := l.Err(); lost != nil && errors.Is(err, zk.ErrGuard) {
@@ -228,14 +233,14 @@ func (l *Leadership) Resign(ctx context.Context) error { return l.Release(ctx) }
 // retry. In all cases, Run withdraws the caller from the election.
 func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.Context, l *Leadership) error) error {
 	if lead == nil {
-		return badArgument("run", e.Path, "nil function")
+		return fault.BadArgument("run", e.Path, "nil function")
 	}
 	if e.Rest < 0 {
-		return badArgument("run", e.Path, "Rest is negative")
+		return fault.BadArgument("run", e.Path, "Rest is negative")
 	}
 	for broken := 0; ; {
 		var l *Leadership
-		err := retryAtLimit(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
+		err := base.RetryAtLimit(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
 			l, err = e.Campaign(ctx, value)
 			return err
 		})
@@ -248,9 +253,9 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 		case ctx != nil && ctx.Err() != nil:
 			return wait.Cause(ctx)
 		case errors.Is(err, ErrBroken):
-			err = Backoff{}.Wait(ctx, broken)
+			err = base.Backoff{}.Wait(ctx, broken)
 			broken++
-		case sessionReplaced(ctx, e.Session, err):
+		case base.SessionReplaced(ctx, e.Session, err):
 			err = nil
 		}
 		if err != nil {
@@ -271,10 +276,10 @@ func (e *Election) runTerm(
 ) error {
 	rest := minTerm
 	began := time.Now()
-	lost, err := l.serve(ctx, func(under context.Context) error { return lead(under, l) })
+	lost, err := l.core.Serve(ctx, func(under context.Context) error { return lead(under, l) })
 	rest -= time.Since(began)
 	if e.Rest > 0 {
-		rest = e.Rest + jitter(e.Rest/2+1)
+		rest = e.Rest + base.Jitter(e.Rest/2+1)
 	}
 	switch {
 	case err != nil:
@@ -332,20 +337,20 @@ func leaderOf(z zk.Znode) Leader {
 // candidates' names only if the leader's znode is deleted between those two
 // reads.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
-	s, err := session(ctx, e.Session, "leader", e.Path)
+	s, err := base.Session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
 		return Leader{}, err
 	}
 	z, _, err := e.first(ctx, s)
 	if err != nil {
-		return Leader{}, preferContextError(ctx, err)
+		return Leader{}, fault.PreferContextError(ctx, err)
 	}
 	switch l := leaderOf(z); {
 	case candidacyOf(s, z).over():
 	case l.Token != 0:
 		return l, nil
 	case z.Stat.Czxid != 0:
-		return l, fmt.Errorf("%w: %w", ErrNoLeader, strayError(z.Path))
+		return l, fmt.Errorf("%w: %w", ErrNoLeader, contend.StrayError(z.Path))
 	}
 	return Leader{}, ErrNoLeader
 }
@@ -360,7 +365,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // but its time and memory grow with the number of candidates. It can return the
 // usual read errors.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
-	s, err := session(ctx, e.Session, "candidates", e.Path)
+	s, err := base.Session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -388,7 +393,7 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 func (e *Election) Observe(ctx context.Context) iter.Seq2[Leader, error] {
 	return func(yield func(Leader, error) bool) {
 		o := observer{election: e, yield: yield, seen: seenNothing}
-		err := checkContext(ctx, "observe", e.Path)
+		err := fault.CheckContext(ctx, "observe", e.Path)
 		for err == nil && !o.stopped {
 			err = o.follow(ctx)
 		}
@@ -428,7 +433,7 @@ func (o *observer) follow(ctx context.Context) error {
 	defer interrupt()
 	disarm := o.own.afterLoss(interrupt)
 	defer func() { disarm() }()
-	err := keepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
+	err := base.KeepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
 		for {
 			z, changed, err := o.read(following, s)
 			if err != nil {
@@ -464,10 +469,10 @@ func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed
 		z, changed, err = o.election.firstW(ctx, s)
 		return err
 	}
-	if err = read(); noAuth(err) && o.seen != seenNothing {
+	if err = read(); fault.NoAuth(err) && o.seen != seenNothing {
 		o.seen, o.stopped = seenRefusal, !o.yield(Leader{}, err)
 		if !o.stopped {
-			err = retryWhileDenied(ctx, s, read)
+			err = base.RetryWhileDenied(ctx, s, read)
 		}
 	}
 	return z, changed, err
@@ -501,7 +506,7 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden
 
 // firstVisible reads the first candidate that session s is allowed to read.
 func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
-	err = forEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
+	err = base.ForEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
 		ok := isCandidate(zkpath.Base(z.Path))
 		if ok {
 			first = z
@@ -518,12 +523,12 @@ func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Zn
 // matters when leaders change quickly: a client with high latency that
 // restarted the search each time would never finish it.
 func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
-	if _, found, err := s.Preceding(ctx, path, isCandidate); !noNode(err) {
+	if _, found, err := s.Preceding(ctx, path, isCandidate); !fault.NoNode(err) {
 		return found, err
 	}
 	place, _ := zkpath.Sequence(path)
 	for name, err := range s.ChildrenSeq(ctx, e.Path, "") {
-		if err != nil && !noNode(err) {
+		if err != nil && !fault.NoNode(err) {
 			return false, err
 		}
 		if n, _ := zkpath.Sequence(name); n < place && isCandidate(name) {
@@ -566,7 +571,7 @@ func (e *Election) firstW(ctx context.Context, s *zk.Session) (zk.Znode, leaderW
 				return zk.Znode{Path: z.Path, Data: string(data), Stat: st}, leaderWatch{events, stop, nil}, nil
 			}
 			stop()
-			if noNode(err) {
+			if fault.NoNode(err) {
 				continue // the candidate was deleted between the two reads
 			}
 			if err != nil {

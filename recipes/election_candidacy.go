@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/contend"
 )
 
 // candidacy records whether one of this process's own candidates has lost its
@@ -24,7 +25,7 @@ import (
 // the candidate.
 type candidacy struct {
 	key   candidacyKey
-	grant atomic.Pointer[grant] // set from when the candidate is elected until end is called
+	grant atomic.Pointer[contend.Grant] // set from when the candidate is elected until end is called
 	lost  context.Context
 	lose  context.CancelFunc
 }
@@ -80,14 +81,14 @@ func candidacyOf(s *zk.Session, z zk.Znode) *candidacy {
 // If the leader resigns, and the ensemble confirms that while the session's
 // lease is still valid, the leadership does not count as lost. Observers then
 // go straight to the next leader, without seeing "no leader" in between.
-func (c *candidacy) elected(r *grant) {
+func (c *candidacy) elected(r *contend.Grant) {
 	c.grant.Store(r)
-	context.AfterFunc(r.ctx, func() {
+	context.AfterFunc(r.Context, func() {
 		select {
-		case <-r.gone:
-		case <-r.lease.Done():
+		case <-r.Gone:
+		case <-r.Lease.Done():
 		}
-		c.end(r.lease.Err() != nil)
+		c.end(r.Lease.Err() != nil)
 	})
 }
 
@@ -114,7 +115,7 @@ func (c *candidacy) over() bool {
 		return false
 	}
 	r := c.grant.Load()
-	return c.lost.Err() != nil || r != nil && errors.Is(r.lost(), ErrLost)
+	return c.lost.Err() != nil || r != nil && errors.Is(r.Err(), ErrLost)
 }
 
 // afterLoss arranges for fn to run when candidacy c is lost, like

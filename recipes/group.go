@@ -15,11 +15,10 @@ import (
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
-
-// Shallow is the [Layout] that names znodes as kazoo's ShallowParty does. It
-// applies only to groups, including the group that a [Partitioner] uses.
-const Shallow Layout = 65
 
 // Group provides group membership: each process joins with an ID and some data,
 // and any process can list and watch the group's members.
@@ -61,7 +60,7 @@ const Shallow Layout = 65
 // Layout is Kazoo or Shallow, it lists only the members that joined with Kazoo
 // or Shallow.
 type Group struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -103,19 +102,19 @@ func (g *Group) name(id string, data []byte) (string, []byte, error) {
 	case Curator:
 	case Kazoo:
 		if len(data) > 0 {
-			return "", nil, badArgument("join", g.Path, "in kazoo's layout the data is the id")
+			return "", nil, fault.BadArgument("join", g.Path, "in kazoo's layout the data is the id")
 		}
-		name, data = strings.ReplaceAll(newUUID(), "-", "")+partyMark, []byte(id)
+		name, data = strings.ReplaceAll(contend.NewUUID(), "-", "")+partyMark, []byte(id)
 	case Shallow:
-		name = strings.ReplaceAll(newUUID(), "-", "") + "-" + id
+		name = strings.ReplaceAll(contend.NewUUID(), "-", "") + "-" + id
 		if data == nil {
 			data = []byte(id)
 		}
 	default:
-		return "", nil, badArgument("join", g.Path, "unsupported group layout "+g.layout().String())
+		return "", nil, fault.BadArgument("join", g.Path, "unsupported group layout "+g.layout().String())
 	}
 	if got, ok := g.id(name, string(data)); !ok || got != id || id == "" || strings.Contains(name, "/") {
-		return "", nil, badArgument("join", g.Path, "invalid member id for layout "+g.layout().String())
+		return "", nil, fault.BadArgument("join", g.Path, "invalid member id for layout "+g.layout().String())
 	}
 	return name, data, zk.ValidPath(zkpath.Join(g.Path, name))
 }
@@ -171,7 +170,7 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 // Join can return the errors of [Presence.Start], and [zk.ErrBadArguments] if
 // the ID is invalid.
 func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, error) {
-	if _, err := session(ctx, g.Session, "join", g.Path); err != nil {
+	if _, err := base.Session(ctx, g.Session, "join", g.Path); err != nil {
 		return nil, err
 	}
 	name, data, err := g.name(id, data)
@@ -194,11 +193,11 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 // memory grow with the size of the group. To keep track of a large group, use
 // [Group.Changes] instead. Members can return the usual read errors.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
-	s, err := session(ctx, g.Session, "members", g.Path)
+	s, err := base.Session(ctx, g.Session, "members", g.Path)
 	if err != nil {
 		return nil, err
 	}
-	list, err := readChildren(ctx, s, g.Path)
+	list, err := base.ReadChildren(ctx, s, g.Path)
 	return g.members(list), err
 }
 
@@ -279,7 +278,7 @@ func (g *Group) memberChange(c Change) (MemberChange, bool) {
 // watch, and a goroutine while it waits. It corresponds to kazoo's
 // PatientChildrenWatch.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
-	if _, err := session(ctx, g.Session, "settled", g.Path); err != nil {
+	if _, err := base.Session(ctx, g.Session, "settled", g.Path); err != nil {
 		return nil, err
 	}
 	d, err := openDirectory(ctx, g.Session, g.Path)
@@ -319,7 +318,7 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 // or left since, that is the start of the earlier call's quiet period.
 // Otherwise it is the current time.
 func (g *Group) quietSince(ctx context.Context) (since time.Time, err error) {
-	err = eachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
+	err = base.EachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
 		st, _, err := s.Exists(ctx, g.Path)
 		if err != nil {
 			return err

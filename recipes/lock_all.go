@@ -7,6 +7,9 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // LockAll acquires the locks on several paths, and either gets all of them or
@@ -45,9 +48,9 @@ import (
 // each path.
 func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Held, err error) {
 	if len(paths) == 0 {
-		return nil, badArgument("lock all", "", "no paths")
+		return nil, fault.BadArgument("lock all", "", "no paths")
 	}
-	s, err := session(ctx, src, "lock all", paths[0])
+	s, err := base.Session(ctx, src, "lock all", paths[0])
 	if err != nil {
 		return nil, err
 	}
@@ -60,36 +63,36 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 		locks[i] = NewLock(s, path)
 		steps[i] = locks[i].createOp(s)
 	}
-	defer endWait(ctx, beginWait(s, paths[0]), &err)
-	c, err := createContenderN(ctx, s, len(steps), steps...)
+	defer base.EndWait(ctx, base.BeginWait(s, paths[0]), &err)
+	c, err := contend.CreateContenderN(ctx, s, len(steps), steps...)
 	if err != nil {
 		return nil, err
 	}
-	var r *grant
+	var r *contend.Grant
 	if err = awaitAll(ctx, c, locks); err == nil {
-		r, err = c.awaitGrant(ctx)
+		r, err = c.AwaitGrant(ctx)
 	}
-	return c.held(r, err)
+	return publicHeld(c.Hold(r, err))
 }
 
 // awaitAll waits until each znode of c is first in its wait queue. It fails as
 // soon as any of those znodes is deleted.
-func awaitAll(ctx context.Context, c *contender, locks []*Lock) error {
+func awaitAll(ctx context.Context, c *contend.Contender, locks []*Lock) error {
 	waiting, cancel := context.WithCancel(ctx)
 	first := make(chan error, 2*len(locks))
 	var all sync.WaitGroup
 	defer all.Wait()
 	defer cancel()
-	for i, z := range c.znodes() {
+	for i, z := range c.Znodes() {
 		all.Go(func() {
 			var releaseOps []zk.Op // stays empty, because these locks do not set Grace
-			err := z.awaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
+			err := z.AwaitCondition(waiting, locks[i].acquireCondition(waiting, &z, &releaseOps))
 			first <- err
 			// Once this znode is first in its queue, keep watching it while the
 			// other znodes wait, in case it is deleted.
 			if err == nil {
-				first <- z.awaitCondition(waiting, func(context.Context) (bool, wakeup, error) {
-					return false, wakeup{}, nil
+				first <- z.AwaitCondition(waiting, func(context.Context) (bool, contend.Wakeup, error) {
+					return false, contend.Wakeup{}, nil
 				})
 			}
 		})

@@ -11,6 +11,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // grace is the grace record, which lets the next holder of a lock tell a crash
@@ -56,7 +59,7 @@ const (
 // so that reading the record again does not restart the grace period.
 func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace, error) {
 	data, st, err := s.Get(ctx, l.Path+graceSuffix)
-	if noNode(err) {
+	if fault.NoNode(err) {
 		return grace{}, nil
 	}
 	if err != nil {
@@ -70,7 +73,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	// The latest possible end is g.Millis from now, which is when a grace
 	// period that starts now would end. A later end in the record must have
 	// been stored before the ensemble's time was set back, so replace it.
-	latest := ceilMillis(delayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
+	latest := base.CeilMillis(base.DelayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
 	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
 	if g.fresh {
 		g.Until = latest
@@ -104,28 +107,28 @@ func (g grace) encode() []byte {
 	return data
 }
 
-func (l *Lock) graceOf(c *contender) grace {
-	return grace{Holder: c.token, Millis: max(l.Grace.Milliseconds(), 1)}
+func (l *Lock) graceOf(c *contend.Contender) grace {
+	return grace{Holder: c.Token, Millis: max(l.Grace.Milliseconds(), 1)}
 }
 
 // writeGrace deletes the previous holder's grace record, if there is one, and
 // stores a record for c if l.Grace is set. The first contender calls it before
 // taking the lock, so that a lock with a grace period is never held without its
 // record.
-func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err error) {
+func (l *Lock) writeGrace(ctx context.Context, c *contend.Contender, old grace) (err error) {
 	if l.Grace == 0 && !old.exists {
 		return nil
 	}
-	path, steps := l.Path+graceSuffix, c.guards()
+	path, steps := l.Path+graceSuffix, c.Guards()
 	if old.exists {
 		steps = append(steps, zk.OpDelete(path, zk.AnyVersion))
 	}
 	if l.Grace == 0 {
-		_, err = c.s.Txn(ctx, steps...)
+		_, err = c.Session.Txn(ctx, steps...)
 	} else {
 		create := zk.OpCreate(path, l.graceOf(c).encode(), zk.Persistent|zk.Parents)
-		ttl := min(l.Grace, longestTTL) + 2*c.s.Timeout() + graceMargin
-		_, _, err = txnExpiring(ctx, c.s, append(steps, create), len(steps), ttl)
+		ttl := min(l.Grace, base.LongestTTL) + 2*c.Session.Timeout() + graceMargin
+		_, _, err = base.TxnExpiring(ctx, c.Session, append(steps, create), len(steps), ttl)
 	}
 	if errors.Is(err, zk.ErrGuard) {
 		return ErrBroken
@@ -135,15 +138,15 @@ func (l *Lock) writeGrace(ctx context.Context, c *contender, old grace) (err err
 
 // renewGrace periodically rewrites the grace record of grant r, so that the
 // record's TTL does not expire while the lock is held. It returns when r ends.
-func (l *Lock) renewGrace(r *grant) {
-	renewal := zk.OpSet(l.Path+graceSuffix, l.graceOf(&r.contender).encode(), zk.AnyVersion)
-	for wait.Sleep(r.ctx, graceMargin/3) {
-		_, err := r.s.Unguarded().Txn(r.ctx, r.guard(), renewal)
-		if noNode(err) {
-			err = l.writeGrace(r.ctx, &r.contender, grace{})
+func (l *Lock) renewGrace(r *contend.Grant) {
+	renewal := zk.OpSet(l.Path+graceSuffix, l.graceOf(&r.Contender).encode(), zk.AnyVersion)
+	for wait.Sleep(r.Context, graceMargin/3) {
+		_, err := r.Session.Unguarded().Txn(r.Context, r.Guard(), renewal)
+		if fault.NoNode(err) {
+			err = l.writeGrace(r.Context, &r.Contender, grace{})
 		}
-		if err != nil && r.lost() == nil {
-			r.s.Logger().Warn("the record of a lock's grace was not renewed", "path", l.Path, "err", err)
+		if err != nil && r.Err() == nil {
+			r.Session.Logger().Warn("the record of a lock's grace was not renewed", "path", l.Path, "err", err)
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // KeyedLock is a set of distributed locks that you lock and unlock by key. Use
@@ -52,7 +54,7 @@ import (
 // The lock of a key is the Lock at PATH/KEY.lock, where the key is escaped as
 // by url.PathEscape.
 type KeyedLock struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -99,7 +101,7 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	// The caller must first wait for other callers in this process, and then
 	// for the distributed lock. Record both as a single wait in the metrics.
 	if s, noSession := l.session(ctx, "lock"); noSession == nil {
-		defer endWait(ctx, beginWait(s, l.Path), &err)
+		defer base.EndWait(ctx, base.BeginWait(s, l.Path), &err)
 	}
 	if err := gate.taken.Lock(ctx); err != nil {
 		k.leave(key, gate)
@@ -245,7 +247,7 @@ func acquireAgain(ctx context.Context, acquire func(context.Context) (*Held, err
 // check validates the context, the path and the key, so that an invalid call
 // fails before it waits for other callers.
 func (k *KeyedLock) check(ctx context.Context, op, key string) error {
-	if err := checkContext(ctx, op, k.Path); err != nil {
+	if err := fault.CheckContext(ctx, op, k.Path); err != nil {
 		return err
 	}
 	if err := zk.ValidPath(k.Path); err != nil {

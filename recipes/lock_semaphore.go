@@ -15,6 +15,10 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Semaphore limits how many callers can do something at the same time, across
@@ -73,7 +77,7 @@ import (
 // path. kazoo's Semaphore keeps its leases elsewhere, so it must not share a
 // path with this Semaphore.
 type Semaphore struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -113,7 +117,9 @@ func (m *Semaphore) leases() string { return zkpath.Join(m.Path, layout.Semaphor
 
 // waitQueue returns the semaphore's waiting rule: a waiter waits for all
 // earlier waiters.
-func (m *Semaphore) waitQueue() waitQueue { return waitQueue{blocks: layout.Lock.Contends} }
+func (m *Semaphore) waitQueue() contend.WaitQueue {
+	return contend.WaitQueue{Blocks: layout.Lock.Contends}
+}
 
 // Acquire blocks until the caller holds one unit or ctx is done. If it fails,
 // any lease or place in the wait queue that it created is removed in the
@@ -143,22 +149,22 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer endWait(ctx, beginWait(s, m.Path), &err)
+	defer base.EndWait(ctx, base.BeginWait(s, m.Path), &err)
 	for {
 		t, err := m.readState(ctx, s)
 		if err != nil {
-			return nil, preferContextError(ctx, err)
+			return nil, fault.PreferContextError(ctx, err)
 		}
 		c, err := m.enterFree(ctx, s, t, n)
 		if err == nil && c != nil {
-			r, err := c.awaitGrant(ctx)
-			return c.held(r, err)
+			r, err := c.AwaitGrant(ctx)
+			return publicHeld(c.Hold(r, err))
 		}
-		if err != nil && !isConflict(err) {
+		if err != nil && !cas.IsConflict(err) {
 			return nil, err
 		}
-		c, err = createContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
-		if isConflict(err) {
+		c, err = contend.CreateContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
+		if cas.IsConflict(err) {
 			continue // the stored limit has changed since it was read
 		}
 		if err != nil {
@@ -181,7 +187,7 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 	for current := false; ; {
 		t, err := m.readState(ctx, s)
 		if err != nil {
-			return nil, preferContextError(ctx, err)
+			return nil, fault.PreferContextError(ctx, err)
 		}
 		if t.waiting > 0 {
 			return m.tryQueued(ctx, s)
@@ -189,9 +195,9 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 		c, err := m.enterFree(ctx, s, t, 1)
 		switch {
 		case err == nil && c != nil:
-			r, err := c.awaitGrant(ctx)
-			return c.held(r, err)
-		case isConflict(err):
+			r, err := c.AwaitGrant(ctx)
+			return publicHeld(c.Hold(r, err))
+		case cas.IsConflict(err):
 			current = true // this member has applied the rejected write, so it is up to date
 		case err != nil:
 			return nil, err
@@ -199,7 +205,7 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 			return nil, cmp.Or(m.checkStrays(ctx, s, t, 1), ErrNotAcquired)
 		default:
 			if err := s.Sync(ctx); err != nil { // this member may lag, so catch up before giving up
-				return nil, preferContextError(ctx, err)
+				return nil, fault.PreferContextError(ctx, err)
 			}
 			current = true
 		}
@@ -210,7 +216,7 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 // Those children are not necessarily waiters, so it tries to join the wait
 // queue to find out.
 func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error) {
-	c, err := m.waitQueue().tryJoin(ctx, s, m.locks(), m.waiterOp(s, 1))
+	c, err := m.waitQueue().TryJoin(ctx, s, m.locks(), m.waiterOp(s, 1))
 	if err != nil {
 		return nil, err
 	}
@@ -218,29 +224,29 @@ func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error)
 	if err == nil {
 		lease, err := m.enterQueued(ctx, c, t, 1)
 		if err == nil && lease != nil {
-			r, err := lease.awaitGrant(ctx)
-			return lease.held(r, err)
+			r, err := lease.AwaitGrant(ctx)
+			return publicHeld(lease.Hold(r, err))
 		}
-		if err == nil || isConflict(err) {
+		if err == nil || cas.IsConflict(err) {
 			err = m.checkStrays(ctx, s, t, 1)
 		}
-		return nil, c.giveUp(ctx, err)
+		return nil, c.GiveUp(ctx, err)
 	}
-	return nil, c.giveUp(ctx, err)
+	return nil, c.GiveUp(ctx, err)
 }
 
 // check returns the session for a call that takes n units, and rejects an invalid n or Limit.
 func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, error) {
-	s, err := session(ctx, m.Session, op, m.Path)
+	s, err := base.Session(ctx, m.Session, op, m.Path)
 	switch {
 	case err != nil:
 		return nil, err
 	case n < 1:
-		return nil, badArgument(op, m.Path, "at least one unit must be acquired")
+		return nil, fault.BadArgument(op, m.Path, "at least one unit must be acquired")
 	case m.Limit < 0 || m.Limit == 0 && !m.SharedLimit:
-		return nil, badArgument(op, m.Path, "a semaphore needs a limit of at least 1")
+		return nil, fault.BadArgument(op, m.Path, "a semaphore needs a limit of at least 1")
 	case n > m.Limit && !m.SharedLimit:
-		return nil, badArgument(op, m.Path, fmt.Sprintf("%d units of %d", n, m.Limit))
+		return nil, fault.BadArgument(op, m.Path, fmt.Sprintf("%d units of %d", n, m.Limit))
 	}
 	return s, nil
 }
@@ -248,7 +254,7 @@ func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, e
 // waiterOp returns the operation that adds a waiter for n units to the wait
 // queue.
 func (m *Semaphore) waiterOp(s *zk.Session, n int) zk.Op {
-	return zk.OpCreate(zkpath.Join(m.locks(), waiterPrefix(n)), contenderData(s, m.Data),
+	return zk.OpCreate(zkpath.Join(m.locks(), waiterPrefix(n)), contend.Data(s, m.Data),
 		zk.Ephemeral|zk.Sequential|zk.Parents)
 }
 
@@ -288,7 +294,7 @@ func (m *Semaphore) readRoom(ctx context.Context, s *zk.Session) (t semaphoreSta
 // yet, readLimit creates PATH.
 func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreState, err error) {
 	data, st, err := s.GetString(ctx, m.Path)
-	absent := noNode(err)
+	absent := fault.NoNode(err)
 	if err != nil && !absent {
 		return t, err
 	}
@@ -318,7 +324,7 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 			t.limit = m.Limit
 			break
 		}
-		t.steps = unchangedOps(m.Path, zk.Token(st.Czxid), st.Version)
+		t.steps = cas.UnchangedOps(m.Path, zk.Token(st.Czxid), st.Version)
 	}
 	t.limit, t.stored = min(t.limit, math.MaxInt32), st.Mzxid
 	return t, nil
@@ -331,7 +337,7 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 func (m *Semaphore) createShared(ctx context.Context, s *zk.Session, limit []byte) error {
 	create := zk.OpCreate(m.Path, limit, zk.Persistent|zk.Parents)
 	_, err := s.Txn(ctx, create, zk.OpSet(m.Path, limit, 0))
-	if noAuth(err) {
+	if fault.NoAuth(err) {
 		_, err = s.Do(ctx, create)
 	}
 	return err
@@ -351,7 +357,7 @@ func (m *Semaphore) parse(data string, st zk.Stat) (limit int, err error) {
 
 // enterFree acquires n units without joining the wait queue, provided that
 // enough units are free and nobody is waiting. Otherwise it returns nil, nil.
-func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreState, n int) (*contender, error) {
+func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreState, n int) (*contend.Contender, error) {
 	if t.waiting > 0 || t.leases > t.limit-n {
 		return nil, nil
 	}
@@ -364,11 +370,11 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 // wait queue or have received an invitation. One transaction deletes c's znode
 // and creates the n leases. If too few units are free, enterQueued returns nil,
 // nil.
-func (m *Semaphore) enterQueued(ctx context.Context, c *contender, t semaphoreState, n int) (*contender, error) {
+func (m *Semaphore) enterQueued(ctx context.Context, c *contend.Contender, t semaphoreState, n int) (*contend.Contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
 	}
-	return m.enter(ctx, c.s, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.deleteOps()))
+	return m.enter(ctx, c.Session, n, slices.Concat(t.steps, []zk.Op{m.capacity(t, n)}, c.DeleteOps()))
 }
 
 // capacity returns a guard that fails unless n units are free under the limit
@@ -378,13 +384,13 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 	return zk.OpCheckChildren(m.leases(), zk.LessEq, t.limit-n)
 }
 
-func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contender, error) {
+func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contend.Contender, error) {
 	for range n {
 		steps = append(steps,
-			zk.OpCreate(zkpath.Join(m.leases(), contenderPrefix(layout.Lease, Curator)), contenderData(s, m.Data),
+			zk.OpCreate(zkpath.Join(m.leases(), contend.Prefix(layout.Lease, Curator)), contend.Data(s, m.Data),
 				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
-	return createContenderN(ctx, s, n, steps...)
+	return contend.CreateContenderN(ctx, s, n, steps...)
 }
 
 // checkStrays returns an error if n units can never become free, even after all
@@ -394,7 +400,7 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 	if t.limit < n {
 		return nil
 	}
-	return checkStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
+	return base.CheckStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
 		st, found, err := s.Exists(ctx, zkpath.Join(m.leases(), name))
 		return err == nil && found && st.EphemeralOwner == 0
 	})
@@ -423,22 +429,22 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 // Semaphore later wrote its limit to. Such a container is still deleted when it
 // is unused, and the limit is then lost.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
-	switch _, err := session(ctx, m.Session, "set limit", m.Path); {
+	switch _, err := base.Session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
 		return err
 	case !m.SharedLimit:
-		return badArgument("set limit", m.Path, "the limit is not shared")
+		return fault.BadArgument("set limit", m.Path, "the limit is not shared")
 	case n < 0 || n > math.MaxInt32:
-		return badArgument("set limit", m.Path, fmt.Sprintf("a limit of %d", n))
+		return fault.BadArgument("set limit", m.Path, fmt.Sprintf("a limit of %d", n))
 	}
 	text := strconv.AppendInt(nil, int64(n), 10)
-	return onSession(ctx, m.Session, "set limit", m.Path, func(s *zk.Session) error {
+	return base.OnSession(ctx, m.Session, "set limit", m.Path, func(s *zk.Session) error {
 		for {
 			st, err := s.Set(ctx, m.Path, text, zk.AnyVersion)
 			if err == nil {
 				err = m.keep(ctx, s, st)
 			}
-			if !noNode(err) {
+			if !fault.NoNode(err) {
 				return err
 			}
 			err = m.createShared(ctx, s, text)
@@ -471,9 +477,9 @@ func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 	case err == nil || errors.Is(err, zk.ErrNodeExists):
 		return nil
 	case errors.Is(err, zk.ErrGuard):
-		return opError("set limit", m.Path, zk.ErrNoNode)
+		return fault.OpError("set limit", m.Path, zk.ErrNoNode)
 	case ctx.Err() != nil:
-		return unknownOutcome(ctx, "set limit", m.Path)
+		return fault.UnknownOutcome(ctx, "set limit", m.Path)
 	}
 	s.Logger().Warn("the limit is set, but an idle semaphore may lose it", "path", m.Path, "err", err)
 	return nil
@@ -490,7 +496,7 @@ func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 // memory grow with the number of units held. It can return the usual read
 // errors.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
-	s, err := session(ctx, m.Session, "holders", m.Path)
+	s, err := base.Session(ctx, m.Session, "holders", m.Path)
 	if err != nil {
 		return nil, err
 	}

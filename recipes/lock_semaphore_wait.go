@@ -13,6 +13,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
 )
 
 // invitation is the data that tells a semaphore's waiter to take its units
@@ -32,25 +35,25 @@ const maxInvitations = 256
 // waiterPrefix returns the name of a new waiter's znode, without the sequence
 // number. The UUID in the name ends with the number of units that the waiter
 // wants, which also marks the waiter as one that understands invitations.
-func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(numberedUUID(units)) }
+func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(contend.NumberedUUID(units)) }
 
 // unitsOf returns the number of units that waiterPrefix encoded in a waiter's
 // name. It reports false for Curator's waiters, whose names have no such number.
 func unitsOf(name string) (units int, ok bool) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(name, layout.Protected), layout.Lock.CuratorMark())
-	return uuidNumber(id)
+	return contend.UuidNumber(id)
 }
 
 // semaphoreWaiter is the state of one AcquireN call that is waiting for n
 // units.
 type semaphoreWaiter struct {
 	m *Semaphore
-	c *contender // the call's znode in the wait queue
+	c *contend.Contender // the call's znode in the wait queue
 	n int
 
-	lease    *contender // the acquired leases; nil while still waiting
-	first    bool       // this waiter has reached the front of the queue
-	answered zk.Zxid    // the zxid of the last invitation that this waiter acted on
+	lease    *contend.Contender // the acquired leases; nil while still waiting
+	first    bool               // this waiter has reached the front of the queue
+	answered zk.Zxid            // the zxid of the last invitation that this waiter acted on
 
 	// due is when to check for leases that no session owns. After that check,
 	// due stays zero until a change wakes the waiter.
@@ -63,12 +66,12 @@ type semaphoreWaiter struct {
 func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 	for w.lease == nil {
 		if err := w.step(ctx); err != nil {
-			w.c.removeAsync()
-			return nil, w.c.notAcquired(ctx, err)
+			w.c.RemoveAsync()
+			return nil, w.c.NotAcquired(ctx, err)
 		}
 	}
-	r, err := w.lease.awaitGrant(ctx)
-	return w.lease.held(r, err)
+	r, err := w.lease.AwaitGrant(ctx)
+	return publicHeld(w.lease.Hold(r, err))
 }
 
 // step makes one attempt to acquire the waiter's units. If they are not
@@ -77,9 +80,9 @@ func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 func (w *semaphoreWaiter) step(ctx context.Context) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	data, st, own, err := w.c.s.GetW(watching, w.c.path)
+	data, st, own, err := w.c.Session.GetW(watching, w.c.Path)
 	if err == nil {
-		err = w.c.check(st)
+		err = w.c.Check(st)
 	}
 	if err == nil && st.Version > 0 && string(data) == invitation && st.Mzxid != w.answered {
 		w.answered = st.Mzxid
@@ -88,14 +91,14 @@ func (w *semaphoreWaiter) step(ctx context.Context) error {
 	if err != nil || w.lease != nil {
 		return err
 	}
-	blocked, next, err := w.m.waitQueue().watchPredecessor(watching, w.c)
+	blocked, next, err := w.m.waitQueue().WatchPredecessor(watching, w.c)
 	if err == nil && !blocked {
 		next, err = w.lead(ctx, watching)
 	}
 	if err != nil || w.lease != nil {
 		return err
 	}
-	return awaitWakeup(ctx, next, own)
+	return contend.AwaitWakeup(ctx, next, own)
 }
 
 // accept tries to take the waiter's units after it has received an invitation.
@@ -105,11 +108,11 @@ func (w *semaphoreWaiter) step(ctx context.Context) error {
 func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 	t := semaphoreState{limit: min(w.m.Limit, math.MaxInt32)}
 	if w.m.SharedLimit {
-		if t, err = w.m.readLimit(ctx, w.c.s); err != nil || t.stored > w.answered {
+		if t, err = w.m.readLimit(ctx, w.c.Session); err != nil || t.stored > w.answered {
 			return err
 		}
 	}
-	if w.lease, err = w.m.enterQueued(ctx, w.c, t, w.n); isConflict(err) {
+	if w.lease, err = w.m.enterQueued(ctx, w.c, t, w.n); cas.IsConflict(err) {
 		return nil // the leases or the limit have changed, so keep waiting
 	}
 	return err
@@ -119,8 +122,8 @@ func (w *semaphoreWaiter) accept(ctx context.Context) (err error) {
 // acquire its units. If the waiter has to keep waiting, lead returns watches on
 // the leases and on the limit. The step method also watches the waiter's own
 // znode. These three watches cover everything that can make the attempt fail.
-func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err error) {
-	m, s := w.m, w.c.s
+func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next contend.Wakeup, err error) {
+	m, s := w.m, w.c.Session
 	// Make the first attempt without setting watches. On a client each watch
 	// costs a round trip, which would delay all the other waiters too.
 	if !w.first {
@@ -129,20 +132,20 @@ func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err 
 			return next, err
 		}
 	}
-	if _, _, next.changed[0], err = s.ExistsW(watching, m.Path); err != nil {
+	if _, _, next.Changed[0], err = s.ExistsW(watching, m.Path); err != nil {
 		return next, err
 	}
 	leases, err := s.Watch(watching, m.leases(), zk.WatchChildSet|zk.WatchAccess)
 	if err != nil {
 		return next, err
 	}
-	next.changed[1] = leases.Events()
+	next.Changed[1] = leases.Events()
 	t, err := w.enterIfRoom(ctx)
 	switch now := time.Now(); {
 	case w.lease != nil || err != nil:
 	case w.due.IsZero() || now.Before(w.due):
-		next.after = time.Second
-		w.due = now.Add(next.after)
+		next.After = time.Second
+		w.due = now.Add(next.After)
 	default:
 		w.due, err = time.Time{}, m.checkStrays(watching, s, t, w.n)
 	}
@@ -153,11 +156,11 @@ func (w *semaphoreWaiter) lead(ctx, watching context.Context) (next wakeup, err 
 // not return a conflict with another write as an error, because the caller then
 // either reads the state again or is told of the change by a watch.
 func (w *semaphoreWaiter) enterIfRoom(ctx context.Context) (semaphoreState, error) {
-	t, err := w.m.readRoom(ctx, w.c.s)
+	t, err := w.m.readRoom(ctx, w.c.Session)
 	if err == nil {
 		err = w.enterWithOthers(ctx, t)
 	}
-	if isConflict(err) {
+	if cas.IsConflict(err) {
 		err = nil
 	}
 	return t, err
@@ -172,9 +175,9 @@ func (w *semaphoreWaiter) enterWithOthers(ctx context.Context, t semaphoreState)
 	if err != nil {
 		return err
 	}
-	own := slices.Concat(t.steps, []zk.Op{m.capacity(t, w.n+units)}, w.c.deleteOps())
+	own := slices.Concat(t.steps, []zk.Op{m.capacity(t, w.n+units)}, w.c.DeleteOps())
 	for len(guests) > 0 {
-		w.lease, err = m.enter(ctx, w.c.s, w.n, slices.Concat(own, guests))
+		w.lease, err = m.enter(ctx, w.c.Session, w.n, slices.Concat(own, guests))
 		switch txn, failed := errors.AsType[*zk.TxnError](err); {
 		case failed && txn.Index >= len(own) && txn.Index < len(own)+len(guests):
 			// That waiter has left the queue, or this session may not write its
@@ -198,7 +201,7 @@ func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op,
 	if room <= 0 {
 		return nil, 0, nil
 	}
-	err = forEachSequentialAfter(ctx, w.c.s, w.m.locks(), zkpath.Base(w.c.path), func(z zk.Znode) bool {
+	err = base.ForEachSequentialAfter(ctx, w.c.Session, w.m.locks(), zkpath.Base(w.c.Path), func(z zk.Znode) bool {
 		if !layout.Lock.Contends(zkpath.Base(z.Path)) {
 			return true
 		}

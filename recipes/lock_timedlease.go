@@ -15,6 +15,10 @@ import (
 	"github.com/zk/zk/internal/layout"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // TimedLease is a lease that lasts for a fixed time, whatever happens to its
@@ -93,7 +97,7 @@ import (
 // locks PATH while it examines the lease, and Try fails for as long as that
 // lock is held.
 type TimedLease struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -170,12 +174,12 @@ type slot struct {
 // If [zk.MaybeApplied] is true for the error, you may have acquired the lease.
 // Call Try again to find out.
 func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
-	s, err := session(ctx, t.Session, "try lease", t.Path)
+	s, err := base.Session(ctx, t.Session, "try lease", t.Path)
 	switch {
 	case err != nil:
 		return nil, err
 	case t.Holder == "" || t.For <= 0 || t.Slots < 0 || !utf8.ValidString(t.Holder):
-		return nil, badArgument("try lease", t.Path,
+		return nil, fault.BadArgument("try lease", t.Path,
 			"a timed lease needs a UTF-8 holder name, a duration, and a slot count that is not negative")
 	}
 	if err := t.busy.Lock(ctx); err != nil {
@@ -188,9 +192,9 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		case zk.MaybeApplied(err):
 			return err
 		case late:
-			return uncertain("try lease", t.Path, err)
+			return fault.Uncertain("try lease", t.Path, err)
 		}
-		return preferContextError(ctx, err)
+		return fault.PreferContextError(ctx, err)
 	}
 	// timestamp is the ensemble's time according to a write made during this
 	// call, or zero if there has been no such write. Prefer it to s.Now, which
@@ -222,7 +226,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 			h, err = t.get(ctx, s, best)
 			late = late || h == nil && err == nil
 		}
-		if isConflict(err) {
+		if cas.IsConflict(err) {
 			current = true // this member has applied the rejected write, so it is up to date
 			continue
 		}
@@ -275,7 +279,7 @@ func (t *TimedLease) renews(p *slot) bool {
 func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*slot, error) {
 	p := &slot{path: zkpath.Join(dir, layout.TimedLeaseHolder)}
 	names, _, err := s.Children(ctx, dir)
-	if err != nil && !noNode(err) {
+	if err != nil && !fault.NoNode(err) {
 		return nil, err
 	}
 	// This guard fails if a kazoo contender arrives before the write.
@@ -296,7 +300,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 		}
 	}
 	data, st, err := s.Get(ctx, p.path)
-	if noNode(err) {
+	if fault.NoNode(err) {
 		p.steps = append(p.steps, zk.OpCheckAbsent(p.path))
 		return p, nil
 	}
@@ -309,7 +313,7 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 			return nil, err
 		}
 	}
-	p.steps = append(p.steps, unchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
+	p.steps = append(p.steps, cas.UnchangedOps(p.path, zk.Token(st.Czxid), st.Version)...)
 	if err = json.Unmarshal(data, &p.leaseRecord); err == nil && p.Version != leaseVersion {
 		err = fmt.Errorf("version %d", p.Version)
 	}
@@ -325,11 +329,11 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 // clearExtensionOps returns the operations that delete the leaseExtension child
 // of the znode at holder, if that child exists.
 func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.Op, error) {
-	z, err := peek(ctx, s, zkpath.Join(holder, leaseExtension))
+	z, err := cas.Peek(ctx, s, zkpath.Join(holder, leaseExtension))
 	if z.Stat.Czxid == 0 {
 		return nil, err
 	}
-	return deleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion), nil
+	return cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion), nil
 }
 
 // fetchTime returns the ensemble's time, which it takes from the timestamp of a
@@ -344,7 +348,7 @@ func clearExtensionOps(ctx context.Context, s *zk.Session, holder string) ([]zk.
 func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) {
 	// These operations create a child and delete it again. The child's Ctime is
 	// the ensemble's time.
-	results, err := s.Txn(ctx, append(p.steps, countDeliveryOps(p.path)...)...)
+	results, err := s.Txn(ctx, append(p.steps, cas.CountDeliveryOps(p.path)...)...)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -355,7 +359,7 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 // slot p. If a renewal comes too late, so that the current Held has ended by
 // the time the write succeeds, get returns nil, nil.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
-	end := delayStart(s).Add(t.For).UTC()
+	end := base.DelayStart(s).Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {
 		end = whole.Add(time.Second)
 	}
@@ -369,7 +373,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		results, err = s.Txn(ctx, t.renewalOps(p, data, end.Sub(s.Now()))...)
 	} else {
 		steps := p.grantOps(data)
-		results, expires, err = txnExpiring(ctx, s, steps, len(steps)-1, ttlFor(t.For))
+		results, expires, err = base.TxnExpiring(ctx, s, steps, len(steps)-1, base.TtlFor(t.For))
 	}
 	if err != nil {
 		return nil, err
@@ -382,7 +386,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	//
 	// Cap the duration at about t.For. If s.Now is far ahead of st.Mtime, the
 	// stored end time is too late, and the znode's TTL expires before it.
-	const slack = time.Second + maxTimeLag // the most that rounding and delayStart can add to end
+	const slack = time.Second + base.MaxTimeLag // the most that rounding and DelayStart can add to end
 	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
@@ -390,7 +394,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		}
 		return nil, nil
 	}
-	g, err := t.newTimedGrant(ctx, contender{s: s, path: p.path, token: zk.Token(st.Czxid)}, st.Mzxid, end, left)
+	g, err := t.newTimedGrant(ctx, contend.Contender{Session: s, Path: p.path, Token: zk.Token(st.Czxid)}, st.Mzxid, end, left)
 	if err != nil {
 		return nil, err
 	}
@@ -422,7 +426,7 @@ func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.O
 		extension := zk.OpCreate(zkpath.Join(p.path, leaseExtension), nil, zk.Persistent)
 		// Let the extension expire only a second after the lease, because kazoo
 		// cannot take over a lease whose znode has a child.
-		steps = append(steps, extension.WithTTL(min(left, longestTTL)+time.Second))
+		steps = append(steps, extension.WithTTL(min(left, base.LongestTTL)+time.Second))
 	}
 	return append(steps, zk.OpSet(p.path, data, zk.AnyVersion))
 }

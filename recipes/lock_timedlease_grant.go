@@ -12,13 +12,17 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // timedGrant is the state of an acquired TimedLease. Unlike other grants, it
 // ends at a fixed time instead of with the session.
 type timedGrant struct {
 	held    *Held
-	timer   *alarm
+	timer   *base.Alarm
 	covered time.Duration // the value of For that the znode's TTL was chosen for; 0 if there is no TTL
 
 	mu  sync.Mutex  // guards the fields below
@@ -32,36 +36,36 @@ type timedGrant struct {
 // before that read, it returns an error, because restoring a backup may have
 // undone the write.
 func (t *TimedLease) newTimedGrant(
-	caller context.Context, c contender, at zk.Zxid, end time.Time, left time.Duration,
+	caller context.Context, c contend.Contender, at zk.Zxid, end time.Time, left time.Duration,
 ) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
-	g := &timedGrant{timer: newAlarm(c.s, left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.s, at: at}
-	r := &grant{contender: c, fence: c.token, lease: context.Background(), ctx: ctx, gone: make(chan struct{}), refs: 1}
-	r.free = func() {
-		g.timer.stop()
+	g := &timedGrant{timer: base.NewAlarm(c.Session, left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.Session, at: at}
+	r := &contend.Grant{Contender: c, Fence: c.Token, Lease: context.Background(), Context: ctx, Gone: make(chan struct{}), Refs: 1}
+	r.Free = func() {
+		g.timer.Stop()
 		cancel(context.Canceled)
 	}
-	r.stale = func() error {
+	r.Stale = func() error {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if c.s.Now().Before(g.end) {
+		if c.Session.Now().Before(g.end) {
 			return nil
 		}
 		return context.DeadlineExceeded
 	}
-	r.release = func() error { // no session owns the znode, so any session may delete it
-		return writeDetached(t.Session, "release", c.path, func(ctx context.Context, s *zk.Session) error {
+	r.Release = func() error { // no session owns the znode, so any session may delete it
+		return base.WriteDetached(t.Session, "release", c.Path, func(ctx context.Context, s *zk.Session) error {
 			// Leave an expired lease alone, because kazoo may already have
 			// written the next holder into the same znode.
-			if over := r.stale() != nil; over {
+			if over := r.Stale() != nil; over {
 				return nil
 			}
-			return removeLease(ctx, &contender{s: s, path: c.path, token: c.token})
+			return removeLease(ctx, &contend.Contender{Session: s, Path: c.Path, Token: c.Token})
 		})
 	}
-	g.held = &Held{grant: r}
-	context.AfterFunc(ctx, r.cleanUp)
+	g.held = newHeld(r)
+	context.AfterFunc(ctx, r.CleanUp)
 	started := make(chan error, 1)
 	go g.watch(t.Session, t.Holder, cancel, started)
 	var err error
@@ -76,19 +80,19 @@ func (t *TimedLease) newTimedGrant(
 		}
 		return g, nil
 	}
-	r.free() // this releases the lease in the background
-	return nil, uncertain("try lease", c.path, err)
+	r.Free() // this releases the lease in the background
+	return nil, fault.Uncertain("try lease", c.Path, err)
 }
 
 // removeLease deletes a lease's znode, together with its leaseExtension.
-func removeLease(ctx context.Context, c *contender) error {
-	if err := c.remove(ctx); !errors.Is(err, zk.ErrNotEmpty) {
+func removeLease(ctx context.Context, c *contend.Contender) error {
+	if err := c.Remove(ctx); !errors.Is(err, zk.ErrNotEmpty) {
 		return err
 	}
-	extension := zk.OpDelete(zkpath.Join(c.path, leaseExtension), zk.AnyVersion)
-	_, err := c.s.Txn(ctx, c.guard(), extension, zk.OpDelete(c.path, zk.AnyVersion))
-	if noNode(err) || isConflict(err) { // one of the two znodes was deleted in the meantime
-		return c.remove(ctx)
+	extension := zk.OpDelete(zkpath.Join(c.Path, leaseExtension), zk.AnyVersion)
+	_, err := c.Session.Txn(ctx, c.Guard(), extension, zk.OpDelete(c.Path, zk.AnyVersion))
+	if fault.NoNode(err) || cas.IsConflict(err) { // one of the two znodes was deleted in the meantime
+		return c.Remove(ctx)
 	}
 	return err
 }
@@ -102,11 +106,11 @@ func removeLease(ctx context.Context, c *contender) error {
 // watch sends nil to started after its first successful read, or else the error
 // that prevented that read.
 func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
-	ctx, c, unread := g.held.grant.ctx, g.held.grant.contender, false
-	err := eachSession(ctx, src, "timed lease", c.path, func(s *zk.Session) error {
+	ctx, c, unread := g.held.core.Grant.Context, g.held.core.Grant.Contender, false
+	err := base.EachSession(ctx, src, "timed lease", c.Path, func(s *zk.Session) error {
 		for {
-			data, st, changed, err := s.GetW(ctx, c.path)
-			if noNode(err) || err == nil && zk.Token(st.Czxid) != c.token {
+			data, st, changed, err := s.GetW(ctx, c.Path)
+			if fault.NoNode(err) || err == nil && zk.Token(st.Czxid) != c.Token {
 				lose(zk.ErrNoNode)
 				return nil
 			}
@@ -142,7 +146,7 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 	case started <- err:
 	default:
 	}
-	if unread && sessionOver(err) || noAuth(err) {
+	if unread && fault.SessionOver(err) || fault.NoAuth(err) {
 		lose(err)
 	}
 }
@@ -151,13 +155,13 @@ func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.Can
 // the given zxid. It reports false if the grant has already ended.
 func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.Duration) bool {
 	if g.held.Err() != nil {
-		g.held.grant.free()
+		g.held.core.Grant.Free()
 		return false
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if left <= 0 || !g.timer.reset(left) {
-		g.held.grant.free()
+	if left <= 0 || !g.timer.Reset(left) {
+		g.held.core.Grant.Free()
 		return false
 	}
 	g.end, g.s, g.at = end, s, at
@@ -176,8 +180,8 @@ func (g *timedGrant) extend(s *zk.Session, at zk.Zxid, end time.Time, left time.
 func (g *timedGrant) shorten(s *zk.Session, at zk.Zxid, end time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.stop() {
+	if end.Before(g.end) && (s != g.s || at > g.at) && g.timer.Stop() {
 		g.end = end
-		g.timer.reset(max(end.Sub(s.Now()), 0))
+		g.timer.Reset(max(end.Sub(s.Now()), 0))
 	}
 }

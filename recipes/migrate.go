@@ -15,6 +15,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -149,19 +152,19 @@ type stepRecord struct {
 // has written.
 func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step) error {
 	if id == "/" {
-		return badArgument("migrate", id, "the path leaves no room for a sibling lock znode")
+		return fault.BadArgument("migrate", id, "the path leaves no room for a sibling lock znode")
 	}
 	for _, step := range steps {
 		if step.Name == "" || step.Ops == nil || !utf8.ValidString(step.Name) {
-			return badArgument("migrate", id, "a step needs a UTF-8 name and Ops")
+			return fault.BadArgument("migrate", id, "a step needs a UTF-8 name and Ops")
 		}
 	}
 	m := &migration{id: id, steps: steps}
-	return onSession(ctx, src, "migrate", id, func(s *zk.Session) error {
+	return base.OnSession(ctx, src, "migrate", id, func(s *zk.Session) error {
 		if taken, err := m.check(ctx, s); err != nil || taken == len(steps) {
 			return err
 		}
-		return NewLock(s, id+lockSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
+		return NewLock(s, id+cas.LockSuffix).Do(ctx, func(ctx context.Context, h *Held) error {
 			taken, err := m.check(ctx, h.Session()) // local reads are current, because we hold the lock
 			for ; err == nil && taken < len(steps); taken++ {
 				err = m.applyStep(ctx, h, taken)
@@ -186,7 +189,7 @@ func (m *migration) failed(i int, name string, err error) error {
 // applied.
 func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err error) {
 	var list []zk.Znode
-	err = inView(ctx, s, func(v *zk.View) error {
+	err = base.InView(ctx, s, func(v *zk.View) error {
 		list = nil
 		return subtree.EachChild(v, m.id, func(name string) error {
 			if path := zkpath.Join(m.id, name); path == m.record(len(list)) {
@@ -202,7 +205,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 		})
 	})
 	if err != nil {
-		return 0, preferContextError(ctx, err)
+		return 0, fault.PreferContextError(ctx, err)
 	}
 	for i, z := range list {
 		was, err := JSON[stepRecord]{}.Decode([]byte(z.Data))
@@ -210,7 +213,7 @@ func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err er
 			err = errRecord
 		}
 		if err != nil {
-			return 0, m.failed(i, "", &DecodeError{z.Path, z.Stat.Mzxid, err})
+			return 0, m.failed(i, "", fault.Undecodable(z, err))
 		}
 		if i >= len(m.steps) {
 			err := fmt.Errorf("%w: this program has only %d steps", ErrUnknownStep, len(m.steps))

@@ -11,6 +11,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -56,7 +59,7 @@ func (m Model[T]) names() ([]string, error) {
 	names := strings.Split(m.Template, "/")[1:]
 	for _, name := range names {
 		if !slotName(name) && strings.ContainsAny(name, "{}*") && err == nil {
-			err = badArgument("model", m.Template, errSlots.Error())
+			err = fault.BadArgument("model", m.Template, errSlots.Error())
 		}
 	}
 	return names, err
@@ -75,12 +78,12 @@ func (m Model[T]) Path(names ...string) (string, error) {
 			continue
 		}
 		if len(names) == 0 || names[0] == "" || strings.Contains(names[0], "/") {
-			return "", badArgument("model", m.Template, "each placeholder needs one valid name")
+			return "", fault.BadArgument("model", m.Template, "each placeholder needs one valid name")
 		}
 		list[i], names = names[0], names[1:]
 	}
 	if len(names) > 0 {
-		return "", badArgument("model", m.Template, "more names than placeholders")
+		return "", fault.BadArgument("model", m.Template, "more names than placeholders")
 	}
 	path := "/" + strings.Join(list, "/")
 	return path, zk.ValidPath(path)
@@ -104,7 +107,7 @@ func (m Model[T]) fits(path string) error {
 		ok = ok && (slotName(want[i]) || want[i] == is[i])
 	}
 	if !ok {
-		return badArgument("model", path, "it does not match "+m.Template)
+		return fault.BadArgument("model", path, "it does not match "+m.Template)
 	}
 	return nil
 }
@@ -132,8 +135,8 @@ func (m Model[T]) Get(ctx context.Context, path string) (x T, st zk.Stat, err er
 	if err == nil {
 		x, st, err = v.Get(ctx)
 	}
-	if err == nil && unwritten(st) {
-		err = opError("get model", path, zk.ErrNoNode)
+	if err == nil && cas.Unwritten(st) {
+		err = fault.OpError("get model", path, zk.ErrNoNode)
 	}
 	return x, st, err
 }
@@ -199,15 +202,15 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 	if err != nil {
 		return nil, err
 	}
-	s, err := session(ctx, m.Session, "model", m.Template)
+	s, err := base.Session(ctx, m.Session, "model", m.Template)
 	if err != nil {
 		return nil, err
 	}
-	err = inView(ctx, s, func(v *zk.View) (err error) {
+	err = base.InView(ctx, s, func(v *zk.View) (err error) {
 		list, err = find(v, "/", names, nil)
 		return err
 	}, opt...)
-	return list, preferContextError(ctx, err)
+	return list, fault.PreferContextError(ctx, err)
 }
 
 // find appends the znodes below path that match the rest of the template.
@@ -219,7 +222,7 @@ func find(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode,
 		list, err = visit(v, zkpath.Join(path, name), names[1:], list)
 		return err
 	})
-	if noAuth(err) {
+	if fault.NoAuth(err) {
 		err = nil
 	}
 	return list, err
@@ -235,9 +238,9 @@ func visit(v *zk.View, path string, names []string, list []zk.Znode) ([]zk.Znode
 	}
 	z, err := v.Get(path)
 	switch {
-	case noNode(err) || noAuth(err):
+	case fault.NoNode(err) || fault.NoAuth(err):
 		return list, nil
-	case err != nil || unwritten(z.Stat):
+	case err != nil || cas.Unwritten(z.Stat):
 		return list, err
 	}
 	return append(list, z), nil

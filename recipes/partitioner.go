@@ -15,6 +15,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Partitioner divides a set of shards among the instances of a service, so that
@@ -78,7 +80,7 @@ import (
 // Programs that use kazoo can take part if both sides assign shards in the same
 // way. To match kazoo's default, set Assign to [Deal].
 type Partitioner struct {
-	_ noCopy
+	_ base.NoCopy
 
 	// Session provides the session. With a *zk.Member, Run continues after a
 	// session has expired. With a *zk.Session, Run returns when that session
@@ -131,7 +133,7 @@ type Partitioner struct {
 	// the function has run for a minute.
 	Retry *Backoff
 
-	itemsSet notifier // wakes Run after SetItems
+	itemsSet base.Notifier // wakes Run after SetItems
 	routes   routeContexts
 
 	mu       sync.Mutex // guards the fields below
@@ -278,12 +280,12 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // function's stack trace and panics with the same value. If the program crashes
 // as a result, the crash output includes that stack trace too.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
-	s, err := session(ctx, p.Session, "partition", p.Path)
+	s, err := base.Session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
 		return err
 	}
 	if own == nil {
-		return badArgument("partition", p.Path, "nil function")
+		return fault.BadArgument("partition", p.Path, "nil function")
 	}
 	items, err := p.begin()
 	if err != nil {
@@ -296,11 +298,11 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	}()
 	group := p.group()
 	if p.Quiet < 0 {
-		return badArgument("partition", p.Path, "a negative Quiet")
+		return fault.BadArgument("partition", p.Path, "a negative Quiet")
 	}
 	var membership *Presence
-	limits := &limitWaiter{src: p.Session, warning: "no room to own shards", about: slog.String("path", p.Path)}
-	err = limits.retry(ctx, func() (err error) {
+	limits := &base.LimitWaiter{Src: p.Session, Warning: "no room to own shards", About: slog.String("path", p.Path)}
+	err = limits.Retry(ctx, func() (err error) {
 		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 		return err
 	})
@@ -308,7 +310,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		return err
 	}
 	defer func() {
-		rest, cancel := finishContext(ctx, s, s.Timeout())
+		rest, cancel := base.FinishContext(ctx, s, s.Timeout())
 		defer cancel()
 		membership.Stop(rest) // after a timeout, the removal continues in the background
 	}()
@@ -324,7 +326,7 @@ func (p *Partitioner) begin() (*itemList, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.running {
-		return nil, badArgument("partition", p.Path, "it is running")
+		return nil, fault.BadArgument("partition", p.Path, "it is running")
 	}
 	if !p.replaced {
 		p.list = nil // Items may have changed since the last Run
@@ -340,7 +342,7 @@ func (p *Partitioner) begin() (*itemList, error) {
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
-	limits *limitWaiter,
+	limits *base.LimitWaiter,
 	group *Group,
 	membership *Presence,
 	items *itemList,
@@ -369,7 +371,7 @@ func (p *Partitioner) share(
 		membership.Stop(now) // the canceled context only starts the removal; Run waits for it later
 		panicked, late := f.stopAll()
 		if panicked != nil {
-			panicked.repanic()
+			panicked.Repanic()
 		}
 		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 			err = errors.Join(wait.Cause(ctx), err)
@@ -385,11 +387,11 @@ func (p *Partitioner) share(
 			// Ignore ErrNoAuth, because a wrong ACL would otherwise stop all
 			// instances at the same time. They keep their shards until the ACL
 			// is corrected.
-			if err := d.advance(); err != nil && !noAuth(err) {
+			if err := d.advance(); err != nil && !fault.NoAuth(err) {
 				return err
 			}
 			b.setMembers(group.members(d.entries()))
-		case <-p.itemsSet.notified():
+		case <-p.itemsSet.Notified():
 			next, err := p.items()
 			if err != nil {
 				return err
@@ -400,14 +402,14 @@ func (p *Partitioner) share(
 			switch err := membership.Set(ctx, []byte(p.ID+next.mark)); {
 			case err == nil:
 				b.setItems(next)
-			case atLimit(err): // keep running and retry later, because the old shards still need their owners
-				limits.warn(ctx, err)
-				retryItems = time.After(retryBackoff.Max)
+			case base.AtLimit(err): // keep running and retry later, because the old shards still need their owners
+				limits.Warn(ctx, err)
+				retryItems = time.After(base.RetryBackoff.Max)
 			default:
-				return preferContextError(ctx, err)
+				return fault.PreferContextError(ctx, err)
 			}
 		case <-retryItems:
-			p.itemsSet.notify()
+			p.itemsSet.Notify()
 		case <-b.due.C:
 			if wants := b.assign(); wants != nil {
 				f.wants = wants

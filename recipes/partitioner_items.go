@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // itemsMark separates the two parts of the data that an instance publishes in
@@ -27,7 +28,7 @@ func newItemList(path string, items []string) (*itemList, error) {
 	l, digest := &itemList{names: distinct(items)}, fnv.New64a()
 	for _, item := range l.names {
 		if strings.Contains(item, "/") || zk.ValidPath(zkpath.Join(path, item)) != nil {
-			return nil, badArgument("partition", path, "an item that cannot be the name of a znode")
+			return nil, fault.BadArgument("partition", path, "an item that cannot be the name of a znode")
 		}
 		digest.Write(append([]byte(item), 0))
 		l.hashes = append(l.hashes, weight("", item))
@@ -82,7 +83,7 @@ func (p *Partitioner) SetItems(items []string) error {
 	p.mu.Lock()
 	p.list, p.replaced = list, true
 	p.mu.Unlock()
-	p.itemsSet.notify()
+	p.itemsSet.Notify()
 	return nil
 }
 

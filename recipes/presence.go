@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/publish"
 )
 
 // Presence keeps a znode in the tree for as long as this process is running,
@@ -41,7 +44,7 @@ import (
 // number. If Curator's PersistentNode uses the same path, it and the Presence
 // take turns owning the znode.
 type Presence struct {
-	_ noCopy
+	_ base.NoCopy
 
 	// Session provides the presence's sessions. With a *zk.Member, the presence
 	// survives the expiry of a session. With a *zk.Session, it ends when that
@@ -77,7 +80,7 @@ type Presence struct {
 	Replace bool
 
 	made      bool // whether NewPresence created this Presence
-	publisher publisher
+	publisher publish.Publisher
 }
 
 // NewPresence returns a Presence for an ephemeral znode at path. Call Start to
@@ -100,15 +103,15 @@ func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 // [zk.Session.Create]. If Start fails after creating the znode, the znode has
 // been deleted, or is being deleted in the background.
 func (p *Presence) Start(ctx context.Context) error {
-	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
+	if _, err := base.Session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
 	}
-	return p.publisher.start(ctx, func() *publication {
+	return p.publisher.Start(ctx, func() *publish.Publication {
 		mode := p.Mode
 		if mode == 0 && !p.made {
 			mode = zk.Ephemeral
 		}
-		return &publication{src: p.Session, op: "presence", path: p.Path, mode: mode, data: p.Data, replace: p.Replace}
+		return &publish.Publication{Src: p.Session, Op: "presence", Path: p.Path, Mode: mode, Data: p.Data, Replace: p.Replace}
 	})
 }
 
@@ -124,13 +127,13 @@ func (p *Presence) Start(ctx context.Context) error {
 //     [*zk.Session] that has ended.
 //   - It returns [zk.ErrClosed] after Stop.
 func (p *Presence) Set(ctx context.Context, data []byte) error {
-	return p.publisher.set(ctx, "set presence", p.Path, data)
+	return p.publisher.Set(ctx, "set presence", p.Path, data)
 }
 
 // ActualPath returns the path of the znode, or "" before the znode is first
 // created. In a sequential mode, the path changes each time the znode is
 // recreated.
-func (p *Presence) ActualPath() string { return p.publisher.actualPath() }
+func (p *Presence) ActualPath() string { return p.publisher.ActualPath() }
 
 // Published returns a channel that reports changes in whether the znode exists,
 // as far as this member knows: true when it exists, and false when it does not.
@@ -139,8 +142,8 @@ func (p *Presence) ActualPath() string { return p.publisher.actualPath() }
 // All calls between Start and Stop return the same channel, which is closed
 // when the Presence ends. Before Start, Published returns nil.
 func (p *Presence) Published() <-chan bool {
-	if now := p.publisher.current(); now != nil {
-		return now.states
+	if now := p.publisher.Current(); now != nil {
+		return now.States
 	}
 	return nil
 }
@@ -157,7 +160,7 @@ func (p *Presence) Published() <-chan bool {
 //
 // Once the Presence has ended, Err returns [zk.ErrClosed] or the session's
 // error.
-func (p *Presence) Err() error { return p.publisher.lastError() }
+func (p *Presence) Err() error { return p.publisher.LastError() }
 
 // Stop deletes the znode that this Presence has created or taken over. It never
 // deletes any other znode, not even a parent. Once Stop has returned, the
@@ -168,15 +171,17 @@ func (p *Presence) Err() error { return p.publisher.lastError() }
 // and the removal continues in the background. Call Stop again to wait for it.
 func (p *Presence) Stop(ctx context.Context) error {
 	if ctx == nil {
-		return badArgument("stop presence", p.Path, "nil context")
+		return fault.BadArgument("stop presence", p.Path, "nil context")
 	}
-	return p.publisher.finish(ctx, "stop presence")
+	return p.publisher.Finish(ctx, "stop presence")
 }
 
 // Close is like [Presence.Stop], but needs no context, which suits callers
 // whose context is already done. It waits for at most 10 s, after which the
 // removal continues in the background.
-func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(), closeTimeout, p.Stop) }
+func (p *Presence) Close() error {
+	return base.CloseWithin(p.publisher.LastSession(), base.CloseTimeout, p.Stop)
+}
 
 // TTLPresence keeps a znode in the tree by renewing its time to live (TTL).
 // Unlike the ephemeral znode of a [Presence], the znode does not belong to a
@@ -223,14 +228,14 @@ func (p *Presence) Close() error { return closeWithin(p.publisher.lastSession(),
 // container with a child PATH/touch that has the TTL. PATH is not deleted as
 // long as that child exists.
 type TTLPresence struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource // normally a *zk.Member
 	Path    string
 	Data    []byte        // written by Start, and again at each renewal
 	TTL     time.Duration // at least 100 ms
 
-	publisher publisher
+	publisher publish.Publisher
 }
 
 // NewTTLPresence returns a TTLPresence for a znode at path that expires ttl
@@ -244,14 +249,14 @@ const minTTL = 100 * time.Millisecond
 // Start creates the znode as [Presence.Start] does, and then keeps renewing it
 // in the background until Stop is called.
 func (p *TTLPresence) Start(ctx context.Context) error {
-	if _, err := session(ctx, p.Session, "start presence", p.Path); err != nil {
+	if _, err := base.Session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
 	}
 	if p.TTL < minTTL {
-		return badArgument("start presence", p.Path, "the TTL is less than 100 ms")
+		return fault.BadArgument("start presence", p.Path, "the TTL is less than 100 ms")
 	}
-	return p.publisher.start(ctx, func() *publication {
-		return &publication{src: p.Session, op: "presence", path: p.Path, mode: zk.Persistent, ttl: p.TTL, data: p.Data}
+	return p.publisher.Start(ctx, func() *publish.Publication {
+		return &publish.Publication{Src: p.Session, Op: "presence", Path: p.Path, Mode: zk.Persistent, Ttl: p.TTL, Data: p.Data}
 	})
 }
 
@@ -259,25 +264,25 @@ func (p *TTLPresence) Start(ctx context.Context) error {
 // keep the znode alive, the last write wins. Each of those processes writes its
 // own data whenever it renews the TTL.
 func (p *TTLPresence) Set(ctx context.Context, data []byte) error {
-	return p.publisher.set(ctx, "set presence", p.Path, data)
+	return p.publisher.Set(ctx, "set presence", p.Path, data)
 }
 
 // Err returns nil while the znode exists, and otherwise returns the reason why
 // it does not. See [Presence.Err] for the details.
-func (p *TTLPresence) Err() error { return p.publisher.lastError() }
+func (p *TTLPresence) Err() error { return p.publisher.LastError() }
 
 // Stop stops renewing the znode, which remains until its TTL runs out. If a
 // write is in progress, Stop waits for it, as [Presence.Stop] does.
 func (p *TTLPresence) Stop(ctx context.Context) error {
 	if ctx == nil {
-		return badArgument("stop presence", p.Path, "nil context")
+		return fault.BadArgument("stop presence", p.Path, "nil context")
 	}
-	return p.publisher.finish(ctx, "stop presence")
+	return p.publisher.Finish(ctx, "stop presence")
 }
 
 // Close is like [TTLPresence.Stop], but needs no context, which suits callers
 // whose context is already done. It waits for at most 10 s, after which a write
 // that is still in progress continues in the background.
 func (p *TTLPresence) Close() error {
-	return closeWithin(p.publisher.lastSession(), closeTimeout, p.Stop)
+	return base.CloseWithin(p.publisher.LastSession(), base.CloseTimeout, p.Stop)
 }

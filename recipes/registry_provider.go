@@ -16,6 +16,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -79,7 +81,7 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // If an ACL denies read access only to the znode of one instance, the Provider
 // may keep that instance in its list.
 type Provider[T any] struct {
-	_ noCopy
+	_ base.NoCopy
 
 	// Threshold and Window control when Pick skips an instance. Pick skips an
 	// instance while it has had at least Threshold errors within the last
@@ -202,7 +204,7 @@ func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instanc
 	// values at its end. Checking Enabled rejects an index that points to one
 	// of them.
 	if i < 0 || i >= len(instances) || !instances[i].Enabled {
-		return Instance[T]{}, badArgument("pick", zkpath.Join(p.registry.Base, p.service),
+		return Instance[T]{}, fault.BadArgument("pick", zkpath.Join(p.registry.Base, p.service),
 			"the strategy picked an instance that does not exist")
 	}
 	return instances[i], nil
@@ -219,7 +221,7 @@ func (p *Provider[T]) choose(pick Strategy[T], instances []Instance[T]) (Instanc
 // Do returns fn's error, or one of the errors of [Provider.Picks].
 func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in Instance[T]) error) error {
 	if fn == nil {
-		return badArgument("pick", p.registry.Base, "nil function")
+		return fault.BadArgument("pick", p.registry.Base, "nil function")
 	}
 	for in, err := range p.Picks(ctx) {
 		if err != nil {
@@ -239,31 +241,31 @@ func (p *Provider[T]) Do(ctx context.Context, fn func(ctx context.Context, in In
 // that the caller picks from the instances that were last read.
 func (p *Provider[T]) catchUp(ctx context.Context) error {
 	if p.next.pending(ctx, p.registry.Session) {
-		return checkContext(ctx, "pick", p.registry.Base)
+		return fault.CheckContext(ctx, "pick", p.registry.Base)
 	}
-	return onSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
+	return base.OnSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
 		dir, err := p.registry.serviceDir(p.service)
 		switch {
 		case err != nil:
 			return err
 		case p.Threshold < 0 || p.Window < 0:
-			return badArgument("pick", dir, "Threshold or Window is negative")
+			return fault.BadArgument("pick", dir, "Threshold or Window is negative")
 		case p.mirror.Current(s):
 			return nil
 		}
 		publish := func(tree *subtree.Tree, refused error) {
 			if lockedOut := p.setTree(tree, refused, s.Logger()); lockedOut {
-				s.Logger().Warn(refusedToFollow, "path", dir, "err", refused)
+				s.Logger().Warn(base.RefusedToFollow, "path", dir, "err", refused)
 			}
 		}
-		src := subtree.Source{Session: s, Dir: dir, Publish: publish, AwaitNextView: awaitNextView}
+		src := subtree.Source{Session: s, Dir: dir, Publish: publish, AwaitNextView: base.AwaitNextView}
 		err = p.mirror.CatchUp(ctx, src)
 		if err == nil {
 			p.next.used(s)
-		} else if sessionOver(err) && p.next.pending(ctx, p.registry.Session) {
+		} else if fault.SessionOver(err) && p.next.pending(ctx, p.registry.Session) {
 			return nil
 		}
-		return preferContextError(ctx, err)
+		return fault.PreferContextError(ctx, err)
 	})
 }
 
@@ -285,7 +287,7 @@ func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logge
 // none. The caller must hold mu, and release it with unlockAndWarn.
 func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
 	if p.closed {
-		return nil, opError("pick", p.registry.Base, zk.ErrClosed)
+		return nil, fault.OpError("pick", p.registry.Base, zk.ErrClosed)
 	}
 	if p.pool.tree != p.tree {
 		p.bad = p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)

@@ -11,6 +11,8 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Schema is a set of rules that catches mistakes in how your program uses the
@@ -45,7 +47,7 @@ import (
 // codec [SchemaJSON]. Curator's SchemaSetLoader reads that format, and
 // SchemaJSON reads Curator's schemas.
 type Schema struct {
-	_ noCopy
+	_ base.NoCopy
 
 	// Rules lists the rules, and must not be changed after the Schema is first
 	// used. Only one rule applies to a path: the rule for that exact path if
@@ -194,7 +196,7 @@ func (x *Schema) compile() error {
 		for i := range x.Rules {
 			r := &x.Rules[i]
 			if names[r.Name] || patterns[r.Pattern] || max(r.Ephemeral, r.Sequential, r.Watched) > Cannot {
-				x.err = badArgument("schema", r.Pattern,
+				x.err = fault.BadArgument("schema", r.Pattern,
 					"duplicate name or pattern, or unknown allowance")
 				return
 			}
@@ -216,7 +218,7 @@ func (x *Schema) compile() error {
 				re, err = compileAnchored(text)
 			}
 			if err != nil {
-				x.err = badArgument("schema", r.Pattern, err.Error())
+				x.err = fault.BadArgument("schema", r.Pattern, err.Error())
 				return
 			}
 			x.patterns = append(x.patterns, patternRule{re, r})

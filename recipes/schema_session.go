@@ -7,6 +7,8 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // SchemaSession is a session that checks operations against a [Schema] before
@@ -86,10 +88,10 @@ func (s *SchemaSession) Delete(ctx context.Context, path string, version int32) 
 // in the member's copy of the tree at that moment. Znodes that others create in
 // the meantime are not checked.
 func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
-	if err := checkContext(ctx, "delete tree", path); err != nil {
+	if err := fault.CheckContext(ctx, "delete tree", path); err != nil {
 		return err
 	}
-	paths, err := subtreePaths(ctx, s.Session, path)
+	paths, err := base.SubtreePaths(ctx, s.Session, path)
 	if err != nil {
 		return err
 	}

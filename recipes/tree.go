@@ -11,6 +11,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // Tree reads and writes the znodes below a path without making you manage a
@@ -33,7 +36,7 @@ import (
 // Each call costs the same as the corresponding call on a session. All methods
 // are safe for concurrent use.
 type Tree struct {
-	_ noCopy
+	_ base.NoCopy
 
 	src  zk.SessionSource
 	path string
@@ -66,10 +69,13 @@ func (t *Tree) WithACL(acl ...zk.ACL) *Tree {
 // Tree's own path. This method makes Tree a [zk.SessionSource], so that recipes
 // can use a Tree.
 func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
+	if t == nil {
+		return nil, fault.BadArgument("session", "", "nil session source")
+	}
 	var below *zk.Session
-	err := onSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
+	err := base.OnSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
 		below, err = t.derive(ctx, s)
-		return repeatable(err)
+		return base.Repeatable(err)
 	})
 	return below, err
 }
@@ -87,7 +93,7 @@ func (t *Tree) derive(ctx context.Context, s *zk.Session) (*zk.Session, error) {
 	below = s.Sub(t.path)
 	if t.acl != nil {
 		if err := t.createRoot(ctx, s); err != nil {
-			return nil, preferContextError(ctx, err)
+			return nil, fault.PreferContextError(ctx, err)
 		}
 		below = below.WithACL(*t.acl...)
 	}
@@ -108,13 +114,13 @@ func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 	create := zk.OpCreate(t.path, nil, zk.Persistent).WithACL(*t.acl...)
 	for t.path != "/" {
 		_, found, err := s.Exists(ctx, t.path)
-		if found || noAuth(err) {
+		if found || fault.NoAuth(err) {
 			break
 		}
 		if err == nil {
 			_, err = s.Do(ctx, create)
 		}
-		if noNode(err) {
+		if fault.NoNode(err) {
 			_, err = s.Txn(ctx, zk.OpCreate(dir, nil, zk.Parents), create)
 		}
 		if !errors.Is(err, zk.ErrNodeExists) {
@@ -126,7 +132,7 @@ func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 
 // Get returns a znode's data and its Stat, as [zk.Session.Get] does.
 func (t *Tree) Get(ctx context.Context, path string, opt ...zk.ReadOption) (data []byte, st zk.Stat, err error) {
-	err = eachSession(ctx, t, "get", path, func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "get", path, func(s *zk.Session) (err error) {
 		data, st, err = s.Get(ctx, path, opt...)
 		return err
 	})
@@ -135,7 +141,7 @@ func (t *Tree) Get(ctx context.Context, path string, opt ...zk.ReadOption) (data
 
 // Exists returns a znode's Stat. ok is false if the znode does not exist.
 func (t *Tree) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (st zk.Stat, ok bool, err error) {
-	err = eachSession(ctx, t, "exists", path, func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "exists", path, func(s *zk.Session) (err error) {
 		st, ok, err = s.Exists(ctx, path, opt...)
 		return err
 	})
@@ -144,7 +150,7 @@ func (t *Tree) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (s
 
 // Children returns the names of a znode's children in byte order.
 func (t *Tree) Children(ctx context.Context, path string, opt ...zk.ReadOption) (names []string, err error) {
-	err = eachSession(ctx, t, "children", path, func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "children", path, func(s *zk.Session) (err error) {
 		names, _, err = s.Children(ctx, path, opt...)
 		return err
 	})
@@ -154,12 +160,12 @@ func (t *Tree) Children(ctx context.Context, path string, opt ...zk.ReadOption) 
 // Put writes data to a znode, overwriting any previous data. If the znode is
 // missing, Put creates it along with its missing parents.
 func (t *Tree) Put(ctx context.Context, path string, data []byte) error {
-	return putOn(ctx, t, "put", path, data)
+	return cas.PutOn(ctx, t, "put", path, data)
 }
 
 // Create creates a znode, as [zk.Session.Create] does.
 func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (z zk.Znode, err error) {
-	err = eachSession(ctx, t, "create", "/", func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "create", "/", func(s *zk.Session) (err error) {
 		z, err = s.Create(ctx, path, data, mode)
 		return err
 	})
@@ -169,7 +175,7 @@ func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.Cre
 // Set replaces a znode's data if the znode has the given version, as
 // [zk.Session.Set] does. Pass [zk.AnyVersion] to skip the version check.
 func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32) (st zk.Stat, err error) {
-	err = eachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
 		st, err = s.Set(ctx, path, data, version)
 		return err
 	})
@@ -178,13 +184,13 @@ func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32)
 
 // Delete deletes a znode, as [zk.Session.Delete] does.
 func (t *Tree) Delete(ctx context.Context, path string, version int32) error {
-	return eachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
+	return base.EachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
 }
 
 // Txn applies either all of the operations or none of them, as [zk.Session.Txn]
 // does.
 func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err error) {
-	err = eachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
+	err = base.EachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
 		results, err = s.Txn(ctx, ops...)
 		return err
 	})

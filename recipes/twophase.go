@@ -16,6 +16,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/wait"
 	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -90,7 +93,7 @@ import (
 // Any program that speaks ZooKeeper's protocol can vote, by setting the data of
 // its site's znode with an expected version of 0.
 type TwoPhase struct {
-	_ noCopy
+	_ base.NoCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -139,7 +142,7 @@ var errVote = errors.New("neither commit nor abort")
 // are safe for concurrent use, and do not depend on the session through which
 // the Proposal was obtained.
 type Proposal struct {
-	_ noCopy
+	_ base.NoCopy
 
 	of      *TwoPhase
 	id      string
@@ -161,9 +164,9 @@ type Site struct {
 
 // find returns the session for a call, and checks Timeout.
 func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
-	s, err := session(ctx, t.Session, op, t.Path)
+	s, err := base.Session(ctx, t.Session, op, t.Path)
 	if err == nil && t.Timeout < 0 {
-		err = badArgument(op, t.Path, "the timeout is negative")
+		err = fault.BadArgument(op, t.Path, "the timeout is negative")
 	}
 	return s, err
 }
@@ -172,7 +175,7 @@ func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
 // name.
 func (t *TwoPhase) named(op, name string) error {
 	if name == "" || name == decisionName || strings.Contains(name, "/") {
-		return badArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
+		return fault.BadArgument(op, t.Path, fmt.Sprintf("%q is not a valid proposal or site name", name))
 	}
 	return zk.ValidPath(zkpath.Join(t.Path, name))
 }
@@ -190,7 +193,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		return nil, err
 	}
 	if len(sites) == 0 || len(sites) > maxSites {
-		return nil, badArgument("propose", t.Path, "a proposal needs 1 to 500 sites")
+		return nil, fault.BadArgument("propose", t.Path, "a proposal needs 1 to 500 sites")
 	}
 	if err := t.named("propose", id); err != nil {
 		return nil, err
@@ -210,13 +213,13 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 			return nil, err
 		}
 		if slices.Contains(sites[:i], site) {
-			return nil, badArgument("propose", t.Path, fmt.Sprintf("%q is named twice", site))
+			return nil, fault.BadArgument("propose", t.Path, fmt.Sprintf("%q is named twice", site))
 		}
 		vote := zkpath.Join(path, site)
 		steps = append(steps, zk.OpCreate(vote, []byte{}, zk.Persistent), zk.OpCheck(vote, 0))
 	}
 	z := zk.Znode{Path: path, Data: string(request)}
-	err := onSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
+	err := base.OnSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
 		results, err := s.Txn(ctx, steps...)
 		if err == nil {
 			z.Stat = results[0].Stat
@@ -254,7 +257,7 @@ func (t *TwoPhase) Find(ctx context.Context, id string) (*Proposal, error) {
 	}
 	z := zk.Znode{Path: zkpath.Join(t.Path, id)}
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path, zk.Linearizable); err != nil {
-		return nil, preferContextError(ctx, err)
+		return nil, fault.PreferContextError(ctx, err)
 	}
 	return t.proposal(id, "", z), nil
 }
@@ -292,9 +295,9 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 			return
 		}
 		yielded, stopped := map[string]zk.Token{}, false
-		err = keepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
+		err = base.KeepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // the proposals that this session has seen
-			for _, err := range logLockouts(s, t.Path, s.WatchChildren(ctx, t.Path)) {
+			for _, err := range base.LogLockouts(s, t.Path, s.WatchChildren(ctx, t.Path)) {
 				if err != nil {
 					return err
 				}
@@ -304,7 +307,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 				}
 				for _, p := range list {
 					if err := p.markAlive(ctx, s); err != nil {
-						return repeatable(err)
+						return base.Repeatable(err)
 					}
 					known[p.id] = p.token
 					if yielded[p.id] == p.token {
@@ -336,7 +339,7 @@ func (t *TwoPhase) list(
 	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
 ) (list []*Proposal, err error) {
 	there := map[string]bool{}
-	err = inView(ctx, s, func(v *zk.View) error {
+	err = base.InView(ctx, s, func(v *zk.View) error {
 		list = nil
 		clear(there)
 		return subtree.EachChild(v, t.Path, func(id string) error {
@@ -352,7 +355,7 @@ func (t *TwoPhase) list(
 					list = append(list, t.proposal(id, site, z))
 				}
 			}
-			if noNode(err) || noAuth(err) {
+			if fault.NoNode(err) || fault.NoAuth(err) {
 				return nil
 			}
 			return err
@@ -373,23 +376,23 @@ func (t *TwoPhase) list(
 func (p *Proposal) markAlive(ctx context.Context, s *zk.Session) error {
 	alive := zkpath.Join(p.at(p.site), aliveName)
 	for {
-		z, err := peek(ctx, s, alive)
+		z, err := cas.Peek(ctx, s, alive)
 		if err != nil || z.Stat.EphemeralOwner == s.ID() {
 			return err
 		}
-		steps := append(unchangedOps(p.at(decisionName), p.token, 0), zk.OpCheckCreated(p.at(p.site), p.token))
-		if d, err := peek(ctx, s, p.at(decisionName)); err != nil || d.Stat.Version > 0 {
+		steps := append(cas.UnchangedOps(p.at(decisionName), p.token, 0), zk.OpCheckCreated(p.at(p.site), p.token))
+		if d, err := cas.Peek(ctx, s, p.at(decisionName)); err != nil || d.Stat.Version > 0 {
 			return err
 		}
 		needed := len(steps)
 		if z.Stat.Czxid != 0 {
-			steps = append(steps, deleteOps(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
+			steps = append(steps, cas.DeleteOps(alive, zk.Token(z.Stat.Czxid), zk.AnyVersion)...)
 		}
 		_, err = s.Txn(ctx, append(steps, zk.OpCreate(alive, []byte{}, zk.Ephemeral))...)
 		if txn, ok := errors.AsType[*zk.TxnError](err); ok && txn.Index < needed {
 			return nil
 		}
-		if !isConflict(err) {
+		if !cas.IsConflict(err) {
 			return err
 		}
 	}
@@ -424,10 +427,10 @@ type poll struct {
 // read returns the proposal's votes and decision. It returns ErrBroken if the
 // decision's znode is gone, which means that the proposal was deleted.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
-	err = inView(ctx, s, func(v *zk.View) error {
+	err = base.InView(ctx, s, func(v *zk.View) error {
 		l = poll{}
 		l.decision, err = v.Get(p.at(decisionName))
-		if noNode(err) || err == nil && zk.Token(l.decision.Stat.Czxid) != p.token {
+		if fault.NoNode(err) || err == nil && zk.Token(l.decision.Stat.Czxid) != p.token {
 			return ErrBroken
 		}
 		if err != nil {
@@ -435,12 +438,12 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 		}
 		if l.decision.Stat.Version == 0 {
 			if l.expected, err = strconv.Atoi(l.decision.Data); err != nil {
-				return &DecodeError{l.decision.Path, l.decision.Stat.Mzxid, err}
+				return fault.Undecodable(l.decision, err)
 			}
 		}
 		return subtree.EachChild(v, p.path, func(name string) error {
 			z, err := v.Get(p.at(name))
-			if err != nil && !noAuth(err) {
+			if err != nil && !fault.NoAuth(err) {
 				return err
 			}
 			// Ignore children that Propose did not create as sites. Every znode
@@ -451,12 +454,12 @@ func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption
 			site := Site{Name: name}
 			site.Voted, site.Vote, site.Err = ballot(z)
 			alive, err := v.Get(zkpath.Join(z.Path, aliveName))
-			if err != nil && !noNode(err) && !noAuth(err) {
+			if err != nil && !fault.NoNode(err) && !fault.NoAuth(err) {
 				return err
 			}
 			site.Alive = err == nil && alive.Stat.EphemeralOwner != 0
 			l.sites = append(l.sites, site)
-			l.guards = append(l.guards, unchangedOps(z.Path, p.token, z.Stat.Version)...)
+			l.guards = append(l.guards, cas.UnchangedOps(z.Path, p.token, z.Stat.Version)...)
 			return nil
 		})
 	}, opt...)
@@ -473,7 +476,7 @@ func ballot(z zk.Znode) (voted, commit bool, err error) {
 	case z.Data == abortVote:
 		return true, false, nil
 	}
-	return true, false, &DecodeError{z.Path, z.Stat.Mzxid, errVote}
+	return true, false, fault.Undecodable(z, errVote)
 }
 
 func ballotOf(commit bool) []byte {
@@ -505,7 +508,7 @@ func (l *poll) outcome(late bool) (known, commit bool, guards []zk.Op) {
 // undecided returns operations that make a transaction fail if the proposal has
 // been decided.
 func (p *Proposal) undecided() []zk.Op {
-	return unchangedOps(p.at(decisionName), p.token, 0)
+	return cas.UnchangedOps(p.at(decisionName), p.token, 0)
 }
 
 // Vote casts this site's vote. By voting to commit, the site promises to carry
@@ -531,19 +534,19 @@ func (p *Proposal) undecided() []zk.Op {
 func (p *Proposal) Vote(ctx context.Context, commit bool) error {
 	_, err := p.of.find(ctx, "vote")
 	if err == nil && p.site == "" {
-		err = badArgument("vote", p.path, "it was not found by a site")
+		err = fault.BadArgument("vote", p.path, "it was not found by a site")
 	}
 	if err != nil {
 		return err
 	}
-	return onSession(ctx, p.of.Session, "vote", p.path, func(s *zk.Session) error { return p.vote(ctx, s, commit) })
+	return base.OnSession(ctx, p.of.Session, "vote", p.path, func(s *zk.Session) error { return p.vote(ctx, s, commit) })
 }
 
 func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 	for {
 		l, err := p.read(ctx, s)
 		if err != nil {
-			return preferContextError(ctx, err)
+			return fault.PreferContextError(ctx, err)
 		}
 		i := slices.IndexFunc(l.sites, func(site Site) bool { return site.Name == p.site })
 		switch {
@@ -570,7 +573,7 @@ func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
 			steps = append(steps, zk.OpSet(p.at(decisionName), ballotOf(committed), 0))
 		}
 		_, err = s.Txn(ctx, steps...)
-		if isConflict(err) || noNode(err) {
+		if cas.IsConflict(err) || fault.NoNode(err) {
 			continue // read again; this member has already applied the conflicting write
 		}
 		if err == nil && !known {
@@ -597,7 +600,7 @@ func (p *Proposal) decide(ctx context.Context, s *zk.Session, late bool) error {
 		}
 		steps := append(p.undecided(), guards...)
 		_, err = s.Txn(ctx, append(steps, zk.OpSet(p.at(decisionName), ballotOf(commit), 0))...)
-		if !isConflict(err) && !noNode(err) {
+		if !cas.IsConflict(err) && !fault.NoNode(err) {
 			return err
 		}
 	}
@@ -626,13 +629,13 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
 	}
-	after := jitter(decideJitter)
-	err = eachSession(ctx, p.of.Session, "decision", p.path, func(s *zk.Session) error {
+	after := base.Jitter(decideJitter)
+	err = base.EachSession(ctx, p.of.Session, "decision", p.path, func(s *zk.Session) error {
 		for first := true; ; first = false {
 			left := p.Deadline().Add(after).Sub(s.Now())
 			if first || left <= 0 {
 				if err := p.decide(ctx, s, left <= 0); err != nil {
-					return repeatable(err)
+					return base.Repeatable(err)
 				}
 			}
 			decided, err := p.awaitDecision(ctx, s, left, &committed)
@@ -654,7 +657,7 @@ func (p *Proposal) awaitDecision(
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	data, st, changed, err := s.GetW(watching, p.at(decisionName))
-	if noNode(err) || err == nil && zk.Token(st.Czxid) != p.token {
+	if fault.NoNode(err) || err == nil && zk.Token(st.Czxid) != p.token {
 		return false, ErrBroken
 	}
 	if err != nil {
@@ -664,7 +667,7 @@ func (p *Proposal) awaitDecision(
 	if decided || err != nil {
 		return decided, err
 	}
-	due, stop := alarmAfter(s, left)
+	due, stop := base.AlarmAfter(s, left)
 	defer stop()
 	select {
 	case <-changed:
@@ -685,7 +688,7 @@ func (p *Proposal) Sites(ctx context.Context) ([]Site, error) {
 		return nil, err
 	}
 	l, err := p.read(ctx, s)
-	return l.sites, preferContextError(ctx, err)
+	return l.sites, fault.PreferContextError(ctx, err)
 }
 
 // Forget deletes a proposal that has been decided, or that another client has
@@ -700,7 +703,7 @@ func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {
 		return err
 	}
-	return onSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error {
+	return base.OnSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error {
 		return p.forget(ctx, s)
 	})
 }
@@ -712,7 +715,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		switch {
 		case errors.Is(err, ErrBroken):
 		case err != nil:
-			return preferContextError(ctx, err)
+			return fault.PreferContextError(ctx, err)
 		case l.decision.Stat.Version == 0 && fresh == nil:
 			// This member may not have the decision yet, so the next read is linearizable.
 			fresh = []zk.ReadOption{zk.Linearizable}
@@ -720,12 +723,12 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		case l.decision.Stat.Version == 0:
 			return ErrUndecided
 		}
-		paths, err := subtreePaths(ctx, s, p.path)
-		if noNode(err) {
+		paths, err := base.SubtreePaths(ctx, s, p.path)
+		if fault.NoNode(err) {
 			return nil
 		}
 		if err != nil {
-			return preferContextError(ctx, err)
+			return fault.PreferContextError(ctx, err)
 		}
 		steps := []zk.Op{zk.OpCheckCreated(p.path, p.token)}
 		for _, path := range slices.Backward(paths) {
@@ -735,7 +738,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		switch txn, ok := errors.AsType[*zk.TxnError](err); {
 		case ok && txn.Index == 0:
 			return nil
-		case !noNode(err) && !errors.Is(err, zk.ErrNotEmpty):
+		case !fault.NoNode(err) && !errors.Is(err, zk.ErrNotEmpty):
 			return err
 		}
 	}

@@ -8,9 +8,6 @@ import (
 	"github.com/zk/zk"
 )
 
-// ForgetFilledFields lets the process log missing fields again. A test that calls it must not be parallel.
-func ForgetFilledFields() { filledFields.forget() }
-
 func TestDefaultCostsNothingIfNoFieldIsMissing(t *testing.T) {
 	type config struct {
 		Workers int

@@ -8,13 +8,16 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // valueWatch watches the znode of a Value. It implements both Value.Watch and
 // Value.Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
-	fresh  freshness
+	fresh  base.Freshness
 	stored bool // whether the last valid value came from the znode rather than from Default
 }
 
@@ -30,10 +33,10 @@ func (w *valueWatch[T]) all(
 		}
 		x, err := decode(s, z)
 		if err == nil {
-			if w.stored && unwritten(z.Stat) {
+			if w.stored && cas.Unwritten(z.Stat) {
 				s.Logger().Warn("stored value was deleted; using the default", "path", v.Path)
 			}
-			w.stored = !unwritten(z.Stat)
+			w.stored = !cas.Unwritten(z.Stat)
 		}
 		return yield(x, err)
 	}
@@ -50,7 +53,7 @@ func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		err := watchZnode(ctx, src, op, path, new(freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
+		err := watchZnode(ctx, src, op, path, new(base.Freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
 			if refusal != nil {
 				return yield(*new(T), refusal)
 			}
@@ -70,31 +73,31 @@ func watchDecoded[T any](
 // first read. Unlike zk.Session.WatchValue, it tracks how long a change has
 // been waiting to be read, and records that in the given freshness.
 func watchZnode(
-	ctx context.Context, src zk.SessionSource, op, path string, fresh *freshness,
+	ctx context.Context, src zk.SessionSource, op, path string, fresh *base.Freshness,
 	fn func(s *zk.Session, z zk.Znode, refusal error) bool,
 ) error {
 	var last zk.Znode
 	began := false
-	return keepFollowing(ctx, src, op, path, func(s *zk.Session) error {
+	return base.KeepFollowing(ctx, src, op, path, func(s *zk.Session) error {
 		w, err := s.Watch(ctx, path, zk.WatchNode|zk.WatchAccess)
 		if err != nil {
 			return err
 		}
 		defer w.Close()
-		defer fresh.stop()
+		defer fresh.Stop()
 		for {
 			data, st, err := s.GetString(ctx, path)
 			switch {
-			case noAuth(err):
-				fresh.stop()
+			case fault.NoAuth(err):
+				fresh.Stop()
 				last = zk.Znode{}
 				if !fn(s, last, err) || !began {
 					return nil
 				}
-			case err != nil && !noNode(err):
+			case err != nil && !fault.NoNode(err):
 				return err
 			default:
-				fresh.follows(s, time.Time{})
+				fresh.Follows(s, time.Time{})
 				if last.Path == "" || st.Mzxid != last.Stat.Mzxid || data != last.Data {
 					last, began = zk.Znode{Path: path, Data: data, Stat: st}, true
 					if !fn(s, last, nil) {
@@ -105,7 +108,7 @@ func watchZnode(
 			if !awaitData(w.Events()) {
 				return w.Err()
 			}
-			fresh.lacks(time.Now())
+			fresh.Lacks(time.Now())
 		}
 	})
 }

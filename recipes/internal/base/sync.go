@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package base
+
+import (
+	"sync"
+
+	"github.com/zk/zk/internal/wait"
+)
+
+// Notifier wakes one waiting goroutine. If no goroutine is waiting, the
+// notification is kept for the next one that waits. The zero value is ready for
+// use.
+type Notifier struct {
+	once sync.Once
+	c    chan struct{}
+}
+
+func (b *Notifier) Notified() chan struct{} {
+	b.once.Do(func() { b.c = make(chan struct{}, 1) })
+	return b.c
+}
+
+func (b *Notifier) Notify() { wait.Signal(b.Notified()) }
+
+// NoCopy makes go vet report copies of a struct that contains it. It has no
+// fields, so that struct remains comparable.
+type NoCopy struct{}
+
+func (*NoCopy) Lock()   {}
+func (*NoCopy) Unlock() {}

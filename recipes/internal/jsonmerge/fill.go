@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package jsonmerge
+
+import (
+	"encoding/json"
+	"reflect"
+
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/payload"
+)
+
+// Warned remembers the missing fields that this process has logged.
+var Warned base.Mistake[MissingFields]
+
+type MissingFields struct {
+	Of    reflect.Type
+	Names string
+}
+
+// Fill copies struct fields from defaults to x if the stored JSON lacks them,
+// and returns their names. It leaves out whatever the writer may have omitted
+// on purpose: map keys, optional fields, and the contents of a type that has
+// its own JSON methods.
+func Fill(x, defaults reflect.Value, stored json.RawMessage) (names []string) {
+	for x.Kind() == reflect.Pointer && !x.IsNil() && !defaults.IsNil() {
+		x, defaults = x.Elem(), defaults.Elem()
+	}
+	switch t := x.Type(); {
+	case payload.EncodesItself(reflect.PointerTo(t)) || payload.DecodesItself(t):
+	case t.Kind() == reflect.Struct:
+		return fillStruct(x, defaults, payload.ObjectOf(stored))
+	case t.Kind() == reflect.Map && x.CanSet():
+		return fillMap(x, defaults, stored)
+	}
+	return nil
+}
+
+func fillStruct(x, defaults reflect.Value, stored payload.Object) (names []string) {
+	if stored == nil { // null
+		return nil
+	}
+	fields := payload.FieldsOf(x.Type())
+	find := stored.Finder(fields.Has)
+	for _, f := range fields {
+		to, noField := x.FieldByIndexErr(f.Index)
+		from, noDefault := defaults.FieldByIndexErr(f.Index)
+		if noField != nil || noDefault != nil || from.IsZero() {
+			continue
+		}
+		if key, found := find(f.Name); found {
+			for _, inner := range Fill(to, from, stored[key]) {
+				names = append(names, f.Name+"."+inner)
+			}
+		} else if !f.Optional && to.CanSet() && to.IsZero() {
+			to.Set(from)
+			unshare(to, map[reference]reflect.Value{})
+			names = append(names, f.Name)
+		}
+	}
+	return names
+}
+
+// fillMap calls fill for each map element whose key is in both x and defaults.
+// In the names that it returns, * stands for the key.
+func fillMap(x, defaults reflect.Value, stored json.RawMessage) (names []string) {
+	t := x.Type()
+	if kind := withoutPointers(t.Elem()).Kind(); kind != reflect.Struct && kind != reflect.Map {
+		return nil
+	}
+	elements := reflect.New(reflect.MapOf(t.Key(), reflect.TypeFor[json.RawMessage]()))
+	if json.Unmarshal(stored, elements.Interface()) != nil {
+		return nil
+	}
+	for key, text := range elements.Elem().Seq2() {
+		was, from := x.MapIndex(key), defaults.MapIndex(key)
+		if !was.IsValid() || !from.IsValid() {
+			continue
+		}
+		to := reflect.New(t.Elem()).Elem()
+		to.Set(was)
+		for _, inner := range Fill(to, from, text.Bytes()) {
+			names = append(names, "*."+inner)
+		}
+		x.SetMapIndex(key, to)
+	}
+	return names
+}

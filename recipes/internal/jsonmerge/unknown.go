@@ -1,0 +1,257 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package jsonmerge
+
+import (
+	"bytes"
+	"encoding/json"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// WithUnknown returns next, the JSON that Value.Update is about to write,
+// extended by the fields of the stored JSON that the Go type does not have.
+// This keeps an older program from erasing what a newer program wrote.
+//
+// To show which fields the Go type has, the caller decodes the stored JSON into
+// that type, encodes it again, and passes the result as the known argument. t
+// is the Go type, or nil for a value inside an interface.
+func WithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+	switch {
+	case bytes.Equal(stored, known):
+		return next
+	case bytes.HasPrefix(next, []byte("{")):
+		return objectWithUnknown(t, stored, known, next)
+	case bytes.HasPrefix(next, []byte("[")):
+		return listWithUnknown(elementType(t), stored, known, next)
+	}
+	return next
+}
+
+func objectWithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+	var was, knew, now map[string]json.RawMessage
+	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
+		return next
+	}
+	types, changed := fieldTypes(t), false
+	for name, value := range was {
+		if k, found := field(knew, name); found {
+			if now[k] == nil { // the update has removed this field
+				continue
+			}
+			name, value = k, WithUnknown(types(k), value, knew[k], now[k])
+		} else if n, set := field(now, name); set { // the type has this field, but omitted it as empty
+			name, value = n, WithUnknown(types(n), value, json.RawMessage("{}"), now[n])
+		}
+		changed = changed || !bytes.Equal(value, now[name])
+		now[name] = value
+	}
+	if changed {
+		if all, err := json.Marshal(now); err == nil {
+			return all
+		}
+	}
+	return next
+}
+
+func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+	var was, knew, now []json.RawMessage
+	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
+		return next
+	}
+	storedAt := origins(was, knew) // the type's own decoder may have sorted or filtered the list
+	knownAt := originsByID(element, knew, now)
+	if knownAt == nil {
+		knownAt = origins(knew, now)
+	}
+	for i, k := range knownAt {
+		if k >= 0 && storedAt[k] >= 0 {
+			now[i] = WithUnknown(element, was[storedAt[k]], knew[k], now[i])
+		}
+	}
+	if all, err := json.Marshal(now); err == nil {
+		return all
+	}
+	return next
+}
+
+// origins guesses which elements of two versions of a JSON list are the same
+// element, for lists that have no IDs. For each element of after, it returns
+// the element's index in before, or -1 if the element is new. It applies these
+// rules in order:
+//
+//  1. An unchanged element is matched even if it has moved.
+//  2. A changed element is matched by a key, which is a field that has a
+//     different value in each element (see elementKeys).
+//  3. If no element has moved, the remaining elements are matched by index. If
+//     the list's length has changed, this applies only up to the last element
+//     that is known to have kept its index.
+//
+// Any other element is new.
+func origins(before, after []json.RawMessage) []int {
+	p := pairing{origin: slices.Repeat([]int{-1}, len(after)), taken: make([]bool, len(before))}
+	inPlace := len(before) == len(after)
+	for i := range after {
+		if inPlace && bytes.Equal(before[i], after[i]) {
+			p.origin[i], p.taken[i] = i, true
+		}
+	}
+	p.pairEqual(before, after)
+	if slices.Contains(p.origin, -1) {
+		p.pairEqual(elementKeys(before, after))
+	}
+	p.pairByIndex()
+	return p.origin
+}
+
+// pairing records which elements of a list have been matched with elements of
+// the list's earlier version.
+type pairing struct {
+	origin []int  // for each element, its index in the earlier version, or -1 if it has no match yet
+	taken  []bool // for each earlier element, whether it has been matched
+}
+
+// pairEqual matches the unmatched elements that have equal texts. before and
+// after hold one text for each element, which is either its whole JSON or its
+// key.
+func (p pairing) pairEqual(before, after []json.RawMessage) {
+	free := map[string][]int{}
+	for i, text := range before {
+		if !p.taken[i] {
+			free[string(text)] = append(free[string(text)], i)
+		}
+	}
+	for i, text := range after {
+		if same := free[string(text)]; p.origin[i] < 0 && len(same) > 0 {
+			p.origin[i], p.taken[same[0]] = same[0], true
+			free[string(text)] = same[1:]
+		}
+	}
+}
+
+// pairByIndex matches each still unmatched element of the new list with the
+// element at the same index in the old list. It does nothing if any matched
+// element has moved. If the lists differ in length, it stops at the last
+// element that is known to have kept its index.
+func (p pairing) pairByIndex() {
+	end := 0
+	for i, from := range p.origin {
+		if from == i {
+			end = i
+		} else if from >= 0 {
+			return
+		}
+	}
+	if len(p.origin) == len(p.taken) {
+		end = len(p.origin)
+	}
+	for i := range end {
+		p.origin[i] = i
+	}
+}
+
+// elementKeys chooses the field that best identifies the elements of a list,
+// and returns that field's values in the old and the new version of the list. A
+// field qualifies only if no two elements of the same version have the same
+// value in it. If no field qualifies, elementKeys returns nil. The new version
+// (after) must not be empty.
+//
+// As the identifying field, elementKeys prefers one called Name or ID, then a
+// string field, and then a number field. Among several fields of the same kind,
+// it takes one whose values are the same, index by index, in both versions of
+// the list. If there is none, it takes the first.
+func elementKeys(before, after []json.RawMessage) (old, now []json.RawMessage) {
+	was, is := scalarsByPath(before), scalarsByPath(after)
+	for _, paths := range keyFields(after) {
+		for _, path := range paths {
+			from, to := distinctValues(was, path), distinctValues(is, path)
+			if from == nil || to == nil {
+				continue
+			}
+			if slices.EqualFunc(from, to, slices.Equal) {
+				return from, to
+			}
+			if old == nil {
+				old, now = from, to
+			}
+		}
+		if old != nil {
+			break
+		}
+	}
+	return old, now
+}
+
+// keyFields returns the paths of the fields that could identify a list's
+// elements, in three groups from the most likely to the least: fields called ID
+// or Name, other strings, and numbers. It inspects the first two elements,
+// because one of them may omit its key as empty.
+func keyFields(list []json.RawMessage) [][]string {
+	var named, texts, numbers []string
+	add := func(path string, value json.RawMessage) {
+		switch {
+		case path == "/id" || path == "/name":
+			named = append(named, path)
+		case value[0] == '"':
+			texts = append(texts, path)
+		default:
+			numbers = append(numbers, path)
+		}
+	}
+	for _, element := range list[:min(2, len(list))] {
+		eachScalar(element, "", add)
+	}
+	return [][]string{named, texts, numbers}
+}
+
+// scalarsByPath returns, for each element of list, a map from field path to
+// value that holds the element's strings and numbers.
+func scalarsByPath(list []json.RawMessage) []map[string]json.RawMessage {
+	objects := make([]map[string]json.RawMessage, len(list))
+	for i, text := range list {
+		objects[i] = map[string]json.RawMessage{}
+		eachScalar(text, "", func(path string, value json.RawMessage) { objects[i][path] = value })
+	}
+	return objects
+}
+
+// eachScalar calls visit for each string and number in a JSON object and in its
+// nested objects, in the order in which they appear. The paths are in lower
+// case, because package json ignores case when it decodes.
+func eachScalar(object json.RawMessage, prefix string, visit func(path string, value json.RawMessage)) {
+	d := json.NewDecoder(bytes.NewReader(object))
+	if open, _ := d.Token(); open != json.Delim('{') {
+		return
+	}
+	for d.More() {
+		token, _ := d.Token()
+		name, ok := token.(string)
+		var value json.RawMessage
+		if !ok || d.Decode(&value) != nil {
+			return
+		}
+		path := prefix + "/" + strings.ToLower(name)
+		switch first := value[0]; {
+		case first == '{':
+			eachScalar(value, path, visit)
+		case first == '"' || first == '-' || '0' <= first && first <= '9':
+			visit(path, value)
+		}
+	}
+}
+
+// distinctValues returns the value of the named field in each object, or nil if
+// two objects have the same value.
+func distinctValues(objects []map[string]json.RawMessage, name string) (values []json.RawMessage) {
+	seen := map[string]bool{}
+	for _, object := range objects {
+		value := object[name]
+		if seen[string(value)] {
+			return nil
+		}
+		seen[string(value)] = true
+		values = append(values, value)
+	}
+	return values
+}

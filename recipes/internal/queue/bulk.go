@@ -1,0 +1,283 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+// RunNow implements recipes.Queue.RunNow.
+func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string) (int, error) {
+	const op = "run now"
+	s, err := q.session(ctx, op)
+	switch {
+	case err != nil:
+		return 0, err
+	case !status.delayed():
+		return 0, fault.BadArgument(op, q.Path, "the status is delayed, scheduled or retrying")
+	case !q.names().hasDelays():
+		return 0, fault.BadArgument(op, q.Path, "layout Curator does not support delays: use CuratorDelay")
+	}
+	named, err := parseJobNames(q.names(), op, q.Path, names)
+	if err != nil {
+		return 0, err
+	}
+	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	// The job's history znode is deliberately not read here, so the write
+	// leaves it unchanged.
+	b.read = func(ctx context.Context, _ entry, z *storedEntry) (err error) {
+		z.acl, err = readJobACL(ctx, s, z.Path)
+		return err
+	}
+	b.ops = func(e entry, z storedEntry) []zk.Op {
+		// prefix cannot fail: the layout supports delays, and the priority and
+		// the ID come from a name that is valid in this layout.
+		prefix, _ := b.q.names.prefix(placement{prio: e.prio, due: b.now, id: e.id}, b.now)
+		return b.q.delayOps(e, z, prefix, carryOver{deliveries: deliveriesOf(z.Stat), attempts: attemptsOf(z.Stat)})
+	}
+	b.alone = func(ctx context.Context, e entry, z storedEntry) error {
+		_, err := s.Txn(ctx, b.guardedOps(e, z)...)
+		if errors.Is(err, zk.ErrGuard) || fault.NoNode(err) { // the job has been claimed, renamed or removed
+			return errNoJob
+		}
+		return err
+	}
+	return b.run(ctx, named)
+}
+
+// Purge implements recipes.Queue.Purge.
+func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
+	const op = "purge"
+	s, err := q.session(ctx, op)
+	if err != nil {
+		return 0, err
+	}
+	switch {
+	case status == JobDone, status == JobCanceled:
+		return q.store().purgeOutcomes(ctx, s, status)
+	case status != JobFailed && status != JobWaiting && !status.delayed():
+		return 0, fault.BadArgument(op, q.Path,
+			"the status is waiting, delayed, scheduled, retrying, failed, done or canceled")
+	}
+	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	b.read = func(ctx context.Context, e entry, z *storedEntry) (err error) {
+		z.history, err = b.q.readHistory(ctx, s, e, z.Stat, 0)
+		return err
+	}
+	b.ops = func(_ entry, z storedEntry) []zk.Op {
+		return z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
+	}
+	b.alone = func(ctx context.Context, e entry, listed storedEntry) error {
+		e.created = listed.Stat.Czxid
+		return b.q.deleteEntry(ctx, s, op, e)
+	}
+	jobs, err := b.run(ctx, nil)
+	if err != nil || status != JobFailed {
+		return jobs, err
+	}
+	outcomes, err := b.q.purgeOutcomes(ctx, s, status)
+	if fault.NoAuth(err) {
+		err = nil
+	}
+	return jobs + outcomes, err
+}
+
+// A bulkChange writes its batch as soon as the batch has this many operations
+// or bytes. Both values are well within the default limits of a transaction.
+const (
+	maxBulkOps   = 512
+	maxBulkBytes = 128 << 10
+)
+
+// bulkChange implements RunNow and Purge. It applies a change to the unclaimed
+// jobs that have a given status, and batches many jobs into each transaction.
+// If Curator has stored several jobs in one entry, all of those jobs are
+// changed together.
+type bulkChange struct {
+	q      queueStore
+	s      *zk.Session
+	op     string
+	status JobStatus
+
+	// read loads any further information about an entry that the ops function
+	// needs.
+	read func(context.Context, entry, *storedEntry) error
+	// ops returns the operations that change one entry as part of a batch.
+	//
+	// The alone function is the fallback for a batch whose transaction is
+	// rejected. It is called for each entry of the batch, and changes that
+	// entry in a separate transaction. It returns errNoJob or ErrNotAcquired if
+	// the entry has been removed, renamed or claimed.
+	ops   func(entry, storedEntry) []zk.Op
+	alone func(context.Context, entry, storedEntry) error
+
+	now     time.Time
+	missing error         // the error for the first named job that does not exist
+	unread  []listedEntry // entries for which only the Znode has been read so far
+	batch   []listedEntry
+	steps   []zk.Op // the operations of batch
+	bytes   int     // the size of batch
+	changed int
+}
+
+type listedEntry struct {
+	e entry
+	z storedEntry
+}
+
+// run changes the named jobs, or all jobs with the status if named is empty. It
+// returns how many jobs it changed.
+func (b *bulkChange) run(ctx context.Context, named []entry) (int, error) {
+	dir, _, err := b.s.Exists(ctx, b.q.entries(), zk.Linearizable)
+	if err != nil {
+		return 0, fault.PreferContextError(ctx, err)
+	}
+	b.now = b.s.Now()
+	if len(named) > 0 {
+		err = b.addNamed(ctx, named)
+	} else {
+		err = b.addAll(ctx, dir.Pzxid)
+	}
+	if err == nil {
+		err = b.load(ctx)
+	}
+	if err == nil {
+		err = b.flush(ctx)
+	}
+	return b.changed, cmp.Or(err, b.missing)
+}
+
+func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
+	seen := map[entry]bool{}
+	for _, e := range named {
+		if seen[e] {
+			continue
+		}
+		seen[e] = true
+		z, err := cas.Peek(ctx, b.s, b.q.entryPath(e))
+		switch {
+		case err != nil:
+			return fault.PreferContextError(ctx, err)
+		case !e.matches(z.Stat):
+			b.missing = cmp.Or(b.missing, noJob(b.op, z.Path))
+			continue
+		}
+		if err := b.add(ctx, e, z); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addAll calls add for every entry of the queue. It skips entries that were
+// created after the zxid newest, so that it terminates even if new jobs or
+// retries keep arriving.
+func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
+	listed := base.ForEachSequential(ctx, b.s, b.q.entries(), func(z zk.Znode) bool {
+		if e, ok := b.q.names.parse(zkpath.Base(z.Path)); ok && z.Stat.Czxid <= newest {
+			err = b.add(ctx, e, z)
+		}
+		return err == nil
+	})
+	return cmp.Or(err, fault.PreferContextError(ctx, listed))
+}
+
+// add queues an entry for loading, unless its name or its attempt count shows
+// that it does not have the requested status.
+func (b *bulkChange) add(ctx context.Context, e entry, read zk.Znode) error {
+	if !b.q.mayHave(e, b.status, b.now) || !b.status.allows(attemptsOf(read.Stat)) {
+		return nil
+	}
+	b.unread = append(b.unread, listedEntry{e, storedEntry{Znode: read}})
+	if len(b.unread) < maxReadTogether {
+		return nil
+	}
+	return b.load(ctx)
+}
+
+// load reads the rest of the information about the entries in b.unread, and
+// adds the entries that have the requested status to the batch.
+func (b *bulkChange) load(ctx context.Context) error {
+	list, errs := b.unread, make([]error, len(b.unread))
+	b.unread = nil
+	readEach(b.s, list, func(i int, l listedEntry) {
+		if list[i].z, errs[i] = b.q.loadFrom(ctx, b.s, l.e, l.z.Znode); errs[i] == nil {
+			errs[i] = b.read(ctx, l.e, &list[i].z)
+		}
+	})
+	for i, l := range list {
+		err := errs[i]
+		switch {
+		case fault.NoNode(err):
+			continue
+		case err == nil && (l.z.failure != "") == (b.status == JobFailed):
+			err = b.addLoaded(ctx, l.e, l.z)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bulkChange) addLoaded(ctx context.Context, e entry, z storedEntry) error {
+	z.rest = nil
+	b.batch = append(b.batch, listedEntry{e, z})
+	b.steps = append(b.steps, b.guardedOps(e, z)...)
+	b.bytes += len(z.Path) + len(z.Data)
+	if len(b.steps) < maxBulkOps && b.bytes < maxBulkBytes {
+		return nil
+	}
+	return b.flush(ctx)
+}
+
+func (b *bulkChange) guardedOps(e entry, z storedEntry) []zk.Op {
+	return slices.Insert(b.ops(e, z), 0, zk.OpCheckAbsent(b.q.claimPath(e)))
+}
+
+// flush writes the current batch, and starts a new one.
+func (b *bulkChange) flush(ctx context.Context) error {
+	batch, steps := b.batch, b.steps
+	b.batch, b.steps, b.bytes = nil, nil, 0
+	if len(batch) == 0 {
+		return nil
+	}
+	_, refused := b.s.Txn(ctx, steps...)
+	if zk.MaybeApplied(refused) {
+		return refused
+	}
+	// A single claimed job is enough to make the whole batch fail, so fall back
+	// to one transaction per entry. Send these transactions concurrently,
+	// because otherwise they could not keep up with the workers that are
+	// claiming the jobs.
+	errs := make([]error, len(batch))
+	if refused != nil {
+		var all sync.WaitGroup
+		for i, l := range batch {
+			all.Go(func() { errs[i] = b.alone(ctx, l.e, l.z) })
+		}
+		all.Wait()
+	}
+	var failure error
+	for i, err := range errs {
+		switch {
+		case err == nil:
+			b.changed += len(batch[i].z.items)
+		case outOfReach(err):
+		case failure == nil || zk.MaybeApplied(err):
+			failure = err
+		}
+	}
+	return failure
+}

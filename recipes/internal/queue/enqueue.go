@@ -1,0 +1,336 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/payload"
+)
+
+// EnqueueOptions implements recipes.EnqueueOptions.
+type EnqueueOptions struct {
+	// Key deduplicates jobs. The new job is dropped if an earlier job was
+	// enqueued with the same key, and that earlier job's Window has not yet
+	// passed. A key can be up to 512 bytes long.
+	//
+	// Each Tenant has its own keys. If jobs have kinds, as in a pool from
+	// package jobs, so does each kind. See "Kinds" in Queue.Enqueue.
+	Key string
+	// Window is how long the queue remembers Key, whether or not the job is
+	// still in the queue. It is measured by the ensemble's clock, and must be
+	// between a millisecond and a year. Zero means one hour.
+	Window time.Duration
+	// Delay is how long the job waits before it can be received. Zero or a
+	// negative value means no delay, so you can pass time.Until(t) for any time
+	// t. The Curator layout does not support delays.
+	//
+	// As long as the machines' clocks agree, a job is delivered early only if
+	// this machine has just woken from a sleep, and has not heard from the
+	// ensemble since. The delay can then be shortened by up to the length of the
+	// sleep. If the session has expired during the sleep, Enqueue computes the
+	// correct delay on the new session, but operations that Queue.EnqueueOps or
+	// Queue.PrepareEnqueue has already returned keep the shortened delay.
+	//
+	// If the local clock is fast, it lengthens the delay by at most a second.
+	Delay time.Duration
+
+	// ID names the job, so that Queue.Job and Queue.Cancel can find it. An ID
+	// can be up to 512 bytes long.
+	//
+	// An ID also deduplicates: the new job is dropped if another job with the
+	// same ID is waiting, running or being retried, unless you set Replace. A
+	// running job cannot call Enqueue to add a follow-up job with its own ID. To
+	// do that, pass the result of Queue.EnqueueOps to Message.AckWith instead.
+	//
+	// All tenants and kinds share the IDs. If a job of another tenant or kind
+	// has the ID, Enqueue fails with ErrMismatch, even with Replace.
+	ID string
+	// Replace makes the new job take the place of a pending job with the same
+	// ID, meaning one that is waiting, delayed or due for a retry. The old job
+	// is removed in the transaction that adds the new one. Replace requires ID.
+	// If no job has that ID, the new job is added as usual. If the job with the
+	// ID is running, Enqueue changes nothing, and fails with ErrNotAcquired.
+	//
+	// The new job inherits nothing from the old one. It has only its own
+	// options, starts with no attempts, and goes behind the jobs that are
+	// already in the queue. No outcome is kept for the old job. If Key shows the
+	// new job to be a duplicate, the old job stays.
+	Replace bool
+	// Keep is how long Queue.Job can still report the job's status, error and
+	// result after the job has ended. It requires ID, and must be between a
+	// millisecond and a year. Zero keeps nothing. Enqueuing a new job with the
+	// same ID replaces what was kept.
+	Keep time.Duration
+	// OrderKey makes all jobs that have the same order key run one at a time,
+	// in the order in which they were enqueued. An order key can be up to 512
+	// bytes long.
+	//
+	// While a job is delayed or being retried, later jobs with the same order
+	// key wait for it, whatever their priority. If the job moves to the
+	// dead-letter queue, the later jobs run without it. If they must never
+	// overtake it, leave Retry.Times at 0 (no limit on attempts).
+	//
+	// Consumers that use kazoo ignore order keys.
+	OrderKey string
+	// Priority ranges from -100 to 899, and defaults to 0. Jobs with lower
+	// values run first. The job's znode name stores the value as 100 +
+	// Priority, so the default appears there as 100.
+	Priority int
+	// Tenant names the customer or user for whom the job runs, in up to 128
+	// bytes. Among jobs of the same priority, tenants take turns, so that one
+	// tenant's backlog does not hold up the others. Each tenant can also be
+	// limited, paused or held; see Tenant.
+	//
+	// Each tenant has its own deduplication keys and order keys, whereas an ID
+	// names one job in the whole queue. In these respects, the jobs without a
+	// tenant count as one more tenant.
+	Tenant string
+}
+
+const (
+	defaultKeyWindow = time.Hour
+	maxKeyWindow     = 366 * 24 * time.Hour
+)
+
+func (o EnqueueOptions) check(path string, names queueLayout) error {
+	why := ""
+	switch {
+	case len(o.Key) > maxIDBytes:
+		why = fmt.Sprintf("a deduplication key has at most %d bytes", maxIDBytes)
+	case o.Window != 0 && o.Key == "":
+		why = "a deduplication window needs a key"
+	case o.Window != 0 && (o.Window < time.Millisecond || o.Window > maxKeyWindow):
+		why = "a deduplication window is between a millisecond and a year"
+	case !names.hasJobOptions() && (o.ID != "" || o.OrderKey != "" || o.Priority != 0):
+		why = "only layout Kazoo has ID, OrderKey and Priority"
+	case max(len(o.ID), len(o.OrderKey)) > maxIDBytes:
+		why = fmt.Sprintf("an id and an order key have at most %d bytes", maxIDBytes)
+	case !names.hasJobOptions() && o.Tenant != "":
+		why = noTenants
+	case len(o.Tenant) > maxTenantBytes:
+		why = fmt.Sprintf("a tenant has at most %d bytes", maxTenantBytes)
+	case o.Replace && o.ID == "":
+		why = "replacing a job needs an id"
+	case o.Keep != 0 && o.ID == "":
+		why = "keeping a job's outcome needs an id"
+	case o.Keep != 0 && (o.Keep < time.Millisecond || o.Keep > maxKeyWindow):
+		why = "an outcome is kept for between a millisecond and a year"
+	case o.Priority < -defaultPriority || o.Priority > maxPriority-defaultPriority:
+		why = fmt.Sprintf("the priority is from %d to %d", -defaultPriority, maxPriority-defaultPriority)
+	default:
+		return nil
+	}
+	return fault.BadArgument("enqueue", path, why)
+}
+
+func (o EnqueueOptions) placement(now time.Time) placement {
+	p := placement{prio: noPriority}
+	if o.Priority != 0 {
+		p.prio = defaultPriority + o.Priority
+	}
+	if o.Delay > 0 {
+		p.due = now.Add(o.Delay)
+	}
+	if escape := layout.EscapeField; o.ID != "" || o.OrderKey != "" || o.Tenant != "" {
+		p.id = layout.JoinID(layout.WithTenant(escape(o.OrderKey), escape(o.Tenant)), escape(o.ID))
+	}
+	return p
+}
+
+// Enqueue implements recipes.Queue.Enqueue.
+func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
+	start := base.NewCallStart()
+	err = q.onSession(ctx, "enqueue", func(s *zk.Session) error {
+		job, err := q.newJob(ctx, s, item, opt, start.On(s))
+		if err == nil {
+			added, err = q.insertUnique(ctx, s, job)
+		}
+		return err
+	})
+	return added, err
+}
+
+// newJob is a job that is about to be enqueued.
+type newJob struct {
+	EnqueueOptions
+	prefix string // the name of the job's entry, up to its sequence number
+	data   []byte
+	kind   string // set only for a pool's job that has a Key or an ID
+	alone  bool   // whether the job is known to be the only job in its transaction
+}
+
+// newJob validates opt and encodes item. The job's delay counts from now.
+func (q *Queue[T]) newJob(
+	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, now time.Time,
+) (job newJob, err error) {
+	job.EnqueueOptions = opt
+	if job.prefix, err = q.entryPrefix(opt, now); err != nil {
+		return job, err
+	}
+	if job.data, err = q.Encode(item); err != nil {
+		return job, err
+	}
+	if opt.Key != "" || opt.ID != "" {
+		// A pool always encodes "args". Only a job that was written elsewhere,
+		// and is passed on as bytes or text, can be meant for a pool without them.
+		form := reflect.ValueOf(item).Kind()
+		if form == reflect.Slice || form == reflect.String || bytes.Contains(job.data, []byte(`"args"`)) {
+			job.kind = payload.Kind(job.data)
+		}
+	}
+	if opt.Tenant != "" {
+		if err := q.requireTenants(ctx, s); err != nil {
+			return job, err
+		}
+	}
+	if opt.OrderKey != "" || opt.Tenant != "" {
+		q.claimer.controlled.Store(true)
+	}
+	return job, nil
+}
+
+// CheckEnqueue implements recipes.Queue.CheckEnqueue.
+func (q *Queue[T]) CheckEnqueue(opt EnqueueOptions) error {
+	if err := cmp.Or(q.checkFields("enqueue"), zk.ValidPath(q.Path)); err != nil {
+		return err
+	}
+	_, err := q.entryPrefix(opt, time.UnixMilli(0))
+	return err
+}
+
+// entryPrefix validates opt, and returns the name of a new job's entry up to
+// its sequence number.
+func (q *Queue[T]) entryPrefix(opt EnqueueOptions, now time.Time) (string, error) {
+	if err := opt.check(q.Path, q.names()); err != nil {
+		return "", err
+	}
+	prefix, err := q.names().prefix(opt.placement(now), now)
+	if err != nil {
+		return "", fault.BadArgument("enqueue", q.Path, err.Error())
+	}
+	return prefix, nil
+}
+
+// insertUnique adds a job unless its Key or ID shows it to be a duplicate.
+func (q *Queue[T]) insertUnique(ctx context.Context, s *zk.Session, job newJob) (added bool, err error) {
+	job.alone = true
+	ops := q.store().createOps(job.prefix, q.names().missing(), job.data)
+	for first := true; ; first = false {
+		// A duplicate must not wait for room. If the queue is known to be full,
+		// insert waits before it writes, so no failed write reveals the
+		// duplicate. Sync instead, so that reserveOps sees the current keys and
+		// IDs. A job with Replace tries its write even then, because it can use
+		// the old job's space.
+		full := !job.Replace && q.store().knownFull(s, ops, 1)
+		if full && (job.Key != "" || job.ID != "") {
+			if err := s.Sync(ctx); err != nil {
+				return false, fault.PreferContextError(ctx, err)
+			}
+		}
+		reserve, duplicate, err := q.store().reserveOps(ctx, s, job, first && !full)
+		if duplicate || err != nil {
+			return false, err
+		}
+		if err = q.insert(ctx, s, reserve, ops, 1, full); cas.IsConflict(err) {
+			continue
+		}
+		if err == nil && job.ID != "" {
+			q.store().sweepRecords(ctx, s)
+		}
+		return err == nil, err
+	}
+}
+
+// reserveOps returns the operations that store a job's deduplication key and
+// its ID, or reports that the job is a duplicate. It fails with ErrMismatch if
+// a job of another tenant or kind has the ID. If the new job replaces another,
+// the operations also remove that job.
+//
+// If first is true, reserveOps assumes that the ID is unused. Otherwise it reads
+// the local copy of the tree, which may lag. The caller can therefore trust a
+// report that the ID is in use only after a Sync, or after a conflict.
+func (q queueStore) reserveOps(
+	ctx context.Context, s *zk.Session, job newJob, first bool,
+) (ops []zk.Op, duplicate bool, err error) {
+	key, duplicate, err := q.reserveKeyOps(ctx, s, job)
+	if job.ID == "" || duplicate || err != nil {
+		return key, duplicate, err
+	}
+	r := q.newRecord(q.names.id(job.ID))
+	r.Entry, r.Keep = job.prefix, job.Keep
+	if first {
+		return append(key, r.createOps()...), false, nil
+	}
+	var removal []zk.Op
+	var old *jobRecord
+	if job.Replace {
+		removal, old, err = q.displaceOps(ctx, s, job)
+	} else {
+		old, duplicate, err = q.findDuplicate(ctx, s, job)
+	}
+	if duplicate || err != nil {
+		return nil, duplicate, err
+	}
+	leftovers, err := r.leftoverOps(ctx, s, old)
+	return slices.Concat(key, removal, leftovers, r.createOps()), false, err
+}
+
+// findDuplicate reports whether another job has job's ID, and fails with
+// ErrMismatch if that job has another tenant or kind. If no job has the ID, it
+// returns the record that an earlier job has left behind, if any.
+func (q queueStore) findDuplicate(
+	ctx context.Context, s *zk.Session, job newJob,
+) (leftover *jobRecord, duplicate bool, err error) {
+	for {
+		old, e, err := q.findTenantsJob(ctx, s, job)
+		if err != nil || e.name == "" {
+			return old, false, err
+		}
+		if job.kind == "" {
+			return nil, true, nil
+		}
+		switch data, _, err := s.Get(ctx, q.entryPath(e)); {
+		case fault.NoNode(err): // the other job has just ended, or has moved to a new entry
+		case err != nil && !fault.NoAuth(err): // an unreadable job counts as one without a kind
+			return nil, false, fault.PreferContextError(ctx, err)
+		default:
+			err := q.checkKind(job, payload.Kind(data))
+			return nil, err == nil, err
+		}
+	}
+}
+
+// findTenantsJob is like findJob for job's ID, but fails with ErrMismatch if the
+// job that has the ID belongs to another tenant. The error does not name that
+// tenant, because it may be shown to job's tenant.
+func (q queueStore) findTenantsJob(ctx context.Context, s *zk.Session, job newJob) (*jobRecord, entry, error) {
+	r, e, err := q.findJob(ctx, s, q.names.id(job.ID))
+	if err == nil && e.name != "" && e.tenant() != layout.EscapeField(job.Tenant) {
+		err = fmt.Errorf("%w: in %s, a job whose tenant is not %q has the id %q",
+			fault.ErrMismatch, q.path, job.Tenant, job.ID)
+	}
+	return r, e, err
+}
+
+// checkKind compares job's kind with other, the kind of the existing job that
+// has the same ID. It fails with ErrMismatch if both jobs have a kind, and the
+// kinds differ.
+func (q queueStore) checkKind(job newJob, other string) error {
+	if job.kind == "" || other == "" || other == job.kind {
+		return nil
+	}
+	return fmt.Errorf("%w: in %s, a job of the kind %q has the id %q, so one of the kind %q cannot",
+		fault.ErrMismatch, q.path, other, job.ID, job.kind)
+}

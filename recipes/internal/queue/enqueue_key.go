@@ -1,0 +1,199 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+// A deduplication key is stored in the znode keys/key-KEY. The znode holds the
+// length of the key's window, and the key is in use until the znode is that
+// old. The znode's TTL serves only to clean up. The TTL cannot mark the end of
+// the window, because the ensemble deletes expired znodes with some delay.
+//
+// The key of a pool's job counts only within the job's kind, but must also be
+// visible to producers whose jobs have no kind, which read only keys/key-KEY.
+// That znode is therefore called the shared znode. Its data has one of three
+// forms, all of which those producers parse as a duration:
+//
+//   - WINDOW: the key counts for all kinds.
+//   - WINDOW followed by a kindSuffix: the key counts only for the kind whose
+//     name is a part of the key. Other kinds rarely use such a key, so the shared
+//     znode alone stores it, as for a job without a kind.
+//   - perKind followed by WINDOW: each kind that uses the key has a znode of its
+//     own, keys/key-KEY,KIND. WINDOW covers the windows of all these kinds.
+//
+// A tenant's job stores its key only in keys/key-KEY;TENANT, or in
+// keys/key-KEY;TENANT,KIND if it has a kind.
+const perKind = "+"
+
+// kindSuffix is the format that records the offset and the length of a kind's
+// name within a key. As a part of a duration, it is a fraction of a nanosecond,
+// and so has no effect. A window is at least a millisecond, so it never ends in
+// "ns" by itself.
+const kindSuffix = ".%03d%03dns"
+
+// storedKey is the znode of a deduplication key, as it was read.
+type storedKey struct {
+	zk.Znode               // has a zero Stat if the znode does not exist
+	left     time.Duration // the rest of the window; not positive unless the key is in use
+}
+
+func (k storedKey) inUse() bool { return k.left > 0 }
+
+// soleKind returns the kind that the shared znode k of the given key records,
+// or "" if it records none.
+func (k storedKey) soleKind(key string) string {
+	var at, n uint
+	_, err := fmt.Sscanf(k.Data[max(0, strings.LastIndex(k.Data, ".")):], kindSuffix, &at, &n)
+	if err != nil || at+n > uint(len(key)) {
+		return ""
+	}
+	return key[at : at+n]
+}
+
+// excludes reports whether the shared znode k alone shows job to be a duplicate.
+func (k storedKey) excludes(job newJob) bool {
+	return k.inUse() && !strings.HasPrefix(k.Data, perKind) && cmp.Or(k.soleKind(job.Key), job.kind) == job.kind
+}
+
+// replaceOps returns operations that replace the znode by applying create. They
+// fail with a conflict if the znode has changed since it was read.
+func (k storedKey) replaceOps(create zk.Op) []zk.Op {
+	if k.Stat.Czxid == 0 {
+		return []zk.Op{create}
+	}
+	return append(cas.DeleteOps(k.Path, zk.Token(k.Stat.Czxid), zk.AnyVersion), create)
+}
+
+func readKey(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption) (k storedKey, err error) {
+	if k.Znode, err = cas.Peek(ctx, s, path, opt...); err != nil || k.Stat.Czxid == 0 {
+		return k, fault.PreferContextError(ctx, err)
+	}
+	window, err := time.ParseDuration(k.Data)
+	if err != nil {
+		return k, fault.Undecodable(k.Znode, err)
+	}
+	k.left = k.Stat.Ctime.Add(window).Sub(s.Now())
+	return k, nil
+}
+
+// keyPath returns the path of the znode of a job's key for the given kind. If
+// kind is empty and the job has no tenant, that is the shared znode.
+func (q queueStore) keyPath(job newJob, kind string) string {
+	name := layout.WithTenant(layout.KeyPrefix+layout.Escape(job.Key), layout.Escape(job.Tenant))
+	if kind != "" {
+		name += "," + layout.Escape(kind) // an escaped string has no comma
+	}
+	return zkpath.Join(q.sideDir(layout.QueueKeys), name)
+}
+
+func createKeyOp(path, prefix string, window time.Duration, suffix string) zk.Op {
+	return zk.OpCreate(path, []byte(prefix+window.String()+suffix), zk.Parents).WithTTL(window)
+}
+
+func (o EnqueueOptions) window() time.Duration { return cmp.Or(o.Window, defaultKeyWindow) }
+
+// sharesKey reports whether jobs of other kinds can use the shared znode of the
+// job's key too.
+func (j newJob) sharesKey() bool { return j.kind != "" && j.Tenant == "" }
+
+func (j newJob) keyNamesKind() bool { return j.sharesKey() && strings.Contains(j.Key, j.kind) }
+
+// ownKeyOp returns the operation that stores a job's key for its own kind and
+// tenant.
+func (q queueStore) ownKeyOp(job newJob) zk.Op {
+	return createKeyOp(q.keyPath(job, job.kind), "", job.window(), "")
+}
+
+// soleKeyOp returns the operation that stores a key that names its job's kind
+// in the shared znode.
+func (q queueStore) soleKeyOp(job newJob) zk.Op {
+	suffix := fmt.Sprintf(kindSuffix, strings.Index(job.Key, job.kind), len(job.kind))
+	return createKeyOp(q.keyPath(job, ""), "", job.window(), suffix)
+}
+
+// reserveKeyOps returns the operations that store a job's deduplication key, or
+// reports that the key is still in use. The operations fail with a conflict if
+// another producer stores the key first.
+func (q queueStore) reserveKeyOps(
+	ctx context.Context, s *zk.Session, job newJob,
+) (ops []zk.Op, duplicate bool, err error) {
+	if job.Key == "" {
+		return nil, false, nil
+	}
+	if job.sharesKey() {
+		shared, err := q.readSharedKey(ctx, s, job)
+		switch {
+		case err != nil || shared.excludes(job):
+			return nil, err == nil, err
+		case job.keyNamesKind() && !shared.inUse():
+			return shared.replaceOps(q.soleKeyOp(job)), false, nil
+		}
+		ops = q.shareKeyOps(job, shared)
+	}
+	own, err := readKey(ctx, s, q.keyPath(job, job.kind))
+	if err != nil || own.inUse() {
+		return nil, err == nil, err
+	}
+	return append(own.replaceOps(q.ownKeyOp(job)), ops...), false, nil
+}
+
+// createKeyOps returns the operations that store a job's deduplication key.
+// They fail with zk.ErrNodeExists if the key is in use. If the key names the
+// job's kind, they also fail if another kind is using it.
+func (q queueStore) createKeyOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
+	switch {
+	case job.Key == "":
+		return nil, nil
+	case !job.sharesKey():
+		return []zk.Op{q.ownKeyOp(job)}, nil
+	case job.keyNamesKind():
+		return []zk.Op{q.soleKeyOp(job)}, nil
+	}
+	shared, err := q.readSharedKey(ctx, s, job)
+	if shared.excludes(job) {
+		return []zk.Op{createKeyOp(shared.Path, "", job.window(), "")}, nil
+	}
+	return append([]zk.Op{q.ownKeyOp(job)}, q.shareKeyOps(job, shared)...), err
+}
+
+// overwritesSharedKey reports whether the job's operations must succeed even if
+// the shared znode has changed since it was read. This lets jobs of several
+// kinds use the same key in one transaction, in which each job's operations
+// change the shared znode before the next job's operations run.
+func (j newJob) overwritesSharedKey() bool { return !j.alone && !j.keyNamesKind() }
+
+// readSharedKey reads the shared znode of a job's key. The read is linearizable
+// if no conflict would reveal that it was stale.
+func (q queueStore) readSharedKey(ctx context.Context, s *zk.Session, job newJob) (storedKey, error) {
+	if job.overwritesSharedKey() {
+		return readKey(ctx, s, q.keyPath(job, ""), zk.Linearizable)
+	}
+	return readKey(ctx, s, q.keyPath(job, ""))
+}
+
+// shareKeyOps returns the operations that create the shared znode anew in the
+// form with perKind. If that znode holds the key of one other kind, they move
+// that key to the kind's own znode.
+func (q queueStore) shareKeyOps(job newJob, shared storedKey) (ops []zk.Op) {
+	overwrite := func(create zk.Op) []zk.Op { return append(clearOps(create.Path(), 0), create) }
+	if kind := shared.soleKind(job.Key); kind != "" && shared.inUse() {
+		ops = overwrite(createKeyOp(q.keyPath(job, kind), "", max(shared.left, time.Millisecond), ""))
+	}
+	create := createKeyOp(shared.Path, perKind, max(job.window(), shared.left), "")
+	if job.overwritesSharedKey() {
+		return append(ops, overwrite(create)...)
+	}
+	return append(shared.replaceOps(create), ops...)
+}

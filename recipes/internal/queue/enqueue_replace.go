@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"context"
+	"errors"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/payload"
+)
+
+// This file implements EnqueueOptions.Replace.
+
+// makeWayOps returns the operations that free the job's ID for EnqueueOps. It
+// returns none if the job with that ID is running, because the caller may be
+// that job's handler, whose AckWith frees the ID. If the caller commits the
+// operations in any other way, the transaction fails because the ID is in use.
+func (q queueStore) makeWayOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
+	if err := s.Sync(ctx); err != nil {
+		return nil, fault.PreferContextError(ctx, err)
+	}
+	removal, old, err := q.displaceOps(ctx, s, job)
+	switch {
+	case errors.Is(err, fault.ErrNotAcquired):
+		return nil, nil
+	case old == nil:
+		return nil, err
+	}
+	return append(removal, old.deleteOps()...), nil
+}
+
+// displaceOps returns the operations that remove the pending job whose ID the
+// given job is to take over. They fail with a conflict if the old job has been
+// claimed or changed in the meantime. They do not delete the ID's record, which
+// displaceOps returns instead. If no job has the ID, there are no operations,
+// and the record is nil unless an earlier job has left its record behind.
+//
+// displaceOps fails with the first of these errors that applies: ErrMismatch if
+// the old job has another tenant, ErrNotAcquired if it is running, and
+// ErrMismatch if it is of another kind.
+func (q queueStore) displaceOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, *jobRecord, error) {
+	for {
+		old, e, err := q.findTenantsJob(ctx, s, job)
+		if err != nil {
+			return nil, nil, err
+		}
+		if e.name == "" {
+			return nil, old, nil
+		}
+		z, err := q.load(ctx, s, e)
+		if fault.NoNode(err) { // the job has just ended, or has moved to a new entry
+			continue
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		unclaimed, err := q.unclaimedOp(ctx, s, e, z.Stat)
+		if err == nil {
+			err = q.checkKind(job, payload.Kind(z.item))
+		}
+		if err != nil {
+			return nil, nil, err
+		}
+		return append([]zk.Op{unclaimed}, z.removal(zk.AnyVersion)...), old, nil
+	}
+}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+// Queue implements recipes.Queue.
+type Queue[T any] struct {
+	Session zk.SessionSource
+	Path    string
+	Codec   base.Codec[T] // defaults to JSON
+	// MaxItems limits the number of entries in the queue, including claimed ones.
+	// Zero means no limit. The limit is not stored with the queue: each producer
+	// checks its own MaxItems whenever it adds a job, so give all producers the
+	// same value. The outcomes that EnqueueOptions.Keep stores do not count.
+	//
+	// If jobs enqueue follow-up jobs, have them use a Queue without MaxItems.
+	// Otherwise a full queue cannot drain.
+	MaxItems int
+	Layout   base.Layout // defaults to Kazoo
+
+	Raw bool // Codec stores the bytes of a job as they are
+
+	*State
+}
+
+// State is what a queue remembers between calls. The zero value is ready for use.
+type State struct {
+	shard *shard // nil unless this queue is part of a ShardedQueue
+
+	// A consumer gets a job in one of two ways.
+	claimer claimer      // the ensemble chooses the job
+	scanner queueScanner // the consumer finds the job, and races other consumers for it
+
+	sweeper       historySweeper
+	delayWarnings base.WarningLimit // for delays that an ACL has denied
+}
+
+func (q *Queue[T]) codec() base.Codec[T] {
+	if q.Codec == nil {
+		return jobJSON[T]{}
+	}
+	return q.Codec
+}
+
+// names returns the naming scheme of q.Layout, or nil if queues do not support
+// that layout.
+func (q *Queue[T]) names() queueLayout {
+	switch q.Layout {
+	case 0, base.Kazoo:
+		return kazooNames{}
+	case base.Curator, base.CuratorDelay:
+		return curatorNames{delays: q.Layout == base.CuratorDelay}
+	}
+	return nil
+}
+
+func (q *Queue[T]) store() queueStore {
+	return queueStore{path: q.Path, names: q.names(), maxItems: q.MaxItems, shard: q.shard}
+}
+
+func (q *Queue[T]) checkFields(op string) error {
+	if q.names() == nil {
+		return fault.BadArgument(op, q.Path, fmt.Sprintf("a queue has no layout %v", q.Layout))
+	}
+	if q.MaxItems < 0 {
+		return fault.BadArgument(op, q.Path, "a negative MaxItems")
+	}
+	return nil
+}
+
+// session validates the queue's fields, and returns the session to use for a
+// call.
+func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) {
+	if err := q.checkFields(op); err != nil {
+		return nil, err
+	}
+	return base.Session(ctx, q.Session, op, q.Path)
+}
+
+// onSession validates the queue's fields, and then calls the package-level
+// onSession.
+func (q *Queue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
+	if _, err := q.session(ctx, op); err != nil {
+		return err
+	}
+	return base.OnSession(ctx, q.Session, op, q.Path, fn)
+}
+
+// Len implements recipes.Queue.Len.
+func (q *Queue[T]) Len(ctx context.Context) (int, error) {
+	s, err := q.session(ctx, "len")
+	if err != nil {
+		return 0, err
+	}
+	st, _, err := s.Exists(ctx, q.store().entries())
+	return st.NumChildren, err
+}
+
+// Peek implements recipes.Queue.Peek.
+func (q *Queue[T]) Peek(ctx context.Context) (item T, ok bool, err error) {
+	s, err := q.session(ctx, "peek")
+	if err != nil {
+		return item, false, err
+	}
+	for {
+		front, err := q.store().front(ctx, s)
+		if err != nil || front.Tenants && front.Next == "" {
+			return item, false, err
+		}
+		if front.Tenants {
+			e, _ := q.names().parse(front.Next)
+			z, err := q.store().loadWithoutHistory(ctx, s, e)
+			if fault.NoNode(err) {
+				continue
+			} else if err == nil {
+				item, err = q.decode(z, 0, forPeek)
+			}
+			return item, err == nil, err
+		}
+		e, _, err := q.scanner.pick(ctx, s, q.store(), forPeek)
+		if err != nil || e.name == "" {
+			return item, false, err
+		}
+		item, _, err = q.read(ctx, s, e, forPeek)
+		if fault.NoNode(err) {
+			continue
+		}
+		return item, err == nil, err
+	}
+}
+
+// Remove implements recipes.Queue.Remove.
+func (q *Queue[T]) Remove(ctx context.Context, id string) (removed int, err error) {
+	s, err := q.session(ctx, "remove")
+	if err != nil || id == "" { // an empty id would match every entry that has no ID
+		return 0, err
+	}
+	if err := s.Sync(ctx); err != nil {
+		return 0, fault.PreferContextError(ctx, err)
+	}
+	h := q.store().dir(s)
+	found, err := h.names.withID(ctx, h, h.names.id(id))
+	for _, e := range found {
+		if err != nil {
+			break
+		}
+		switch err = q.store().deleteEntry(ctx, s, "remove", e); {
+		case err == nil:
+			removed++
+		case errors.Is(err, fault.ErrNotAcquired) || fault.NoNode(err):
+			err = nil
+		}
+	}
+	if zk.MaybeApplied(err) {
+		return removed, err
+	}
+	return removed, fault.PreferContextError(ctx, err)
+}

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
+	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/throttle"
+)
+
+// This file implements racing, which is how consumers get jobs when the
+// ensemble cannot choose for them. Each consumer scans the queue for the first
+// available entry and tries to claim it, and only one of the writes succeeds.
+// Curator's layouts always work this way.
+
+// raceGuards returns the guards that must begin a racing consumer's write for
+// entry e. They make the write fail if the queue has a concurrency limit or is
+// paused. If e has an order key or a tenant, consumers must not race for it at
+// all, and raceGuards returns errControlled.
+func (q queueStore) raceGuards(e entry) ([]zk.Op, error) {
+	if key, _ := e.keyAndID(); key != "" || e.tenant() != "" {
+		return nil, errControlled
+	}
+	if !q.names.hasClaims() {
+		return nil, nil
+	}
+	return []zk.Op{zk.OpCheckAbsent(q.limitPath())}, nil
+}
+
+// failedAt reports whether err is a transaction error that was caused by one of
+// the transaction's first n operations.
+func failedAt(err error, n int) bool {
+	txn, ok := errors.AsType[*zk.TxnError](err)
+	return ok && txn.Index < n
+}
+
+// claimMarked tries to claim an entry that the scanner has marked, that is,
+// reserved for this consumer within the process. It then removes the mark. If
+// claimMarked fails or the codec panics, the entry may still be available, so
+// claimMarked wakes the idle consumer that is watching the queue.
+func (q *Queue[T]) claimMarked(
+	ctx context.Context, s *zk.Session, e entry, by consumer, watching *idleConsumers,
+) (m *Message[T], err error) {
+	left, kind := true, by.kind
+	defer func() { q.scanner.unmark(e, left, watching) }()
+	if by.kind.inWork() && ctx.Err() != nil || !by.slot.Keep() {
+		return nil, throttle.ErrThrottled
+	}
+	if kind == forWorkWithFailed {
+		// Even if the worker is stopping, wait for the result of the claim. A
+		// successful claim counts as an attempt, which must be refunded if the
+		// job does not run. Without the wait, the refund would be written in
+		// the background, and would be lost if the process exited first.
+		var cancel context.CancelFunc
+		ctx, cancel = base.WithGrace(ctx, base.CleanupTimeout)
+		defer cancel()
+	}
+	t, item, err := q.raceToClaim(ctx, s, e, kind)
+	if t.Session != nil {
+		m, err = q.deliver(ctx, t, kind)
+	}
+	if m != nil {
+		m.Value, m.decoded = item, kind != forWorkWithFailed
+	}
+	left = err != nil
+	return m, err
+}
+
+// raceToClaim tries to claim entry e. It returns the zero ticket if another
+// consumer was faster. A successful claim raises the entry's Cversion, which is
+// how deliveries are counted.
+//
+// raceToClaim decodes the job before claiming it, so that an undecodable job is
+// never claimed. The exception is Work with Retry.Failed, which must
+// claim such a job to be able to make it a dead letter.
+func (q *Queue[T]) raceToClaim(
+	ctx context.Context, s *zk.Session, e entry, kind consumerKind,
+) (t ticket, item T, err error) {
+	guards, err := q.store().raceGuards(e)
+	if err != nil {
+		return t, item, err
+	}
+	z, err := q.store().load(ctx, s, e)
+	if err == nil && kind != forWorkWithFailed {
+		item, z, err = q.decodeFirst(z, kind)
+	}
+	if fault.NoNode(err) {
+		return t, item, nil
+	}
+	if err != nil {
+		return t, item, err
+	}
+	steps := slices.Concat(guards, cas.UnchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
+	steps = append(steps, cas.CountDeliveryOps(z.Path)...)
+	steps = append(steps, zk.OpCreate(q.store().claimPath(e), base.LabelOf(s), zk.Ephemeral|q.names().missing()))
+	// If the claim succeeds but is never returned to the caller, refund the
+	// attempt.
+	c, err := contend.CreateContenderUndo(ctx, s, 1, z.refundOps(), steps...)
+	switch {
+	case err == nil:
+		t = ticket{Contender: *c, origin: originRaced, read: &z}
+	case failedAt(err, len(guards)):
+		err = errControlled
+	case cas.IsConflict(err):
+		err = nil
+	case fault.NoNode(err):
+		err = fault.PreferContextError(ctx, cas.EnsurePath(ctx, s, q.store().claims(), zk.Persistent))
+	}
+	return t, item, err
+}
+
+// raceToTake tries to remove and return the job in entry e, which must be
+// unclaimed and marked by the scanner. ok is false if another consumer was
+// faster.
+func (q *Queue[T]) raceToTake(ctx context.Context, s *zk.Session, e entry) (item T, ok bool, err error) {
+	left := true
+	defer func() { q.scanner.unmark(e, left, &q.scanner.idle) }()
+	guards, err := q.store().raceGuards(e)
+	if err != nil {
+		return item, false, err
+	}
+	item, z, err := q.read(ctx, s, e, forTake)
+	if fault.NoNode(err) {
+		left = false
+		return item, false, nil
+	}
+	if err != nil {
+		return item, false, err
+	}
+	if err := fault.CheckContext(ctx, "take", q.Path); err != nil {
+		return *new(T), false, err
+	}
+	steps := append(guards, zk.OpCheckAbsent(q.store().claimPath(e)))
+	steps = append(steps, z.endOps(z.Stat.Version, outcome{Status: JobDone})...)
+	err = q.finishRemoval(ctx, func(ctx context.Context) error {
+		_, err := s.Txn(ctx, steps...)
+		return err
+	})
+	switch {
+	case failedAt(err, len(guards)):
+		return item, false, errControlled
+	case errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrBadVersion):
+		left = false
+		q.claimer.lostRace()
+		return item, false, nil
+	}
+	left = err != nil
+	return item, !left, err
+}

@@ -1,0 +1,312 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+// QueueStats implements recipes.QueueStats.
+type QueueStats struct {
+	Jobs        int // all jobs, including claimed and delayed jobs
+	Claimed     int
+	DeadLetters int // jobs that were moved into this queue with an error
+	StrayClaims int // claims that no session owns, which block their jobs until you delete them
+
+	// Outcomes is the number of ended jobs whose outcomes are stored because of
+	// EnqueueOptions.Keep. They take up space in the tree, but count neither in
+	// Jobs nor towards Queue.MaxItems. Purge can delete them.
+	Outcomes int
+
+	// Failing is the number of jobs that are counted in Retrying and have used
+	// three or more attempts.
+	Failing int
+
+	Limit       int // the concurrency limit from SetLimit; 0 means no limit
+	TenantLimit int // the limit for each tenant from SetTenantLimit; 0 means no limit
+	Paused      bool
+
+	// Age is how long the oldest waiting job has been due, or 0 if no job is
+	// waiting. It leaves out the jobs of tenants that are paused or held. For a
+	// tenant that is at its limit, it counts only the time since that tenant last
+	// started a job.
+	//
+	// To bound its cost, Stats computes Age from only the 1,000 oldest jobs and
+	// the next job of each priority. If many delayed jobs are older than the
+	// jobs that have an ID, Stats examines only a sample of the jobs with an
+	// ID. Age can then be too low. In a queue with tenants, Stats examines the
+	// next jobs of every tenant instead of that sample.
+	Age time.Duration
+
+	// Retrying is the number of jobs that were requeued with a delay after an
+	// attempt. It includes such jobs even after their delay has passed, and
+	// while they are running again.
+	//
+	// Retrying is always 0 in Curator's layouts. It is only an estimate while
+	// kazoo consumes the queue's jobs, and while a quota is exhausted.
+	Retrying int
+
+	// Undecodable shows how long jobs have been held up because consumers
+	// cannot decode them. Consumers postpone such a job and try it again later.
+	// For each job that is currently postponed for this reason, Stats measures
+	// the time between the first and the latest failure to decode it.
+	// Undecodable is the longest of these times.
+	//
+	// To bound its cost, Stats looks for such jobs only among the 1,000 oldest
+	// postponed or snoozed jobs, and the oldest retries.
+	//
+	// If consumers skip an undecodable job instead of postponing it, as they do
+	// in Curator's layouts, the job shows up in Age instead.
+	Undecodable time.Duration
+}
+
+// maxAgeScan limits how many entries Stats examines to find the oldest waiting
+// job.
+const maxAgeScan = 1000
+
+// maxRetryScan limits how many delayed entries Stats examines for each
+// priority.
+const maxRetryScan = 20
+
+// Stats implements recipes.Queue.Stats.
+func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
+	s, err := q.session(ctx, "queue stats")
+	if err != nil {
+		return QueueStats{}, err
+	}
+	store := q.store()
+	var counts [3]int
+	for i, dir := range [...]string{store.entries(), store.claims(), store.sideDir(layout.QueueErrors)} {
+		st, _, err := s.Exists(ctx, dir)
+		if err != nil {
+			return QueueStats{}, fault.PreferContextError(ctx, err)
+		}
+		counts[i] = st.NumChildren
+	}
+	stats := QueueStats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
+	front, err := store.front(ctx, s)
+	switch {
+	case err == nil && !front.Tenants:
+		stats.Age, err = store.age(ctx, s)
+	case !front.WaitingSince.IsZero():
+		stats.Age = max(s.Now().Sub(front.WaitingSince), 0)
+	}
+	if err == nil && counts[1] > 0 {
+		stats.StrayClaims, err = store.strayClaims(ctx, s)
+	}
+	if err == nil && store.keepsHistory() && stats.Jobs > 0 {
+		err = store.countRetries(ctx, s, &stats, front.Tenants)
+	}
+	if err == nil && store.names.hasJobOptions() {
+		stats.Outcomes, err = store.countOutcomes(ctx, s)
+	}
+	if err == nil && store.names.hasClaims() {
+		var z zk.Znode
+		z, err = cas.Peek(ctx, s, store.limitPath())
+		c, _ := parseControls(z) // invalid data counts as a pause
+		stats.Limit, stats.Paused = c.limit, c.paused
+	}
+	if err == nil && store.names.hasClaims() {
+		var z zk.Znode
+		z, err = cas.Peek(ctx, s, store.tenantPath(layout.TenantLimit, ""))
+		c, _ := parseControls(z)
+		stats.TenantLimit = c.limit
+	}
+	if err != nil {
+		return QueueStats{}, fault.PreferContextError(ctx, err)
+	}
+	return stats, nil
+}
+
+func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
+	err = base.ForEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+		if isStray(z) {
+			n++
+		}
+		return true
+	})
+	return n, err
+}
+
+// countRetries fills in the Retrying, Failing and Undecodable fields of stats.
+func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *QueueStats, tenants bool) error {
+	seen, err := q.sampleDelayed(ctx, s, tenants)
+	var stored [historyGroups]int
+	for g := groupRetrying; g < historyGroups && err == nil; g++ {
+		stored[g], err = q.countHistories(ctx, s, g)
+	}
+	if err == nil && seen != [historyGroups]int{} {
+		stats.Undecodable, err = q.undecodableFor(ctx, s)
+	}
+	retrying := max(stored[groupRetrying]+stored[groupFailing], seen[groupRetrying]+seen[groupFailing])
+	stats.Retrying = min(retrying, stats.Jobs)
+	stats.Failing = min(max(stored[groupFailing], seen[groupFailing]), stats.Jobs)
+	return err
+}
+
+// undecodableFor computes QueueStats.Undecodable, the time for which a job has
+// been undecodable. That time ends at the latest failure to decode the job
+// rather than now, because a worker that can decode the job may have been
+// deployed in the meantime.
+func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
+	type postponed struct {
+		entry entry
+		tried time.Duration
+	}
+	var jobs []postponed
+	for g, left := range [historyGroups]int{maxAgeScan, maxRetryScan, maxRetryScan} {
+		err := base.ForEachSequential(ctx, s, q.historyDir(historyGroup(g)), func(z zk.Znode) bool {
+			if strings.Contains(z.Data, `"undecodable":`) { // much cheaper than decoding every history
+				h := parseHistory(z)
+				if e, ok := q.names.parse(h.Entry); ok && h.Undecodable.Count > 1 {
+					jobs = append(jobs, postponed{e, z.Stat.Ctime.Sub(time.UnixMilli(h.Undecodable.Since))})
+				}
+			}
+			left--
+			return left > 0
+		})
+		if err != nil && !fault.NoAuth(err) {
+			return 0, err
+		}
+	}
+	slices.SortFunc(jobs, func(a, b postponed) int { return cmp.Compare(b.tried, a.tried) })
+	for _, job := range jobs[:min(len(jobs), maxRetryScan)] {
+		switch _, waits, err := q.statUnclaimed(ctx, s, job.entry); {
+		case err != nil && !fault.NoAuth(err):
+			return 0, err
+		case waits:
+			return max(job.tried, 0), nil
+		}
+	}
+	return 0, nil
+}
+
+// statUnclaimed returns the Stat of entry e, and whether the entry exists and
+// is unclaimed.
+func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (zk.Stat, bool, error) {
+	if _, claimed, err := s.Exists(ctx, q.claimPath(e)); claimed || err != nil {
+		return zk.Stat{}, false, err
+	}
+	return s.Exists(ctx, q.entryPath(e))
+}
+
+// sampleDelayed lets Stats notice retried jobs that have no history znode. For
+// each priority, it reads the delayed entries that are due soonest. It assigns
+// each entry to a historyGroup according to the attempts that the job has used,
+// and returns the number of entries in each group.
+func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session, tenants bool) (n [historyGroups]int, err error) {
+	h := q.dir(s)
+	for after := ""; ; {
+		var head entry
+		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
+			return n, err
+		}
+		var delayed []entry
+		err := h.from(ctx, layout.BeforeDelayed(head.prio), func(e entry) bool {
+			if e.prio == head.prio {
+				delayed = append(delayed, e)
+			}
+			return e.prio == head.prio && len(delayed) < maxRetryScan
+		})
+		if err != nil {
+			return n, err
+		}
+		stats, errs := make([]zk.Stat, len(delayed)), make([]error, len(delayed))
+		begun := make([]bool, len(delayed))
+		readEach(s, delayed, func(i int, e entry) {
+			stats[i], _, errs[i] = s.Exists(ctx, q.entryPath(e))
+			begun[i] = stats[i].Pzxid > stats[i].Mzxid
+			// In a queue with tenants, the end of a tenant's turn also raises
+			// the entry's Pzxid, so only a claim proves that an attempt has
+			// begun. For a job with at most one attempt, skip the check and
+			// assume that the attempt has begun, so that a first attempt never
+			// counts as a retry.
+			if begun[i] && tenants && attemptsOf(stats[i]) > 1 {
+				_, begun[i], errs[i] = s.Exists(ctx, q.claimPath(e))
+			}
+		})
+		for i, err := range errs {
+			if err != nil && !fault.NoAuth(err) {
+				return n, err
+			}
+			attempts := attemptsOf(stats[i])
+			// The job's last attempt began after the job was delayed, and was
+			// not refunded. Count only the attempts before the delay.
+			if begun[i] {
+				attempts--
+			}
+			n[groupOf(max(attempts, 0))]++
+		}
+		after = layout.AfterPriority(head.prio)
+	}
+}
+
+func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
+	h, now := q.dir(s), s.Now()
+	h.maxScan = maxAgeScan
+	var failed error
+	// The waiting function reports whether entry e is due and unclaimed. If it
+	// is, and it has waited longer than any entry so far, the function stores
+	// its waiting time in the result age. The function also returns true after
+	// an error, so that the scan stops.
+	waiting := func(e entry) bool {
+		if e.due > now.UnixMilli() {
+			return false
+		}
+		st, found, err := q.statUnclaimed(ctx, s, e)
+		failed = errors.Join(failed, err)
+		if found {
+			age = max(age, min(now.Sub(st.Ctime), now.Sub(time.UnixMilli(e.due))))
+		}
+		return found || failed != nil
+	}
+	left := maxAgeScan
+	if _, _, err = h.names.first(ctx, h, now, waiting); err == nil {
+		err = h.numbered(ctx, func(e entry) bool {
+			left--
+			// Keep scanning after a delayed job, because a newer job may have
+			// become due earlier.
+			found := waiting(e) && e.due == 0
+			return !found && failed == nil && left > 0
+		})
+	}
+	if err == nil && failed == nil && left == 0 && q.names.hasJobOptions() {
+		err = h.offerOldest(ctx, now, waiting) // the scan was cut short, so a starving job may have been missed
+	}
+	return age, errors.Join(err, failed)
+}
+
+// offerOldest calls accept with the entries that may have been waiting longest.
+// Each priority has three kinds of entry: plain entries, entries with an ID,
+// and delayed entries that are due. For each priority and kind, offerOldest
+// offers the oldest entries until accept returns true.
+func (h entryDir) offerOldest(ctx context.Context, now time.Time, accept func(entry) bool) error {
+	for after := ""; ; {
+		var head entry
+		if err := h.from(ctx, after, func(e entry) bool { head = e; return false }); err != nil || head.name == "" {
+			return err
+		}
+		plainErr := h.from(ctx, layout.BeforePlain(head.prio), func(e entry) bool {
+			return e.prio == head.prio && e.id == "" && e.due == 0 && !accept(e)
+		})
+		_, idErr := h.sampleWithID(ctx, layout.BeforeIDs(head.prio), head.prio, entry{}, accept)
+		delayedErr := h.from(ctx, layout.BeforeDelayed(head.prio), func(e entry) bool {
+			return e.prio == head.prio && e.due <= now.UnixMilli() && !accept(e)
+		})
+		if err := cmp.Or(plainErr, idErr, delayedErr); err != nil {
+			return err
+		}
+		after = layout.AfterPriority(head.prio)
+	}
+}

@@ -1,0 +1,233 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package queue
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+const (
+	maxTenantBytes = 128
+	noTenants      = "only layout Kazoo has tenants"
+)
+
+// Tenant implements recipes.Tenant.
+type Tenant[T any] struct {
+	q    *Queue[T]
+	name string
+}
+
+// TenantStats implements recipes.TenantStats.
+type TenantStats struct {
+	Jobs      int // all jobs, including claimed and delayed jobs
+	Claimed   int
+	Limit     int // the tenant's own limit, or else the queue's limit for each tenant; 0 means no limit
+	Paused    bool
+	HeldUntil time.Time // zero if the tenant is not held
+}
+
+// Tenant implements recipes.Queue.Tenant.
+func (q *Queue[T]) Tenant(name string) Tenant[T] { return Tenant[T]{q, name} }
+
+// SetTenantLimit implements recipes.Queue.SetTenantLimit.
+func (q *Queue[T]) SetTenantLimit(ctx context.Context, n int) error {
+	const op = "set tenant limit"
+	return q.withTenants(ctx, op, func(*zk.Session) error {
+		return q.setLimit(ctx, op, q.store().tenantPath(layout.TenantLimit, ""), n)
+	})
+}
+
+// withTenants is like onSession, for a call that needs tenants.
+func (q *Queue[T]) withTenants(ctx context.Context, op string, fn func(s *zk.Session) error) error {
+	return q.onSession(ctx, op, func(s *zk.Session) error {
+		if !q.names().hasClaims() {
+			return fault.BadArgument(op, q.Path, noTenants)
+		}
+		if err := q.requireTenants(ctx, s); err != nil {
+			return err
+		}
+		return fn(s)
+	})
+}
+
+// requireTenants fails with zk.ErrUnimplemented until all members support
+// tenants. Until then, the ensemble would mistake a job's tenant for an order
+// key.
+func (q *Queue[T]) requireTenants(ctx context.Context, s *zk.Session) error {
+	for _, err := range s.TenantJobs(ctx, q.Path, "", "") {
+		return fault.PreferContextError(ctx, err)
+	}
+	return nil
+}
+
+// front reads the front of the queue. The result is zero unless the queue has
+// tenants.
+func (q queueStore) front(ctx context.Context, s *zk.Session) (front zk.QueueFront, err error) {
+	if !q.names.hasClaims() {
+		return front, nil
+	}
+	if front, err = s.QueueFront(ctx, q.path); fault.NoNode(err) {
+		return front, nil
+	}
+	return front, fault.PreferContextError(ctx, err)
+}
+
+// tenantPath returns the path of a tenant's limit or hold.
+func (q queueStore) tenantPath(prefix, tenant string) string {
+	return zkpath.Join(q.sideDir(layout.QueueTenants), prefix+layout.EscapeField(tenant))
+}
+
+func (t Tenant[T]) limitPath() string { return t.q.store().tenantPath(layout.TenantLimit, t.name) }
+
+func (t Tenant[T]) holdPath() string { return t.q.store().tenantPath(layout.TenantHold, t.name) }
+
+func (t Tenant[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
+	if t.q == nil {
+		return fault.BadArgument(op, "", "a Tenant must come from Queue.Tenant")
+	}
+	if t.name == "" || len(t.name) > maxTenantBytes {
+		return fault.BadArgument(op, t.q.Path, fmt.Sprintf("a tenant has 1 to %d bytes", maxTenantBytes))
+	}
+	return t.q.withTenants(ctx, op, fn)
+}
+
+// SetLimit implements recipes.Tenant.SetLimit.
+func (t Tenant[T]) SetLimit(ctx context.Context, n int) error {
+	const op = "set limit"
+	return t.onSession(ctx, op, func(*zk.Session) error { return t.q.setLimit(ctx, op, t.limitPath(), n) })
+}
+
+// SetPaused implements recipes.Tenant.SetPaused.
+func (t Tenant[T]) SetPaused(ctx context.Context, paused bool) error {
+	const op = "set paused"
+	return t.onSession(ctx, op, func(s *zk.Session) error {
+		err := t.q.changeControls(ctx, op, t.limitPath(), func(c *controls) { c.paused = paused })
+		if err != nil || paused {
+			return err
+		}
+		hold, err := cas.Peek(ctx, s, t.holdPath()) // changeControls has synced
+		if err == nil && hold.Stat.Czxid != 0 {
+			if err = s.Delete(ctx, hold.Path, zk.AnyVersion); fault.NoNode(err) {
+				return nil
+			}
+		}
+		return fault.PreferContextError(ctx, err)
+	})
+}
+
+// Hold implements recipes.Tenant.Hold.
+func (t Tenant[T]) Hold(ctx context.Context, d time.Duration) error {
+	return t.onSession(ctx, "hold", func(s *zk.Session) error {
+		if d <= 0 {
+			return nil
+		}
+		if d > maxKeyWindow {
+			return fault.BadArgument("hold", t.q.Path, "a hold lasts for at most a year")
+		}
+		// Round the TTL up, because the hold starts at a time that is rounded
+		// down to a millisecond.
+		ttl := d.Truncate(time.Millisecond) + time.Millisecond
+		for {
+			z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
+			if err != nil || !holdEnd(z).Before(s.Now().Add(d)) {
+				return fault.PreferContextError(ctx, err)
+			}
+			var ops []zk.Op
+			if z.Stat.Czxid != 0 {
+				ops = cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
+			}
+			_, err = s.Txn(ctx, append(ops, zk.OpCreate(z.Path, []byte(ttl.String()), zk.Parents).WithTTL(ttl))...)
+			if !cas.IsConflict(err) {
+				return err
+			}
+		}
+	})
+}
+
+// holdEnd returns when the hold in the znode z ends. The znode's data repeats
+// its TTL, which a Stat does not report.
+func holdEnd(z zk.Znode) time.Time {
+	d, _ := time.ParseDuration(z.Data)
+	return z.Stat.Mtime.Add(d)
+}
+
+// Stats implements recipes.Tenant.Stats.
+func (t Tenant[T]) Stats(ctx context.Context) (stats TenantStats, err error) {
+	err = t.onSession(ctx, "tenant stats", func(s *zk.Session) (err error) {
+		stats, err = t.readStats(ctx, s)
+		return fault.PreferContextError(ctx, err)
+	})
+	return stats, err
+}
+
+func (t Tenant[T]) readStats(ctx context.Context, s *zk.Session) (stats TenantStats, err error) {
+	l, err := t.newListing(ctx, s)
+	if err != nil {
+		return stats, err
+	}
+	var jobs []entry
+	err = t.pages(ctx, l, maxReadTogether, func(page []listedEntry) bool {
+		for _, job := range page {
+			jobs = append(jobs, job.e)
+		}
+		return true
+	})
+	if stats.Jobs = len(jobs); err == nil {
+		stats.Claimed, err = l.countClaimed(ctx, jobs)
+	}
+	each, eachErr := cas.Peek(ctx, s, l.q.tenantPath(layout.TenantLimit, ""))
+	own, ownErr := cas.Peek(ctx, s, t.limitPath())
+	hold, holdErr := cas.Peek(ctx, s, t.holdPath())
+	if err := cmp.Or(err, eachErr, ownErr, holdErr); err != nil {
+		return TenantStats{}, err
+	}
+	shared, _ := parseControls(each) // invalid data counts as a pause
+	c, _ := parseControls(own)
+	stats.Limit, stats.Paused = cmp.Or(c.limit, shared.limit), cmp.Or(c, shared).paused
+	if end := holdEnd(hold); end.After(s.Now()) {
+		stats.HeldUntil = end
+	}
+	return stats, nil
+}
+
+// countClaimed returns how many of the jobs have a claim. If the queue has
+// fewer claims than there are jobs to check, it lists the claims. Otherwise it
+// looks up each job's claim.
+func (l *listing) countClaimed(ctx context.Context, jobs []entry) (n int, err error) {
+	dir, _, err := l.s.Exists(ctx, l.q.claims())
+	if err != nil {
+		return 0, err
+	}
+	if len(jobs) <= dir.NumChildren {
+		for page := range slices.Chunk(jobs, maxReadTogether) {
+			claimed, errs := make([]bool, len(page)), make([]error, len(page))
+			readEach(l.s, page, func(i int, e entry) { _, claimed[i], errs[i] = l.s.Exists(ctx, l.q.claimPath(e)) })
+			if err := cmp.Or(errs...); err != nil {
+				return 0, err
+			}
+			n += len(slices.DeleteFunc(claimed, func(has bool) bool { return !has }))
+		}
+		return n, nil
+	}
+	claims, err := l.claimed(ctx)
+	claimed := make(map[string]bool, len(claims))
+	for _, e := range claims {
+		claimed[e.name] = true
+	}
+	for _, e := range jobs {
+		if claimed[e.name] {
+			n++
+		}
+	}
+	return n, err
+}

@@ -18,8 +18,8 @@ import (
 
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // backupOfMiB returns a member's backup with so many MiB of data.

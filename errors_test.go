@@ -23,7 +23,7 @@ func TestEveryCodeHasATextAndMatches(t *testing.T) {
 	if !errors.Is(&Error{Op: "get", Path: "/a", Code: ErrNoNode}, ErrNoNode) {
 		t.Error("an Error does not match its code")
 	}
-	api, err := os.ReadFile("internal/house/testdata/api/zk.txt")
+	api, err := os.ReadFile("internal/test/house/testdata/api/zk.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/memnet"
 )

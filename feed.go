@@ -8,8 +8,8 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/zk/zk/internal/feed"
 	"github.com/zk/zk/internal/session"
+	"github.com/zk/zk/internal/session/feed"
 	"github.com/zk/zk/internal/state"
 )
 

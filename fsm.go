@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/feed"
-	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session/feed"
+	"github.com/zk/zk/internal/session/hosted"
+	"github.com/zk/zk/internal/session/watch"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/watch"
 )
 
 // fsm is the Raft state machine of a running member: package ensemble calls it

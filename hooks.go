@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/util/logging"
 )
 
 // Hooks holds optional callbacks through which a program can observe a member,

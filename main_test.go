@@ -12,7 +12,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session/hosted"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/transport/memnet"
 	"go.uber.org/goleak"

@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/platform/busyfile"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/logging"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/zkerr"
 )
 

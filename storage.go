@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/busyfile"
 	"github.com/zk/zk/internal/ensemble"
+	"github.com/zk/zk/internal/platform/busyfile"
 	"github.com/zk/zk/internal/raftstore"
 )
 

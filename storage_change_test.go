@@ -22,8 +22,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -24,7 +24,7 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/raftstore"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"go.etcd.io/bbolt"
 )
 

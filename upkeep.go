@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // Warning describes a problem that needs an operator's attention, although the

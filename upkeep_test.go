@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 )
 
 func TestNearlyFullTreeIsAmongTheWarnings(t *testing.T) {

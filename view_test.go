@@ -15,10 +15,10 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/zk/zk/internal/hosted"
+	"github.com/zk/zk/internal/session/hosted"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // seen is a copy of the tree: what a View, or the model, has at each path.

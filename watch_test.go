@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/session"
-	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/session/watch"
 )
 
 // lostWatches is a backend whose watches have all ended with the session.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/test/testkit/rig"
 )
 
 // auditLines passes on each record of a log.

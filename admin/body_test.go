@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 func TestBadInputIsRejectedByName(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/bridge/layout"
 )
 
 // inheriting returns a handle to s whose new znodes inherit their parent's ACL

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/test/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net/http"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 	"github.com/zk/zk/recipes"
 )
 

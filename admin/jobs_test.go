@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

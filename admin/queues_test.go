@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/jobjson"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/jobjson"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

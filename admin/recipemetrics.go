@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/timings"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/bridge/timings"
 	"github.com/zk/zk/recipes"
 )
 

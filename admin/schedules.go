@@ -5,7 +5,7 @@ package admin
 import (
 	"net/http"
 
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 	"github.com/zk/zk/recipes"
 )
 

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 )
 
 // This file serves the queue requests that have ?tenant=, and so apply to only

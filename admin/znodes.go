@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // statJSON is the JSON form of a zk.Stat. Zxids and session IDs may be too

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Data can be read back as text, as base64 and raw, under any valid znode name.

@@ -22,9 +22,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3client"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )

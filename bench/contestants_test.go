@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // contestant is a system under comparison, with the processes that run its

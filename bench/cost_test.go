@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/recipes"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // floor is a process of a minimal program that replicates writes: it sends a

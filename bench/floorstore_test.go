@@ -5,8 +5,8 @@ package bench
 import (
 	"bytes"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // floorStore keeps a floor's values.

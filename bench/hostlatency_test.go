@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 )
 
 // hostObject takes 160 bytes, with what it points to and the pointer to it.

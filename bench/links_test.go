@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // links are TCP relays on loopback that delay bytes by half a round trip in each

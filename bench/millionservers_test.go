@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // restartable is the three servers of a system, which can be killed and started

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 // slowWrite is the gap between two acknowledgements above which writes count as

@@ -20,7 +20,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 var jobsCommand = testproc.Role("jobs", serveJobs)

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )

@@ -14,8 +14,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 const members = 3

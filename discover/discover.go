@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/internal/ensemble"
-	"github.com/zk/zk/internal/hostaddr"
+	"github.com/zk/zk/internal/platform/hostaddr"
 )
 
 // Func discovers instances by calling a function of your own, for example one

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/queue"
 )

@@ -8,7 +8,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Picks yields each enabled instance once, for callers that retry a failed

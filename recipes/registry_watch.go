@@ -7,7 +7,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Watch yields the instances of a service, and yields the list again whenever

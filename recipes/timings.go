@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/timings"
+	"github.com/zk/zk/internal/bridge/timings"
 )
 
 // Timing summarizes the durations of the lock waits or job runs that have the

@@ -10,7 +10,7 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 )
 
 // AllowPlain makes a transport that uses TLS also talk to peers without TLS.

@@ -7,8 +7,8 @@ import (
 	"net"
 	"testing"
 
-	"github.com/zk/zk/internal/socket"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/platform/socket"
+	"github.com/zk/zk/internal/test/testkit"
 )
 
 func plainDial(ctx context.Context, addr string) (net.Conn, error) {

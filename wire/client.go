@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/logging"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/logging"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/zkproto"
 )
 

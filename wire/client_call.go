@@ -8,7 +8,7 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/zkproto"
 )
 

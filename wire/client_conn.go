@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/internal/zkproto"
 )
 

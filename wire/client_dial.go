@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 )
 
 // withDefaults validates the fields that both Dial and Open use, and fills in

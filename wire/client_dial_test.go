@@ -14,8 +14,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // useDNS makes every name lead to 127.0.0.1, until the test stores "fails" or

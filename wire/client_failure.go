@@ -12,7 +12,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/transport"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
 

@@ -8,8 +8,8 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/wait"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/internal/zkproto"
 )
 

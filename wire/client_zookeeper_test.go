@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // startZooKeeper runs a stand-alone Apache ZooKeeper on loopback until the test ends.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/zktest"
 )
 

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/internal/zkproto"
-	"github.com/zk/zk/internal/zookeeper"
 )
 
 var (

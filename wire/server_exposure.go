@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/logging"
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
+	"github.com/zk/zk/internal/util/logging"
 )
 
 var errNoCertificate = errors.New("the result of Server.TLS.GetConfigForClient does not require a client certificate")

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/subject"
+	"github.com/zk/zk/internal/util/subject"
 	"github.com/zk/zk/internal/zkproto"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/internal/zkproto"
-	"github.com/zk/zk/internal/zookeeper"
 	"github.com/zk/zk/zktest"
 )
 

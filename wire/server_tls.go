@@ -9,7 +9,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 )
 
 // port says whether a listener accepts plain connections, TLS or both.

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/httpport"
 	"github.com/zk/zk/transport/memnet"

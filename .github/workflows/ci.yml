@@ -71,7 +71,7 @@ jobs:
           go-version: "1.26"
       - run: go build ./...
       # The packages of `.ci/run long wine`. Tests of zkctl and of the manual need sh and signals.
-      - run: go test -short -timeout 30m . ./internal/raftstore ./internal/busyfile ./transport/... ./internal/raftnet ./internal/socket
+      - run: go test -short -timeout 30m . ./internal/raftstore ./internal/platform/busyfile ./transport/... ./internal/raftnet ./internal/platform/socket
         env:
           ZK_TEST_LONG: "1"
 

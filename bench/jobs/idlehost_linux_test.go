@@ -22,7 +22,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/discover"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/recipes"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 // startNATS starts a cluster that flushes every write, as zk does.

@@ -22,8 +22,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zksql"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/recipes"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )

@@ -15,8 +15,8 @@ import (
 	"unsafe"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 var runFor = flag.Duration("throttle.for", 75*time.Second, "how long the jobs run on each kind of host")

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/examples/cluster/internal/harness"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
 	"go.uber.org/goleak"
 )
 

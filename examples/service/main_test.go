@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 func needsSIGTERM(t *testing.T) {

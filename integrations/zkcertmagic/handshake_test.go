@@ -15,7 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkcertmagic"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/zktest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/integrations/zkcertmagic"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 )
 
 // All instances want a certificate while the first holder of its lock waits for

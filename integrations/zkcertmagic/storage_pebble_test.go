@@ -27,8 +27,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkcertmagic"
-	"github.com/zk/zk/internal/testkit/adaptertest"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 func TestMain(m *testing.M) {

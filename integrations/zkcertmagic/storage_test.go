@@ -18,8 +18,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkcertmagic"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 )
 
 const root = "/app/certs"

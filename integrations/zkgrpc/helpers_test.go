@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/integrations/zkgrpc"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"

@@ -19,7 +19,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"

@@ -9,8 +9,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgrpc"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/zktest"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/test/bufconn"

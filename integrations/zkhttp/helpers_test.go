@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/integrations/zkhttp"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
 	"go.uber.org/goleak"

@@ -22,8 +22,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkhttp"
-	"github.com/zk/zk/internal/testkit/adaptertest"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 )
 

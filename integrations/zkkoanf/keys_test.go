@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/integrations/zkkoanf"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // ParseRecords reads an export, which is either a sequence of JSON objects or a

@@ -3,9 +3,9 @@
 package ensemble
 
 import (
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // bootstrapAnswer is the response to kindBootstrap. An instance without

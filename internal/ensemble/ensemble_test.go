@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/internal/zkerr"
 	"github.com/zk/zk/transport/memnet"
 )

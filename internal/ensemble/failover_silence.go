@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/load"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/platform/load"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // silence measures how long this member has received nothing from the leader.

@@ -17,9 +17,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/codec"
 	"github.com/zk/zk/transport/memnet"
 )
 

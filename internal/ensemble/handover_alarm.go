@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/rank"
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 )
 
 // The voters do not probe each other all the time. They start only when one of

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/rank"
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 	"github.com/zk/zk/transport/memnet"
 )
 

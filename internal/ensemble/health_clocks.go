@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // tieBreak is how long a new leader waits for the clocks of the remaining

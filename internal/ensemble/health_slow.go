@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // This file keeps the report of which members have a slow disk or network link.

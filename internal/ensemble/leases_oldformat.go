@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/logging"
 )
 
 // A leader of the previous release raises the data format only when all listed

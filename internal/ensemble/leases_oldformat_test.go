@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // reapRound limits how much the leader deletes in one round of deleting expired

@@ -12,10 +12,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/lease"
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/zkerr"
 )
 

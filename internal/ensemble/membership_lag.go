@@ -5,8 +5,8 @@ package ensemble
 import (
 	"context"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // Lag returns the number of requests that this member still has to apply to

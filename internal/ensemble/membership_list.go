@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // statusTimeout bounds the calls that ask another member for its status or for

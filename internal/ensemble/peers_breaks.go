@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // broke reports whether a call to a member that has just failed with err may

@@ -16,7 +16,7 @@ import (
 
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 

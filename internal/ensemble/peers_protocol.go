@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // protocolVersion is the version of the calls that members make to each other.

@@ -8,10 +8,10 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
 	"github.com/zk/zk/internal/raftnet"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // The bytes are what f0bc94cb sends, and all that it reads.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 const (

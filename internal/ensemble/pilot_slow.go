@@ -12,7 +12,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/ensemble/rank"
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // This file tracks how stale a member's state may be. A successful barrier

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // survivor is what a running member reports about itself before a recovery of

@@ -11,9 +11,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/logging"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 const (

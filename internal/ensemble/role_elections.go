@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/measure"
+	"github.com/zk/zk/internal/util/measure"
 )
 
 // Elections collects statistics about changes of leader: how long this member

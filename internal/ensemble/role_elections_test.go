@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/measure"
 	"github.com/zk/zk/transport/memnet"
 )
 

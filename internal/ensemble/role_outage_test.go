@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/measure"
+	"github.com/zk/zk/internal/util/measure"
 	"github.com/zk/zk/transport/memnet"
 )
 

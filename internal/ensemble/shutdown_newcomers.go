@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/autopilot"
 	"github.com/zk/zk/internal/ensemble/bootstrap"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // A newcomer is an instance that has found this ensemble through

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // substituteTimeout limits how long a stopping leader tries to promote its

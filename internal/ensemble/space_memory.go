@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/zk/zk/internal/hostmemory"
+	"github.com/zk/zk/internal/platform/hostmemory"
 	"github.com/zk/zk/internal/state"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/hostmemory"
+	"github.com/zk/zk/internal/platform/hostmemory"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 

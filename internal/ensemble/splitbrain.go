@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
-	"github.com/zk/zk/internal/logging"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/raftstore"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/logging"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // Instances that could not discover each other may have bootstrapped two

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/proposer"
-	"github.com/zk/zk/internal/measure"
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/measure"
 )
 
 // Counters holds a member's statistics, which all parts update. zk.Stats

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/codec"
 	"github.com/zk/zk/internal/raftnet"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/codec"
 	"github.com/zk/zk/transport/memnet"
 )
 

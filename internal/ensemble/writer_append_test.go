@@ -15,7 +15,7 @@ import (
 
 	"github.com/zk/zk/internal/ensemble/proposer"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/transport/memnet"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/samples"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/samples"
 )
 
 // Released members reject trailing bytes after an identity, and after raft's requests and responses.

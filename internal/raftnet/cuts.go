@@ -5,7 +5,7 @@ package raftnet
 import (
 	"sync/atomic"
 
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/util/logging"
 )
 
 // maxCuts is how many consecutive transfers to a member may fail before a

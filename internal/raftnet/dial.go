@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/zk/zk/internal/socket"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/platform/socket"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // headStart is how long a dial to one address runs by itself before the next

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk/internal/load"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/platform/load"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/memnet"
 )

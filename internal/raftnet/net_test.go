@@ -24,7 +24,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // member starts a Net on h, for the tests below. Its id is its address.

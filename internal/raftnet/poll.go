@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // pollConnTTL is how long Poll reuses a connection. It limits how outdated the

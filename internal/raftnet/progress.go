@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 )
 
 // inflightTimeout is how long an unanswered AppendEntries counts as being on

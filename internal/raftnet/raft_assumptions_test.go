@@ -18,7 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/util/logging"
 )
 
 // These tests check rows of docs/internals/raft.md against hashicorp/raft itself.

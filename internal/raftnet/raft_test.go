@@ -22,7 +22,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // readOnly is a connection without a peer.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // This file encodes raft's requests and responses. The encoding omits the

@@ -19,7 +19,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 func configuration(ids ...string) raft.Configuration {

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
-	"github.com/zk/zk/internal/busyfile"
+	"github.com/zk/zk/internal/platform/busyfile"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 var lockCommand = testproc.Role("lock", lockAndWait)

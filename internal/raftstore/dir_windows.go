@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/zk/zk/internal/busyfile"
+	"github.com/zk/zk/internal/platform/busyfile"
 )
 
 const sharingViolation = syscall.Errno(32)

@@ -20,7 +20,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 var configuration = raft.Configuration{Servers: []raft.Server{

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/zk/zk/internal/busyfile"
+	"github.com/zk/zk/internal/platform/busyfile"
 )
 
 // A file that is visible in a directory is not necessarily durable, because an

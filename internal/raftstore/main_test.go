@@ -6,7 +6,7 @@ import (
 	"flag"
 	"testing"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 	"go.uber.org/goleak"
 )
 

@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/zk/zk/internal/busyfile"
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/platform/busyfile"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // A marker is a named list of strings that a member stores outside its log, so

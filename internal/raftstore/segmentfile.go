@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // The log is stored in segment files. Each file is written at its full length

@@ -21,7 +21,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // platter is a folder on a simulated disk. After a crash, each unsynced piece

@@ -10,7 +10,7 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // A snapshot file is written sequentially, so the parts that are known only at

@@ -5,7 +5,7 @@ package raftstore
 import (
 	"time"
 
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 )
 
 // This file handles disk calls that hang. A cloud volume may freeze for many

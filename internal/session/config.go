@@ -5,8 +5,8 @@ package session
 import (
 	"time"
 
+	"github.com/zk/zk/internal/session/watch"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/watch"
 	"github.com/zk/zk/internal/zkerr"
 )
 

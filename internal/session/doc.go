@@ -13,5 +13,5 @@
 //
 // Most tests of this package need a Backend, so they are in packages hosted and
 // remote. The tests for limits, the audit log and inherited ACLs are in
-// internal/apitest.
+// internal/test/apitest.
 package session

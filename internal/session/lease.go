@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/audit"
-	"github.com/zk/zk/internal/hostclock"
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/platform/hostclock"
+	"github.com/zk/zk/internal/session/audit"
+	"github.com/zk/zk/internal/session/watch"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/watch"
+	"github.com/zk/zk/internal/util/logging"
 	"github.com/zk/zk/internal/zkerr"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/hostclock"
+	"github.com/zk/zk/internal/platform/hostclock"
 	"github.com/zk/zk/internal/state"
 	"go.uber.org/goleak"
 )

@@ -2,7 +2,7 @@
 
 package state
 
-import "github.com/zk/zk/internal/zkpath"
+import "github.com/zk/zk/internal/util/zkpath"
 
 // Bounds selects one of two sets of limits on the size of paths, ACLs and
 // identities. Each request carries its own Bounds, so that all members apply

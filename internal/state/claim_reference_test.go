@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 func childrenOf(s *State, dir string) (paths []string) {

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 func opRun(jobs int32, bytes int64) Op {

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 func OpClaim(queue string) Op { return Op{Kind: Claim, Path: queue, Data: "me"} }

@@ -5,7 +5,7 @@ package state
 import (
 	"slices"
 
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 func TestCommandsOfAnotherKindOrVersion(t *testing.T) {

@@ -2,7 +2,7 @@
 
 package state
 
-import "github.com/zk/zk/internal/zkpath"
+import "github.com/zk/zk/internal/util/zkpath"
 
 // Edit records what one operation did to one znode, including the znode's
 // content afterwards. The change feed stores edits. It can read them without

@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // Every later version must read what a version has written, with the same

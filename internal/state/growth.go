@@ -2,7 +2,7 @@
 
 package state
 
-import "github.com/zk/zk/internal/zkpath"
+import "github.com/zk/zk/internal/util/zkpath"
 
 // This file estimates how much a request would enlarge the state. A member uses
 // the estimate to enforce its size limit before it proposes a request. Applying

@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/bridge/layout"
 )
 
 // An estimate above the heap would refuse writes that fit, and one far below it

@@ -6,7 +6,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/zk/zk/internal/codec"
+	"github.com/zk/zk/internal/util/codec"
 )
 
 // A client that is not a member can lose its connection while a write is in

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // These are the default limits on the length and the depth of a path. They

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // A trail finds what a walk up from the path finds, whatever it followed

@@ -2,7 +2,7 @@
 
 package state
 
-import "github.com/zk/zk/internal/zkpath"
+import "github.com/zk/zk/internal/util/zkpath"
 
 // The methods in this file take no lock. The caller must ensure that the state
 // does not change while they run.

@@ -5,7 +5,7 @@ package state
 import (
 	"fmt"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Record describes one znode in a form that can be copied to another tree.

@@ -2,7 +2,7 @@
 
 package state
 
-import "github.com/zk/zk/internal/codec"
+import "github.com/zk/zk/internal/util/codec"
 
 // Recovery describes the recovery of an ensemble that has lost its quorum. It
 // is part of the Epoch with which the surviving members continue the log (D55).

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // backedUp is a backup of w, in parts of some bytes.

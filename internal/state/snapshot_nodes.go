@@ -5,8 +5,8 @@ package state
 import (
 	"bytes"
 
-	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/codec"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // A Runner starts a job, possibly on another goroutine, and returns a function

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // replayed applies a log that record has written, so that only Apply is timed.

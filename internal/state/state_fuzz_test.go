@@ -14,8 +14,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/zk/zk/internal/codec"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/codec"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Every decoder of this package is fuzzed here. Input from a disk or from

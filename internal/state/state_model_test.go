@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/zkpath"
 	"pgregory.net/rapid"
 )
 

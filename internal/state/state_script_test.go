@@ -26,7 +26,7 @@ func (noWatcher) Unwatch(string, state.SessionID, string, string, bool) bool { r
 func (noWatcher) Watches() int                                               { return 0 }
 
 // TestScripts runs the scripts of testdata/golden without watches, which
-// internal/watch adds.
+// internal/session/watch adds.
 func TestScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/golden/*.txt")
 	if err != nil || len(files) == 0 {
@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 				t.Fatal(err)
 			}
 			if now != want {
-				t.Errorf("%s\nfor a new script: go test ./internal/watch -run Golden -update", script.Difference(now, want))
+				t.Errorf("%s\nfor a new script: go test ./internal/session/watch -run Golden -update", script.Difference(now, want))
 			}
 		})
 	}

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // tester is what a testing.TB and a rapid.T have in common.

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // check verifies the invariants of a state (DM-120, DM-123), independently of

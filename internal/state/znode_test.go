@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 func liveHeap() (m runtime.MemStats) {

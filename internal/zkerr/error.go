@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // Error is the internal counterpart of zk.Error. It has the same fields, and

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/recipes/jobs"
 	"github.com/zk/zk/zktest"

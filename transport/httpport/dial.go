@@ -19,7 +19,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/transport"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 )
 
 // listener is a net.Listener without a socket. The HTTP handler passes it

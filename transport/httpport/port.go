@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/transport/internal/secretlist"
 )

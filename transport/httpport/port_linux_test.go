@@ -10,8 +10,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/zk/zk/internal/socket"
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/platform/socket"
+	"github.com/zk/zk/internal/test/testkit"
 )
 
 // A dial to a known IP address still names the host to HTTPS. Only the

@@ -14,7 +14,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkgocron"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 )
 

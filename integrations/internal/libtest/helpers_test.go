@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 )
 
 var must, wantErr = testkit.Must, adaptertest.WantErr

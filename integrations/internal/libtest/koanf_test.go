@@ -20,7 +20,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zkkoanf"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

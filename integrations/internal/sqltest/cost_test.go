@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // The relay's statements are prepared while the statistics say that the table is

@@ -21,8 +21,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zksql"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/wire"
 )
 

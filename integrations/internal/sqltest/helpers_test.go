@@ -25,8 +25,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/integrations/zksql"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/adaptertest"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/adaptertest"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

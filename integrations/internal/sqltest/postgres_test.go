@@ -19,7 +19,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 )
 
 // postgres is the server that all tests share. It listens only on a socket in dir.
@@ -46,9 +46,9 @@ func need(t *testing.T, err error) {
 	switch {
 	case err == nil:
 	case os.Getenv("CI") != "" || os.Geteuid() == 0:
-		t.Fatalf("%v: run internal/e2e/install", err)
+		t.Fatalf("%v: run internal/test/e2e/install", err)
 	default:
-		t.Skipf("SKIPPED: %v: run internal/e2e/install as root", err)
+		t.Skipf("SKIPPED: %v: run internal/test/e2e/install as root", err)
 	}
 }
 

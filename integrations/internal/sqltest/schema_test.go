@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/integrations/zksql"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 func (s *service) wantIndexes() {

@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/zk/zk/internal/load"
+	"github.com/zk/zk/internal/platform/load"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // ErrFull reports that the queue has no space for a call. Enqueue returns it

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // ResendAfter is how long the proposer waits for a batch to be applied before

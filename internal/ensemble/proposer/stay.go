@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // When a member leaves the ensemble, the state forgets it, and also forgets

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // command executes one line of a script, which has been split into the fields

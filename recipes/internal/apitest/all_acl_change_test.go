@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

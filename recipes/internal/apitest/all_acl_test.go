@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -204,7 +204,7 @@ func TestRecipesObeyACLs(t *testing.T) {
 			}
 		}
 	})
-	api, err := os.ReadFile("../../../internal/house/testdata/api/recipes.txt")
+	api, err := os.ReadFile("../../../internal/test/house/testdata/api/recipes.txt")
 	must(t, err)
 	for _, f := range regexp.MustCompile(`(?m)^func (\w+).*zk\.SessionSource`).FindAllStringSubmatch(string(api), -1) {
 		if all[f[1]] == nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

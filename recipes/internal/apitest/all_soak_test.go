@@ -24,7 +24,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
 )

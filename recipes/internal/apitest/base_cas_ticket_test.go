@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit/rig"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testkit/rig"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 

@@ -18,7 +18,7 @@ import (
 	"weak"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )

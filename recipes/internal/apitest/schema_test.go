@@ -232,7 +232,7 @@ const curatorSchema = `[
 	{"name": "b", "path": "/a/.*", "isRegex": true, "schemaValidator": "even", "documentation": "words", "ephemeral": "CAN", "watched": "cannot", "canBeDeleted": true}
 ]`
 
-// The format is that of Curator's SchemaSetLoader; internal/e2e has it read
+// The format is that of Curator's SchemaSetLoader; internal/test/e2e has it read
 // what is written here.
 func TestSchemaJSON(t *testing.T) {
 	codec := recipes.SchemaJSON{Checks: map[string]func(string, []byte) error{"even": schema().Rules[2].Check}}

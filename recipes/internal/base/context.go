@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/shutdown"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/bridge/shutdown"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/rig"
 	"github.com/zk/zk/zktest"
 )
 

@@ -5,7 +5,7 @@ package base
 import (
 	"sync"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // Notifier wakes one waiting goroutine. If no goroutine is waiting, the

@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )

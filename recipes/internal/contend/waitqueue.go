@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 var (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"

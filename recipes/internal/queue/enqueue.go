@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
+	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"

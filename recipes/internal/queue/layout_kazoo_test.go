@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 	"pgregory.net/rapid"
 )
 

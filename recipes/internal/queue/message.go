@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/logging"
+	"github.com/zk/zk/internal/util/logging"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"

@@ -6,7 +6,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // relativePath returns the relative path that leads from the first znode to the

@@ -4,8 +4,8 @@ package queue
 
 import (
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // queueStore reads and writes the znodes of a queue. It does not depend on the

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/zk/zk/internal/timings"
+	"github.com/zk/zk/internal/bridge/timings"
 	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )

@@ -7,8 +7,8 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )

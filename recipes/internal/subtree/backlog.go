@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/watchqueue"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/watchqueue"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Backlog collects the events of a watch as a set of paths, which a [Reader]

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // mirrorIdle is how long a Mirror keeps its watch after it was last used. The

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // readsAtOnce is how many znodes a client requests in one round trip. If it

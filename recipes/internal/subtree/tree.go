@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Tree is an immutable map from paths to znodes, sorted by zkpath.Compare. A

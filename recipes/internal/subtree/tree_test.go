@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/zkpath"
 	"go.uber.org/goleak"
 )
 

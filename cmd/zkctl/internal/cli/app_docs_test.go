@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/spf13/cobra"
 )
 
@@ -158,7 +158,7 @@ func TestHelpExamplesRun(t *testing.T) {
 		}
 	}
 	elsewhere := map[string]string{
-		"zkctl": "TestDocumentedOutputMatches", "serve": "TestServe of internal/manual", "members": "TestDocumentedTasksWork", "add": "TestMembersReplacesMember", "reconfig": "TestMembersReplacesMember", "status": "TestStatusShowsServersAndClients",
+		"zkctl": "TestDocumentedOutputMatches", "serve": "TestServe of internal/test/manual", "members": "TestDocumentedTasksWork", "add": "TestMembersReplacesMember", "reconfig": "TestMembersReplacesMember", "status": "TestStatusShowsServersAndClients",
 		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "recover-quorum": "TestRecoverQuorumKeepsSurvivorRunning", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatchPrintsChanges", "setquota": "TestCommands: there is none below a chroot",
 	}
 	ran := 0

@@ -16,7 +16,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testproc"
 	"golang.org/x/sys/unix"
 )
 

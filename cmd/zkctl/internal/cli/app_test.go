@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // TestCommands runs every command, with good and bad arguments.

@@ -21,7 +21,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
 	"github.com/zk/zk/cmd/zkctl/internal/server"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 	"github.com/zk/zk/wire"
 	"github.com/spf13/cobra"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/interrupt"
-	"github.com/zk/zk/internal/busyfile"
+	"github.com/zk/zk/internal/platform/busyfile"
 	"github.com/spf13/cobra"
 )
 

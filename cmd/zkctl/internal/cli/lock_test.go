@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/lock"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/recipes"
 )
 

@@ -19,8 +19,8 @@ import (
 	"unicode/utf16"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testproc"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/wire"
 	"go.uber.org/goleak"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/monitor"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 // A new member joins as an observer, and takes over the vote of the member that

@@ -20,7 +20,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/wire"
 )
 

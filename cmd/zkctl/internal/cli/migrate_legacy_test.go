@@ -8,7 +8,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/subject"
+	"github.com/zk/zk/internal/util/subject"
 	"github.com/zk/zk/wire"
 )
 

@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/spf13/cobra"
 )

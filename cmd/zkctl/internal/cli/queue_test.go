@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/jobjson"
+	"github.com/zk/zk/internal/bridge/jobjson"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // The last of three processes serves again without a restart.

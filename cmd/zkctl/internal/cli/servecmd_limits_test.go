@@ -15,8 +15,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/internal/backup"
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/wire"
 )
 

@@ -21,8 +21,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/cmd/zkctl/internal/certs/certstest"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testproc"
-	"github.com/zk/zk/internal/testsize"
-	"github.com/zk/zk/internal/zookeeper"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/internal/test/zookeeper"
 )
 
 var allProcedures = flag.Bool("procedures", false, "run every operator's procedure, with zkctl and with ZooKeeper")

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/zk/zk/internal/wait"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // signalLag is how long zkctl waits for a signal that may still be on its way.

@@ -7,7 +7,7 @@ import (
 	"errors"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/socket"
+	"github.com/zk/zk/internal/platform/socket"
 )
 
 // checkExposure rejects a server that other machines can reach, if it would

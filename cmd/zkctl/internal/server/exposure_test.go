@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/certs"
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
-	"github.com/zk/zk/internal/testkit"
-	"github.com/zk/zk/internal/testkit/rig"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testkit/rig"
 	"github.com/zk/zk/transport"
 	"github.com/zk/zk/wire"
 )

@@ -17,8 +17,8 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/quota"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/wait"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/util/wait"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // copy replaces the ensemble's tree with the contents of this member's

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/transfer"
 	"github.com/zk/zk/cmd/zkctl/internal/zkdata"
-	"github.com/zk/zk/internal/busyfile"
+	"github.com/zk/zk/internal/platform/busyfile"
 )
 
 // memoFile is the name of the file in the member's data directory that stores

@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/testsize"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 var seeds = flag.Uint64("seeds", 0, "how many random trees TestRoundTrips copies; 0 lets the size of the run decide")

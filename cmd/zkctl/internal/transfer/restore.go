@@ -12,8 +12,8 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Restoration describes a restore or an import: which records of the file to

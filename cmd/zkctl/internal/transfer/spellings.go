@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/subject"
+	"github.com/zk/zk/internal/util/subject"
 )
 
 // This file handles x509 ACL entries when copying between zk and Apache

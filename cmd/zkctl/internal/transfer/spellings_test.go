@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk/cmd/zkctl/internal/tree"
 	"github.com/zk/zk/internal/backup"
-	"github.com/zk/zk/internal/subject"
+	"github.com/zk/zk/internal/util/subject"
 )
 
 // The entries of an ACL for one certificate, in the spellings of its subject.

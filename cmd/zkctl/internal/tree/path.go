@@ -7,8 +7,8 @@ import (
 	"errors"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/layout"
-	"github.com/zk/zk/internal/zkpath"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // ValidPath is like zk.ValidPath, but applies only the most generous limits

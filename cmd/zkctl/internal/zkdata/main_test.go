@@ -5,7 +5,7 @@ package zkdata
 import (
 	"testing"
 
-	"github.com/zk/zk/internal/testkit"
+	"github.com/zk/zk/internal/test/testkit"
 	"go.uber.org/goleak"
 )
 

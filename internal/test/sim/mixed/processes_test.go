@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build unix
+
+package mixed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testproc"
+	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
+)
+
+// trio is three members in processes of their own, of either release.
+type trio struct {
+	*testing.T
+	dirs, ports, peers []string
+	members            [3]*testproc.Process
+}
+
+func (f *trio) start(i int, program string) {
+	args := append([]string{"member", fmt.Sprint("m", i), f.dirs[i], f.ports[i]}, f.peers...)
+	f.members[i] = testproc.Start(f, exec.Command(program, args...))
+}
+
+// replace restarts members one after the other with another program.
+func (f *trio) replace(program string, members ...int) {
+	for _, i := range members {
+		f.members[i].Stop(f, os.Interrupt)
+		f.start(i, program)
+		f.wantLines(f.members[i], "ready")
+	}
+}
+
+func (f *trio) wantLines(p *testproc.Process, lines string) {
+	f.Helper()
+	for _, want := range strings.Fields(lines) {
+		if got := p.Line(f); got != want {
+			f.Fatalf("got the line %q, want %q of %q\n%s", got, want, lines, p)
+		}
+	}
+}
+
+// queue connects a client of this release to member i.
+func (f *trio) queue(i int) *recipes.Queue[string] {
+	f.Helper()
+	cfg := wire.ClientConfig{Servers: f.ports[i : i+1], ServersOnly: true, Logger: slog.New(slog.DiscardHandler)}
+	client, err := wire.Open(f.Context(), cfg)
+	testkit.Must(f, err)
+	f.Cleanup(func() { client.Close() })
+	return recipes.NewQueue[string](client, "/jobs")
+}
+
+// Real members are upgraded, rolled back and upgraded again, while a worker of the
+// previous release runs on a client.
+func TestTenantsArriveWithARollingUpgrade(t *testing.T) {
+	testsize.LongOnly(t, "it compiles an earlier zk")
+	released := filepath.Join(t.TempDir(), "released")
+	testproc.Output(t, exec.Command("go", "build", "-buildvcs=false", "-overlay", overlay(t, previous), "-o", released, "./testdata/released/member/process"))
+	today := testproc.Build(t, "testdata/member/process")
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+
+	f := &trio{T: t}
+	for i := range f.members {
+		f.dirs, f.ports = append(f.dirs, t.TempDir()), append(f.ports, testproc.FreeAddr(t))
+		f.peers = append(f.peers, fmt.Sprintf("m%d=%s", i, testproc.FreeAddr(t)))
+	}
+	for i := range f.members {
+		f.start(i, released)
+	}
+	for _, m := range f.members {
+		f.wantLines(m, "ready")
+	}
+	oldWorker := func() *testproc.Process {
+		return testproc.Start(t, exec.Command(released, append([]string{"worker"}, f.ports...)...))
+	}
+	worker := oldWorker()
+	onlyPlainJobsWork := func() {
+		t.Helper()
+		for i := range f.members {
+			q := f.queue(i)
+			_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: "a"})
+			if !errors.Is(err, zk.ErrUnimplemented) || !strings.Contains(err.Error(), "finish upgrading all members") {
+				t.Fatalf("a tenant's job through member %d: got %v, want ErrUnimplemented with its reason", i, err)
+			}
+			_, err = q.Stats(ctx)
+			testkit.Must(t, errors.Join(err, q.Put(ctx, "plain")))
+			f.wantLines(worker, "plain")
+			testkit.Poll(10*time.Millisecond, time.Minute)(t, "want an empty queue", func() bool {
+				n, err := q.Len(ctx)
+				return n == 0 && err == nil
+			})
+		}
+	}
+	f.replace(today, 0, 1)
+	onlyPlainJobsWork()
+	f.replace(released, 0, 1)
+	onlyPlainJobsWork()
+
+	f.replace(today, 0, 1)
+	q := f.queue(0) // this connection is older than the format
+	f.replace(today, 2)
+	testkit.Poll(50*time.Millisecond, time.Minute)(t, "want tenants", func() bool { return q.Tenant("c").SetPaused(ctx, true) == nil })
+
+	// The old worker obeys turns and settings, and takes a tenant for an order key.
+	worker.Stop(t, os.Interrupt)
+	for _, tenant := range "caaaabb" {
+		_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: string(tenant)})
+		testkit.Must(t, err)
+	}
+	worker = oldWorker()
+	f.wantLines(worker, "job;a job;b job;a job;b job;a job;a")
+	testkit.Must(t, q.Tenant("c").SetPaused(ctx, false))
+	f.wantLines(worker, "job;c")
+
+	// Its retries and dead letters keep the tenant.
+	_, err := q.Enqueue(ctx, "bad", recipes.EnqueueOptions{Tenant: "a", OrderKey: "k"})
+	testkit.Must(t, err)
+	f.wantLines(worker, "badk;a badk;a")
+	dead := recipes.NewQueue[string](q.Session, "/dead")
+	letter, err := dead.Receive(ctx)
+	if err != nil || letter.Tenant() != "a" || letter.OrderKey() != "k" {
+		t.Fatalf("got %+v, %v, want a dead letter of the tenant a with the order key k", letter, err)
+	}
+	testkit.Must(t, letter.Nack(ctx, 0))
+	_, err = dead.Redrive(ctx, nil)
+	testkit.Must(t, err)
+	f.wantLines(worker, "badk;a")
+
+	f.members[2].Stop(t, os.Interrupt)
+	f.start(2, released)
+	if code := f.members[2].Wait(t); code == 0 || !strings.Contains(f.members[2].Stderr(), "newer release") {
+		t.Errorf("after the format has risen, want the previous release to ask for a newer one:\n%s", f.members[2])
+	}
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk/internal/test/testsize"
+)
+
+// eachSeed runs a simulation for n seeds.
+func eachSeed(t *testing.T, n int, simulate func(t *testing.T, seed uint64)) {
+	for seed := *first; seed < *first+uint64(n); seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+		})
+	}
+}
+
+// TestNeighboursWithSeedLists is TestNeighboursReuseAddresses for pods that each look up
+// a list of their own.
+func TestNeighboursWithSeedLists(t *testing.T) {
+	testsize.SkipByDefault(t, "it simulates two installations")
+	t.Parallel()
+	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Pick(1, 24)), func(t *testing.T, seed uint64) {
+		w := newCloud(t, seed, cloudConfig{diskless: seed%2 == 0, lag: dnsLags[seed/2%3]})
+		for i := range 3 {
+			other, second := (i+1+w.rand.IntN(2))%3, w.rand.IntN(3)
+			for _, pods := range w.pods {
+				pods[i].seeds = []*cloudPod{pods[other], pods[second]}
+			}
+		}
+		w.reuseAddresses()
+	})
+}
+
+// TestSeedListsFormOneEnsemble starts six pods whose lists link them, but only just.
+func TestSeedListsFormOneEnsemble(t *testing.T) {
+	t.Parallel()
+	eachSeed(t, cmp.Or(*bootstrapSeeds, testsize.Scale(2, 4, 40)), func(t *testing.T, seed uint64) {
+		w := newCloud(t, seed, cloudConfig{})
+		for _, p := range w.pods[1] {
+			p.id += p.id
+		}
+		order := w.all()
+		w.rand.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+		if seed%2 == 0 { // each names one that has started before it
+			for i, p := range order {
+				p.seeds = []*cloudPod{pick(w.rand, order[:max(i, 1)]), p}[:1+w.rand.IntN(2)]
+			}
+		} else { // two sites, and one pod names a pod of the other
+			pick(w.rand, w.pods[0]).seeds = append(slices.Clone(w.pods[0]), pick(w.rand, w.pods[1]))
+		}
+		pace := 1 + w.rand.Int64N(int64(15*time.Second))
+		for _, p := range order {
+			w.start(p)
+			time.Sleep(time.Duration(w.rand.Int64N(pace)))
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 70*time.Second)
+		defer cancel()
+		for _, p := range order {
+			m := w.c.Member(p.slot)
+			if err := m.Ready(ctx); err != nil || m.ClusterID() != w.c.Member(0).ClusterID() {
+				t.Fatalf("%v belongs to %q, %v; want %q", p, m.ClusterID(), err, w.c.Member(0).ClusterID())
+			}
+		}
+	})
+}

@@ -27,7 +27,7 @@ var required = map[string]string{
 	"golang.org/x/sys":                    "the process tree of zkctl lock; bbolt has it anyway",
 	"github.com/peterh/liner":             "the shell of cmd/zkctl",
 	"github.com/magiconair/properties":    "zoo.cfg, in cmd/zkctl",
-	"golang.org/x/text":                   "UTF-16 and Latin-1 in the files that cmd/zkctl reads",
+	"golang.org/x/text":                   "UTF-16 in the files that cmd/zkctl reads",
 }
 
 // linkedMax is how many modules a program that imports zk and recipes may link in.

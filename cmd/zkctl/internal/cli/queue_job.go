@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -108,11 +107,8 @@ func (g *queueCommands) cancelCommand() *cobra.Command {
 func brokenJSON(data []byte) error {
 	text, _ := io.ReadAll(textfile.NewReader(bytes.NewReader(data))) // reading from memory cannot fail
 	text = bytes.TrimLeft(text, " \t\r\n'")
-	switch {
-	case len(text) == 0 || !strings.ContainsRune(`{["`, rune(text[0])):
+	if len(text) == 0 || !strings.ContainsRune(`{["`, rune(text[0])) {
 		return nil
-	case !bytes.HasSuffix(data, text):
-		return errors.New("it is in UTF-16, not UTF-8")
 	}
 	_, err := recipes.JSON[json.RawMessage]{}.Decode(data)
 	return err

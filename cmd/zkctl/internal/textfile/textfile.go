@@ -3,8 +3,10 @@
 package textfile
 
 import (
+	"bufio"
 	"bytes"
 	"io"
+	"math"
 	"strings"
 	"sync"
 
@@ -26,10 +28,8 @@ func NewReader(r io.Reader) io.Reader {
 // two Files with == to detect a change.
 type File struct{ Name, Text string }
 
-// Read reads and decodes a file that contains settings or keys. Byte-order
-// marks and carriage returns have no meaning in such a file, so the result
-// contains neither. A carriage return in the middle of a line becomes a line
-// feed.
+// Read reads and decodes a file that contains settings or keys. The file's lines
+// may end in LF or CRLF, and all lines of the result end in LF.
 //
 // If name is a pipe, it is read only once, and later calls return the same
 // text.
@@ -39,7 +39,22 @@ func Read(name string) (File, error) {
 		return File{}, exit.AsUsage(err)
 	}
 	text, err := Decode(name, b)
-	return File{name, strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(text)}, err
+	if err != nil {
+		return File{}, err
+	}
+	var all strings.Builder
+	lines := bufio.NewScanner(strings.NewReader(text))
+	lines.Buffer(nil, math.MaxInt) // with no limit on a line, Scan cannot fail
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), "\r") { // a comment would hide all the lines after it
+			return File{}, exit.Usagef("%s has a carriage return in the middle of a line: "+
+				"end lines with LF or CRLF", name)
+		}
+		// Files that were concatenated, such as the certificates of a bundle,
+		// leave their byte order marks at the start of a line.
+		all.WriteString(strings.TrimLeft(lines.Text(), "\ufeff") + "\n")
+	}
+	return File{name, all.String()}, nil
 }
 
 // streams caches the contents of the pipes that Read has read, by name. zkctl

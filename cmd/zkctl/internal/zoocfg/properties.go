@@ -4,13 +4,11 @@ package zoocfg
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/magiconair/properties"
-	"golang.org/x/text/encoding/charmap"
 
 	"github.com/zk/zk/cmd/zkctl/internal/exit"
 	"github.com/zk/zk/cmd/zkctl/internal/textfile"
@@ -73,28 +71,23 @@ func ReadSettings(name string) ([]Setting, error) {
 }
 
 func parseSettings(f textfile.File) (list []Setting, err error) {
-	// The format's own encoding is Latin-1, but most editors write UTF-8. A
-	// file that several people have edited may have lines of both kinds.
-	lines := strings.Split(f.Text, "\n")
-	for i, line := range lines {
-		if !utf8.ValidString(line) {
-			lines[i], _ = charmap.ISO8859_1.NewDecoder().String(line) // every byte is valid in Latin-1
-		}
-	}
+	// ZooKeeper reads the file as Latin-1, but editors write UTF-8. Any bytes
+	// are valid Latin-1, so that choice would silently misread a path in UTF-8.
 	loader := properties.Loader{Encoding: properties.UTF8, DisableExpansion: true}
-	// Java allows a backslash at the very end, but the loader needs a newline
-	// after it.
-	all, err := loader.LoadBytes([]byte(strings.Join(lines, "\n") + "\n"))
+	all, err := loader.LoadBytes([]byte(f.Text))
 	if err != nil {
-		return nil, syntaxError(f.Name, lines, err)
+		// The loader's own message may quote a password. These are the only two
+		// things that it rejects.
+		return nil, exit.Usagef(`%s: a \u lacks its four hex digits (write / or \\ in a path), `+
+			"or a line has no key (a comment begins with #)", f.Name)
 	}
 	for _, key := range all.Keys() {
 		s := Setting{Key: trim(key), Value: trim(all.GetString(key, "")), File: f.Name}
-		// Decoding turns damaged UTF-16 into U+FFFD, and also the two \u
-		// escapes of a surrogate pair. Reject that character, because a path
-		// that contains it would name the wrong directory.
+		// Decoding turns Latin-1 and damaged UTF-16 into U+FFFD, and also the
+		// two \u escapes of a surrogate pair. Reject that character, because a
+		// path that contains it would name the wrong directory.
 		if strings.ContainsRune(s.Key+s.Value, utf8.RuneError) {
-			return nil, s.Errorf(`a character cannot be decoded: write it in UTF-8, without \u`)
+			return nil, s.Errorf(`a character cannot be decoded: save the file as UTF-8, and write it without \u`)
 		}
 		list = append(list, s)
 	}
@@ -103,19 +96,3 @@ func parseSettings(f textfile.File) (list []Setting, err error) {
 
 // trim removes white space and control characters, as ZooKeeper does.
 func trim(text string) string { return strings.TrimFunc(text, func(r rune) bool { return r <= ' ' }) }
-
-var leadingKey = regexp.MustCompile(`^[^=:\s]*`)
-
-// syntaxError replaces an error of the properties loader with one that names
-// the key. The loader's own message names only a line, and may quote a
-// password. The loader rejects only two things: a value without a key, and an
-// invalid \u escape.
-func syntaxError(file string, lines []string, err error) error {
-	n := 1
-	fmt.Sscanf(err.Error(), "properties: Line %d:", &n)
-	key := leadingKey.FindString(trim(lines[min(n, len(lines))-1]))
-	if key == "" {
-		return exit.Usagef("%s: line %d has no key; a comment begins with #", file, n)
-	}
-	return Setting{Key: key, File: file}.Errorf(`\u needs four hex digits; write / or \\ in a path`)
-}

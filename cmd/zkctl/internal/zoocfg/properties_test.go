@@ -16,19 +16,21 @@ func TestPropertiesSyntax(t *testing.T) {
 	for text, want := range map[string]string{
 		"a=1\nb : 2\n\tc 3  \nd\ne==":             "a=1|b=2|c=3|d=|e==|",
 		"\ufeff# x\r\n ! y\\\r\n\r\na=1 # no\r\n": "a=1 # no|",
-		"a=1\rb=2\r":                        "a=1|b=2|",
-		"a=1\nb=2\na=3":                     "a=3|b=2|",
-		"a=${a}\nb=${HOME}${":               "a=${a}|b=${HOME}${|",
-		"a=1,\\\n   2,\\\n#3\nb=\\\\\nc=\\": "a=1,2,#3|b=\\|c=|",
-		"a=1,\\\r\n   2\r\nb=3\r\n":         "a=1,2|b=3|",
-		`a\ b\=c=D\:\\zk\data\tx`:           "a b=c=D:\\zkdata\tx|",
-		`a=\u00fcü😀`:                        "a=üü😀|",
-		"# \xd6\xd0\na=Z\xfcrich\nb=Zürich": "a=Zürich|b=Zürich|",
-		"\xff\xfea\x00=\x001\x00":           "a=1|",
+		"a=1\nb=2\na=3":                           "a=3|b=2|",
+		"a=${a}\nb=${HOME}${":                     "a=${a}|b=${HOME}${|",
+		"a=1,\\\n   2,\\\n#3\nb=\\\\\nc=\\":       "a=1,2,#3|b=\\|c=|",
+		"a=1,\\\r\n   2\r\nb=3\r\n":               "a=1,2|b=3|",
+		`a\ b\=c=D\:\\zk\data\tx`:                 "a b=c=D:\\zkdata\tx|",
+		`a=\u00fcü😀`:                              "a=üü😀|",
+		"# Z\xfcrich\nb=Zürich":                   "b=Zürich|",
+		"a=1\n\ufeffb=2":                          "a=1|b=2|",
+		"\xff\xfea\x00=\x001\x00":                 "a=1|",
 
-		"a=1\n# b\n\n  dataDir = C:\\users\nc=2": `zoo.cfg: dataDir: \u needs`,
-		"a=1\\\n2\nb:3\\\n  \\u12":               `zoo.cfg: b: \u needs`,
-		"password\n  =hunter2":                   "zoo.cfg: line 2 has no key",
+		"a=1\n# b\n\n  dataDir = C:\\users\nc=2": `zoo.cfg: a \u lacks`,
+		"a=1\\\n2\nb:3\\\n  \\u12":               `zoo.cfg: a \u lacks`,
+		"password\n  =hunter2":                   "a line has no key",
+		"a=1\rb=2\r":                             "end lines with LF or CRLF",
+		"a=Z\xfcrich":                            "zoo.cfg: a: a character cannot be decoded: save the file as UTF-8",
 		`a=\ud83d\ude00`:                         "zoo.cfg: a: a character cannot be decoded",
 	} {
 		list, err := ReadSettings(save(t, "zoo.cfg", text))
@@ -38,6 +40,9 @@ func TestPropertiesSyntax(t *testing.T) {
 		}
 		if got != want && (exit.Code(err) != exit.Usage || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
+		}
+		if strings.Contains(fmt.Sprint(err), "hunter2") {
+			t.Errorf("%q: the error quotes a value: %v", text, err)
 		}
 	}
 }

@@ -9,11 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
-	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/zk/zk/internal/util/surrogate"
 )
 
 // maxData limits the size of a request body that holds a znode's data, and
@@ -99,36 +98,10 @@ func (c *call) decodeBody(to any) error {
 	if bytes.TrimSpace(b)[0] != '{' {
 		return badRequest("the body is not a JSON object")
 	}
-	if err := checkSurrogates(b); err != nil {
-		return err
+	if half := surrogate.FindLone(b); half != "" {
+		return badRequest(half + " is half of a character: send it with the encoding base64")
 	}
 	return checkDuplicates(json.NewDecoder(bytes.NewReader(b)))
-}
-
-// checkSurrogates returns an error if b contains a \u escape for an unpaired
-// UTF-16 surrogate, which encoding/json would silently replace with U+FFFD. b
-// must be valid JSON.
-func checkSurrogates(b []byte) error {
-	escaped := func(i int) rune {
-		if !bytes.HasPrefix(b[i:], []byte(`\u`)) {
-			return 0
-		}
-		n, _ := strconv.ParseUint(string(b[i+2:i+6]), 16, 16)
-		return rune(n)
-	}
-	for i := 0; i < len(b); i++ {
-		if b[i] != '\\' {
-			continue
-		}
-		if r := escaped(i); utf16.IsSurrogate(r) {
-			if utf16.DecodeRune(r, escaped(i+6)) == unicode.ReplacementChar {
-				return badRequest(fmt.Sprintf("%s is half of a character: send it with the encoding base64", b[i:i+6]))
-			}
-			i += 6
-		}
-		i++
-	}
-	return nil
 }
 
 // checkDuplicates reads one valid JSON value from d, and returns an error if an

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/state"
+	"github.com/zk/zk/internal/util/surrogate"
 	"github.com/zk/zk/internal/util/zkpath"
 )
 
@@ -243,7 +244,7 @@ func (p *parser) decodeFields(fields []field, slots []slot) (where map[string]in
 		if json.Unmarshal(f.value, s.to) != nil {
 			return nil, p.errorAt(f.at, "%q must be %s", s.name, s.kind)
 		}
-		if half := findLoneSurrogate(f.value); half != "" {
+		if half := surrogate.FindLone(f.value); half != "" {
 			return nil, p.errorAt(f.at, "%q: %s is an unpaired surrogate: give such bytes in base64", s.name, half)
 		}
 	}

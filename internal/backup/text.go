@@ -5,8 +5,6 @@ package backup
 import (
 	"bytes"
 	"fmt"
-	"strconv"
-	"unicode/utf16"
 	"unicode/utf8"
 )
 
@@ -36,29 +34,3 @@ func cleanText(b []byte) ([]byte, error) {
 // lineAt returns the number of the line that contains b[offset], counting from
 // 1.
 func lineAt(b []byte, offset int) int { return 1 + bytes.Count(b[:offset], []byte("\n")) }
-
-// findLoneSurrogate returns the first \u escape in a valid JSON value that is
-// an unpaired UTF-16 surrogate, or "" if there is none. encoding/json would
-// silently replace such an escape with U+FFFD.
-func findLoneSurrogate(value []byte) string {
-	escaped := func(b []byte) rune {
-		if len(b) < 6 || b[0] != '\\' || b[1] != 'u' {
-			return 0
-		}
-		n, _ := strconv.ParseUint(string(b[2:6]), 16, 16)
-		return rune(n)
-	}
-	for i := 0; i < len(value); i++ {
-		if value[i] != '\\' {
-			continue
-		}
-		if r := escaped(value[i:]); utf16.IsSurrogate(r) {
-			if utf16.DecodeRune(r, escaped(value[i+6:])) == utf8.RuneError {
-				return string(value[i : i+6])
-			}
-			i += 6
-		}
-		i++
-	}
-	return ""
-}

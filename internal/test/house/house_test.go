@@ -108,7 +108,7 @@ func TestImports(t *testing.T) {
 		}
 	}
 	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile")
+	common := local("internal/util/surrogate", "internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile")
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
@@ -148,7 +148,7 @@ func TestImports(t *testing.T) {
 			return local("internal")(p) && !common(p)
 		}},
 		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
-		{"the common packages bring in nothing else of ours", in("internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile"), func(p string) bool {
+		{"the common packages bring in nothing else of ours", in("internal/util/surrogate", "internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile"), func(p string) bool {
 			_, ours := m.local(p)
 			return ours && !common(p)
 		}},

@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/caddyserver/certmagic v0.25.6
 	github.com/letsencrypt/pebble/v2 v2.10.3
-	github.com/zk/zk v0.0.0-20270105143208-f0bc94cb72cb
+	github.com/zk/zk v0.0.0-20270108141402-4a12df0620f2
 	go.uber.org/zap v1.28.0
 	golang.org/x/net v0.59.0
 )

@@ -20,8 +20,8 @@ type bootstrapAnswer struct {
 
 func appendBootstrapAnswer(b []byte, a bootstrapAnswer) []byte {
 	s, e, r := a.status, a.endorses, a.report
-	members, peers := statusTexts(s)
-	b = codec.AppendString(codec.AppendString(codec.AppendUvarint(b, s.LastIndex), members), peers)
+	b = codec.AppendUvarint(b, s.LastIndex)
+	b = codec.AppendString(codec.AppendString(b, ""), "") // two unused fields, which every release expects
 	b = codec.AppendBool(codec.AppendString(codec.AppendString(b, e.Ticket), e.Addr), e.MayVote)
 	b = codec.AppendString(codec.AppendBool(codec.AppendString(b, r.Ensemble), r.Prevails), r.Leader)
 	b = state.AppendIDs(codec.AppendString(b, r.Reason.Text), r.Covers)
@@ -34,15 +34,11 @@ func appendBootstrapAnswer(b []byte, a bootstrapAnswer) []byte {
 func readBootstrapAnswer(r *codec.Reader) (a bootstrapAnswer) {
 	s, why := &a.status, &a.report.Reason
 	s.LastIndex = r.Uvarint()
-	members, peers := r.String(), r.String()
+	_, _ = r.String(), r.String() // the unused fields
 	a.endorses = bootstrap.Endorsement{Ticket: r.String(), Addr: r.String(), MayVote: r.Bool()}
 	a.report.Ensemble, a.report.Prevails, a.report.Leader = r.String(), r.Bool(), r.String()
 	why.Text, a.report.Covers = r.String(), state.ReadIDs(r)
 	a.unproven, a.settled = r.Bool(), r.Bool()
-	if r.Len() == 0 {
-		a.parseTexts(members, peers)
-		return a
-	}
 	s.Members, s.Peers, s.Waits = readMemberList(r), readMemberList(r), r.Bool()
 	why.Withheld, why.Stranger, why.EnsembleExists = r.Bool(), r.Bool(), r.Bool()
 	return a

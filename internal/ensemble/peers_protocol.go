@@ -15,18 +15,9 @@ import (
 // the previous version and the next version. Raise the version in a release
 // that adds a call or a field on which the following release will rely, and in
 // a release that deletes the support for an earlier version.
-const protocolVersion = 1
+const protocolVersion = 2
 
 var errDistantRelease = errors.New("their releases of zk are too far apart, so upgrade one release at a time")
-
-// readProtocol reads the version from the answer to a health poll. Version 0
-// does not send that field.
-func readProtocol(r *codec.Reader) uint64 {
-	if r.Len() == 0 {
-		return 0
-	}
-	return r.Uvarint()
-}
 
 // checkProtocol returns an error if the member id, which speaks the given
 // version of the protocol, cannot run in one ensemble with this member.

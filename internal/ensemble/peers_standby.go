@@ -58,7 +58,7 @@ func (s *standby) refresh() {
 func (s *standby) ping(id string) {
 	ctx, cancel := s.node.load.WithTimeout(s.node.life.ctx, pingEvery)
 	defer cancel()
-	if stats, err := readStats(s.peers.call(ctx, id, kindHealth, nil)); err == nil && answersPings(stats) {
+	if _, err := s.peers.call(ctx, id, kindHealth, nil); err == nil {
 		s.peers.net.PingRaft(ctx, id) // the next ping tries again after a failure
 	}
 	s.mu.Lock()

@@ -61,7 +61,7 @@ func TestFollowBringsTheEnsembleToTheAgreedList(t *testing.T) {
 		"its successor lags":             {"abc", "d", "d", "ab=abd//c d=abd", ""},
 		"its successor has not come":     {"abc", "", "", "ab=abd//c", "-c !c"},
 		"one was not restarted yet":      {"abcde", "", "", "ab=abc//de cde=abcde", ""},
-		"one is of an earlier release":   {"abcde", "", "", "ab=abc//de c= de=abcde", ""},
+		"one reports no list":            {"abcde", "", "", "ab=abc//de c= de=abcde", ""},
 		"a minority of the new list":     {"abc", "", "", "a=ade//bc bc=abc", ""},
 		"the silent first, leader last":  {"abcdefg", "", "", "ab=abcdefg cdfg=cdfg//abe", "-e -b -a !e"},
 		"one file lists only itself":     {"abc", "", "", "ac=abc b=b//ac", ""},

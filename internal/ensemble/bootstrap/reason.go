@@ -12,9 +12,7 @@ import (
 // Reason explains why an instance that discovers its peers is still waiting.
 // The instance sends its Reason to the instances that endorse it, which repeat
 // the text in their logs. They base their decisions only on the other fields.
-// Members of the previous release, however, look for some phrases in the text
-// (see peers_protocol0.go in package ensemble). In the field comments, "it" is
-// the waiting instance.
+// In the field comments, "it" is the waiting instance.
 type Reason struct {
 	Text string
 

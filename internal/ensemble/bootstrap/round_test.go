@@ -71,7 +71,7 @@ func TestRoundProbesOnlyWhatItMust(t *testing.T) {
 		"the bootstrapper":                     {Round{Own: claimOf(oldest), Self: true, Pending: others}, fleet(Report{}), 99},
 		"a newcomer is led to the oldest":      {newcomer, fleet(Report{Covers: all}), 3},
 		"the oldest lacks ten addresses":       {newcomer, fleet(Report{Covers: all[:90]}), 13},
-		"the oldest is of an earlier release":  {newcomer, fleet(Report{}), 100},
+		"the oldest covers no addresses":       {newcomer, fleet(Report{}), 100},
 		"an endorser":                          {endorser, fleet(Report{Covers: all}), 2},
 		"the endorsed one has lost addresses":  {endorser, fleet(Report{Covers: all[:90]}), 12},
 		"the endorsed one is silent":           {endorser, silent, 2},

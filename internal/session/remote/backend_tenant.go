@@ -9,22 +9,19 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// hasTenants reports whether the ensemble's format has tenants. Until a member
-// has confirmed that it does, each call asks the session's member by means of a
-// Sync with the given option.
-func (s *Session) hasTenants(ctx context.Context, at session.Target, opt session.ReadOption) (has bool, err error) {
-	if !s.tenants.Load() {
-		err = s.Sync(ctx, at, opt)
-	}
-	return s.tenants.Load(), err
-}
-
-// RequireTenants implements session.Backend.
+// RequireTenants implements session.Backend. Until a member has confirmed that
+// the ensemble's format has tenants, each call asks the session's member by
+// means of a Sync.
 func (s *Session) RequireTenants(ctx context.Context, at session.Target) error {
-	if has, err := s.hasTenants(ctx, at, session.Linearizable); has || err != nil {
-		return err
+	if !s.tenants.Load() {
+		if err := s.Sync(ctx, at, session.Linearizable); err != nil {
+			return err
+		}
 	}
-	return at.RejectTenants()
+	if !s.tenants.Load() {
+		return at.RejectTenants()
+	}
+	return nil
 }
 
 // ScanTenant implements session.Backend.
@@ -43,9 +40,6 @@ func (s *Session) ScanTenant(
 
 // QueueFront implements session.Backend.
 func (s *Session) QueueFront(ctx context.Context, at session.Target) (state.Front, error) {
-	if has, err := s.hasTenants(ctx, at, 0); !has || err != nil {
-		return state.Front{}, err
-	}
 	p, err := s.call(ctx, at, Request{Kind: KindFront}, nil)
 	switch {
 	case err != nil:

@@ -172,7 +172,7 @@ const (
 	KindClose     Kind = 2  // none; the member responds with End
 	KindRelease   Kind = 3  // the ID of the watch, view or wait to end; no reply
 	KindWrite     Kind = 4  // Ops, the number of guard checks in N, Acked; Outcome
-	KindSync      Kind = 5  // a zk.ReadOption in N; the session's TimeAhead in N, in nanoseconds; More (see below)
+	KindSync      Kind = 5  // a zk.ReadOption in N; the session's TimeAhead in N, in nanoseconds; More if tenants work
 	KindGet       Kind = 6  // Path, Watch; one entry in Nodes
 	KindExists    Kind = 7  // Path, Watch; one entry in Nodes, or none
 	KindChildren  Kind = 8  // Path, Watch; Names, and the parent in Nodes
@@ -189,13 +189,8 @@ const (
 	KindViewWalk  Kind = 19 // View, Path, the last path in After, page size in N; Nodes, More
 	KindChanges   Kind = 20 // Path, Since, flags in N; Changes, the cursor in N, More, Stale, Opened in Names
 	KindTurn      Kind = 21 // Path; none
-
-	// A member whose release lacks state.FormatTenants closes the connection if
-	// it receives KindTenant or KindFront. A client therefore sends these two
-	// kinds only once it knows that the ensemble has that format. It learns
-	// this from a Welcome, or from a reply to KindSync in which More is set.
-	KindTenant Kind = 22 // Path, TENANT/NAME in After, page size in N; Nodes, More
-	KindFront  Kind = 23 // Path; a state.Front in More, Names and N
+	KindTenant    Kind = 22 // Path, TENANT/NAME in After, page size in N; Nodes, More
+	KindFront     Kind = 23 // Path; a state.Front in More, Names and N
 
 	kinds = KindFront + 1
 )

@@ -379,7 +379,7 @@ func TestConsoleFiltersByTenant(t *testing.T) {
 
 	proxy.breaks("GET /write/api/v1/queues/", func(w http.ResponseWriter, r *http.Request, member http.Handler) {
 		query := r.URL.Query()
-		query.Del("tenant") // as a member of the previous release does
+		query.Del("tenant") // as a member of an earlier release does
 		r.URL.RawQuery = query.Encode()
 		member.ServeHTTP(w, r)
 	})

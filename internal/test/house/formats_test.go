@@ -14,8 +14,9 @@ import (
 	"github.com/zk/zk/internal/state"
 )
 
-// An ensemble never runs in a format below state.OldestLiveFormat, so only the
-// replay of stored data has a reason to tell such formats apart.
+// This release never leads an ensemble in a format below state.OldestLiveFormat,
+// so only the replay of stored data has a reason to tell such formats apart. The
+// exception is FormatTenants, which a leader of the previous release may withhold.
 func TestOnlyTheStateKnowsOldFormats(t *testing.T) {
 	m := source(t)
 	isFormat := regexp.MustCompile(`(?i)format(\(\)|\.Load\(\))?$`).MatchString
@@ -33,7 +34,7 @@ func TestOnlyTheStateKnowsOldFormats(t *testing.T) {
 					// Backups in JSON and the store's files number their formats by themselves.
 					unrelated := f.dir == "internal/backup" || f.dir == "internal/raftstore"
 					if strings.Contains(strings.ToLower(name), "format") && isOld(value) && !hidden && !unrelated &&
-						name != "NewestFormat" && name != "OldestLiveFormat" {
+						name != "NewestFormat" && name != "OldestLiveFormat" && name != "FormatTenants" {
 						t.Errorf("%s: %s names an old format: make it an unexported constant of internal/state", m.at(n), name)
 					}
 				}

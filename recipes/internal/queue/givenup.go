@@ -41,8 +41,8 @@ const droppedGivenUp = "given-up job dropped"
 
 var (
 	errTooLargeToKeep = errors.New("the job is larger than 512 KiB")
-	errNoSpareSpace   = errors.New("a hard quota applies, the tree has reached half of its size limit, " +
-		"or the member runs an earlier release: set Retry.Failed to keep such jobs")
+	errNoSpareSpace   = errors.New("a hard quota applies, or the tree has reached half of its size limit: " +
+		"set Retry.Failed to keep such jobs")
 )
 
 // givenUp returns the queue that keeps q's given-up jobs.

@@ -270,7 +270,7 @@ func oldServer(t *testing.T, addr string) string {
 	})
 }
 
-// olderMember makes addr look like a release without wire.Open. It corrupts the
+// olderMember makes addr look like a server without wire.Open. It corrupts the
 // password that requests such a session, so the session is unknown.
 func olderMember(t *testing.T, addr string) string {
 	t.Helper()

@@ -2,16 +2,18 @@
 
 // Package mixed tests that the current code works together with the previous
 // release. It links both versions into one test program, which runs in
-// simulated time, and has four kinds of test:
+// simulated time, and has five kinds of test:
 //
 //   - Ensembles with members of both versions run under long-lasting faults,
 //     and go through a rollout and its rollback.
 //   - Instances of both versions bootstrap together, and detect a split brain.
+//   - A leader of the previous release keeps an older data format, which rises
+//     when a current member takes over.
 //   - The Go client of each version talks to members of the other version.
 //   - The state machines of both versions apply the same random transactions,
 //     and their digests, results and events are compared.
 //
 // Two further tests run real processes of each version. One adds a secret in two
-// rolling restarts. The other upgrades, rolls back and upgrades again, and then
-// gives tenants' jobs to a worker of the previous release.
+// rolling restarts. The other upgrades, rolls back and upgrades again, while a
+// worker of the previous release runs jobs.
 package mixed

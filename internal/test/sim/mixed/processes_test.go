@@ -6,7 +6,6 @@ package mixed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -16,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/internal/test/testsize"
@@ -66,7 +64,7 @@ func (f *trio) queue(i int) *recipes.Queue[string] {
 
 // Real members are upgraded, rolled back and upgraded again, while a worker of the
 // previous release runs on a client.
-func TestTenantsArriveWithARollingUpgrade(t *testing.T) {
+func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 	testsize.LongOnly(t, "it compiles an earlier zk")
 	released := filepath.Join(t.TempDir(), "released")
 	testproc.Output(t, exec.Command("go", "build", "-buildvcs=false", "-overlay", overlay(t, previous), "-o", released, "./testdata/released/member/process"))
@@ -85,21 +83,14 @@ func TestTenantsArriveWithARollingUpgrade(t *testing.T) {
 	for _, m := range f.members {
 		f.wantLines(m, "ready")
 	}
-	oldWorker := func() *testproc.Process {
-		return testproc.Start(t, exec.Command(released, append([]string{"worker"}, f.ports...)...))
-	}
-	worker := oldWorker()
-	onlyPlainJobsWork := func() {
+	worker := testproc.Start(t, exec.Command(released, append([]string{"worker"}, f.ports...)...))
+	wantJobsRun := func() {
 		t.Helper()
 		for i := range f.members {
 			q := f.queue(i)
-			_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: "a"})
-			if !errors.Is(err, zk.ErrUnimplemented) || !strings.Contains(err.Error(), "finish upgrading all members") {
-				t.Fatalf("a tenant's job through member %d: got %v, want ErrUnimplemented with its reason", i, err)
-			}
-			_, err = q.Stats(ctx)
-			testkit.Must(t, errors.Join(err, q.Put(ctx, "plain")))
-			f.wantLines(worker, "plain")
+			_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: "a", OrderKey: "k"})
+			testkit.Must(t, err)
+			f.wantLines(worker, "jobk")
 			testkit.Poll(10*time.Millisecond, time.Minute)(t, "want an empty queue", func() bool {
 				n, err := q.Len(ctx)
 				return n == 0 && err == nil
@@ -107,43 +98,23 @@ func TestTenantsArriveWithARollingUpgrade(t *testing.T) {
 		}
 	}
 	f.replace(today, 0, 1)
-	onlyPlainJobsWork()
+	wantJobsRun()
 	f.replace(released, 0, 1)
-	onlyPlainJobsWork()
+	wantJobsRun()
+	f.replace(today, 0, 1, 2)
+	wantJobsRun()
 
-	f.replace(today, 0, 1)
-	q := f.queue(0) // this connection is older than the format
-	f.replace(today, 2)
-	testkit.Poll(50*time.Millisecond, time.Minute)(t, "want tenants", func() bool { return q.Tenant("c").SetPaused(ctx, true) == nil })
-
-	// The old worker obeys turns and settings, and takes a tenant for an order key.
-	worker.Stop(t, os.Interrupt)
-	for _, tenant := range "caaaabb" {
-		_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: string(tenant)})
-		testkit.Must(t, err)
-	}
-	worker = oldWorker()
-	f.wantLines(worker, "job;a job;b job;a job;b job;a job;a")
-	testkit.Must(t, q.Tenant("c").SetPaused(ctx, false))
-	f.wantLines(worker, "job;c")
-
-	// Its retries and dead letters keep the tenant.
+	// The worker's retries and dead letters keep the tenant.
+	q := f.queue(0)
 	_, err := q.Enqueue(ctx, "bad", recipes.EnqueueOptions{Tenant: "a", OrderKey: "k"})
 	testkit.Must(t, err)
-	f.wantLines(worker, "badk;a badk;a")
-	dead := recipes.NewQueue[string](q.Session, "/dead")
-	letter, err := dead.Receive(ctx)
+	f.wantLines(worker, "badk badk")
+	letter, err := recipes.NewQueue[string](q.Session, "/dead").Receive(ctx)
 	if err != nil || letter.Tenant() != "a" || letter.OrderKey() != "k" {
 		t.Fatalf("got %+v, %v, want a dead letter of the tenant a with the order key k", letter, err)
 	}
-	testkit.Must(t, letter.Nack(ctx, 0))
-	_, err = dead.Redrive(ctx, nil)
-	testkit.Must(t, err)
-	f.wantLines(worker, "badk;a")
 
-	f.members[2].Stop(t, os.Interrupt)
-	f.start(2, released)
-	if code := f.members[2].Wait(t); code == 0 || !strings.Contains(f.members[2].Stderr(), "newer release") {
-		t.Errorf("after the format has risen, want the previous release to ask for a newer one:\n%s", f.members[2])
-	}
+	// Both releases have the same format, so a finished upgrade can be rolled back too.
+	f.replace(released, 0, 1, 2)
+	wantJobsRun()
 }

@@ -16,8 +16,6 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// These tests cover the facts that the previous release sends as text, and this one as fields.
-
 // inBothOrders runs play twice, so that each release gets each role.
 func inBothOrders(t *testing.T, play func(e *ensemble, one, other string)) {
 	for one, other := range map[string]string{"old": "new", "new": "old"} {
@@ -62,7 +60,6 @@ func (e *ensemble) wantNoLock(id string) {
 	}
 }
 
-// As text, the observer is listed between the voters.
 func TestReleasesAgreeOnAListWithAnObserver(t *testing.T) {
 	inBothOrders(t, func(e *ensemble, one, other string) {
 		e.start(one, "a", "a c", "b")

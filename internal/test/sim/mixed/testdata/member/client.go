@@ -138,3 +138,34 @@ func last[T any](t *testing.T, all iter.Seq2[T, error]) (last T) {
 	}
 	return last
 }
+
+// UseTenants makes every call that needs tenants, both on the member and through
+// a Go client of the member, and returns the result of each call. It first checks
+// that the queue works without tenants.
+func (m Member) UseTenants(ctx context.Context) (errs []error) {
+	client, err := m.c.Client(ctx, "client")
+	if err != nil {
+		return []error{err}
+	}
+	defer client.Close()
+	for _, source := range []zk.SessionSource{m.c.Member(0), client} {
+		q := recipes.NewQueue[string](source, "/tenants")
+		_, plain := q.Stats(ctx)
+		if err := errors.Join(plain, q.Put(ctx, "plain")); err != nil {
+			return []error{err}
+		}
+		opt, tenant := recipes.EnqueueOptions{Tenant: "a"}, q.Tenant("a")
+		_, enqueue := q.Enqueue(ctx, "job", opt)
+		_, ops := q.EnqueueOps(ctx, "job", opt)
+		_, prepare := q.PrepareEnqueue(ctx, "job", opt)
+		_, stats := tenant.Stats(ctx)
+		var jobs error
+		for _, err := range tenant.Jobs(ctx, "") {
+			jobs = errors.Join(jobs, err)
+		}
+		_, cancel := tenant.Cancel(ctx)
+		errs = append(errs, enqueue, ops, prepare, stats, jobs, cancel, q.SetTenantLimit(ctx, 1),
+			tenant.SetLimit(ctx, 1), tenant.SetPaused(ctx, true), tenant.Hold(ctx, time.Second))
+	}
+	return errs
+}

@@ -40,7 +40,7 @@ type member interface {
 	Write(context.Context) error
 	Append(ctx context.Context, name string) error
 	Appended(context.Context) ([]string, error)
-	UseTenants(context.Context) []error
+	UseTenants(ctx context.Context, client today.Host, port string) []error
 	TakeLease(context.Context, time.Duration) (bool, error)
 	TakeRate(context.Context, time.Duration) (bool, error)
 }

@@ -27,19 +27,23 @@ func TestTenantsArriveWithACurrentLeader(t *testing.T) {
 		e.net.Latency(100*time.Microsecond, 300*time.Microsecond)
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		began := time.Now()
-		for _, id := range e.ids[:2] { // they bootstrap in format 10
+		for _, id := range e.ids { // all three bootstrap with the previous release, in format 10
 			host := rig.OlderPeers(e.net.Host(id), func(string) bool { return time.Since(began) < time.Minute })
 			m, err := released.Listed(t.Context(), host, e.ids, []string{observers}, log)
 			testkit.Must(t, err)
 			e.m[id] = m
 			t.Cleanup(func() { m.Close() })
 		}
-		e.wantWrites("old1", "old2")
-		time.Sleep(time.Minute)
+		e.wantWrites(e.ids...)
+		e.crash("new1")
+		time.Sleep(2 * time.Minute)
 		e.start("new", "new1", voters, observers)
 		e.wantWrites("new1")
 		time.Sleep(time.Minute)
-		for i, err := range e.m["new1"].UseTenants(t.Context()) {
+		for _, id := range e.ids {
+			defer e.m[id].Serve(e.net.Host(id + ":2181"))()
+		}
+		for i, err := range e.useTenants("new1") {
 			if !strings.Contains(fmt.Sprint(err), "finish upgrading all members") {
 				t.Errorf("call %d: got %v, want ErrUnimplemented with its reason", i, err)
 			}
@@ -48,8 +52,12 @@ func TestTenantsArriveWithACurrentLeader(t *testing.T) {
 		for _, leader := range []string{"new1", "old1"} {
 			e.transfer(leader)
 			for _, id := range e.ids {
-				testkit.Must(t, errors.Join(e.m[id].UseTenants(t.Context())...))
+				testkit.Must(t, errors.Join(e.useTenants(id)...))
 			}
 		}
 	})
+}
+
+func (e *ensemble) useTenants(id string) []error {
+	return e.m[id].UseTenants(e.Context(), e.net.Host("client"), id+":2181")
 }

@@ -140,10 +140,12 @@ func last[T any](t *testing.T, all iter.Seq2[T, error]) (last T) {
 }
 
 // UseTenants makes every call that needs tenants, both on the member and through
-// a Go client of the member, and returns the result of each call. It first checks
+// a Go client of its port, and returns the result of each call. It first checks
 // that the queue works without tenants.
-func (m Member) UseTenants(ctx context.Context) (errs []error) {
-	client, err := m.c.Client(ctx, "client")
+func (m Member) UseTenants(ctx context.Context, host Host, port string) (errs []error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{port}, ServersOnly: true, Dial: host.Dial})
 	if err != nil {
 		return []error{err}
 	}
@@ -163,8 +165,8 @@ func (m Member) UseTenants(ctx context.Context) (errs []error) {
 		for _, err := range tenant.Jobs(ctx, "") {
 			jobs = errors.Join(jobs, err)
 		}
-		_, cancel := tenant.Cancel(ctx)
-		errs = append(errs, enqueue, ops, prepare, stats, jobs, cancel, q.SetTenantLimit(ctx, 1),
+		_, canceled := tenant.Cancel(ctx)
+		errs = append(errs, enqueue, ops, prepare, stats, jobs, canceled, q.SetTenantLimit(ctx, 1),
 			tenant.SetLimit(ctx, 1), tenant.SetPaused(ctx, true), tenant.Hold(ctx, time.Second))
 	}
 	return errs

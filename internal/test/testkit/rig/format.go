@@ -40,7 +40,7 @@ type olderConn struct {
 // A frame begins with the length of its body in four bytes, and its kind. The
 // answer to a health poll continues with a status and the format.
 const (
-	kindAt, formatAt = 4, 6
+	kindAt, newestAt = 4, 6
 	healthPoll       = 9
 )
 
@@ -51,8 +51,8 @@ func (c *olderConn) Write(p []byte) (int, error) {
 
 func (c *olderConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.polled.Swap(false) && n > formatAt && p[formatAt] == state.NewestFormat && c.isOld() {
-		p[formatAt] = state.FormatTenants - 1
+	if c.polled.Swap(false) && n > newestAt && p[newestAt] == state.NewestFormat && c.isOld() {
+		p[newestAt] = state.FormatTenants - 1
 	}
 	return n, err
 }

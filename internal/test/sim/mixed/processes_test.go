@@ -7,6 +7,7 @@ package mixed
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -52,14 +53,14 @@ func (f *trio) wantLines(p *testproc.Process, lines string) {
 	}
 }
 
-// queue connects a client of this release to member i.
-func (f *trio) queue(i int) *recipes.Queue[string] {
+// queue connects a client of this release to member i. Close the client while
+// the member runs, or Close waits for the session's timeout.
+func (f *trio) queue(i int) (*recipes.Queue[string], io.Closer) {
 	f.Helper()
 	cfg := wire.ClientConfig{Servers: f.ports[i : i+1], ServersOnly: true, Logger: slog.New(slog.DiscardHandler)}
 	client, err := wire.Open(f.Context(), cfg)
 	testkit.Must(f, err)
-	f.Cleanup(func() { client.Close() })
-	return recipes.NewQueue[string](client, "/jobs")
+	return recipes.NewQueue[string](client, "/jobs"), client
 }
 
 // Real members are upgraded, rolled back and upgraded again, while a worker of the
@@ -87,7 +88,7 @@ func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 	wantJobsRun := func() {
 		t.Helper()
 		for i := range f.members {
-			q := f.queue(i)
+			q, client := f.queue(i)
 			_, err := q.Enqueue(ctx, "job", recipes.EnqueueOptions{Tenant: "a", OrderKey: "k"})
 			testkit.Must(t, err)
 			f.wantLines(worker, "jobk")
@@ -95,6 +96,7 @@ func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 				n, err := q.Len(ctx)
 				return n == 0 && err == nil
 			})
+			testkit.Must(t, client.Close())
 		}
 	}
 	f.replace(today, 0, 1)
@@ -105,7 +107,8 @@ func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 	wantJobsRun()
 
 	// The worker's retries and dead letters keep the tenant.
-	q := f.queue(0)
+	q, client := f.queue(0)
+	defer client.Close()
 	_, err := q.Enqueue(ctx, "bad", recipes.EnqueueOptions{Tenant: "a", OrderKey: "k"})
 	testkit.Must(t, err)
 	f.wantLines(worker, "badk badk")

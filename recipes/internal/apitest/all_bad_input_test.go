@@ -259,7 +259,7 @@ func TestPersistentStraysAreReported(t *testing.T) {
 			}
 		}
 		// A claim without an owner is reported once, and blocks only its own
-		// job while it exists (Q-S8).
+		// job while it exists.
 		q := recipes.NewQueue[int](s, "/queue")
 		must(t, q.Put(ctx, 2))
 		_, err := q.Receive(ctx)

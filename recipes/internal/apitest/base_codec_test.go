@@ -77,7 +77,6 @@ func TestEveryRecipeRejectsAStructWithoutExportedFields(t *testing.T) {
 	})
 }
 
-// Q-S40
 func TestConsumerLeavesAJobOfAnotherType(t *testing.T) {
 	type mail struct{ To string }
 	type invoice struct{ Order int }

@@ -25,7 +25,7 @@ var buggyJobs = map[string]func() error{
 	"nil pointer dereference": func() error { return (*fs.PathError)(nil) },
 }
 
-// Q-S13: the job is retried, and its only worker continues with the next job.
+// The job is retried, and its only worker continues with the next job.
 func TestWorkPanicIsAFailedAttempt(t *testing.T) {
 	for cause, bug := range buggyJobs {
 		t.Run(cause, func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestWorkPanicIsAFailedAttempt(t *testing.T) {
 	}
 }
 
-// Q-S13: a panic is not a graceful shutdown, even if its value is ctx's error.
+// A panic is not a graceful shutdown, even if its value is ctx's error.
 func TestWorkPanicDuringShutdownIsAnAttempt(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, jobs, dead *textQueue) {
 		must(t, jobs.Put(ctx, "poison"))
@@ -78,7 +78,7 @@ func (c poisonedCodec) Decode(b []byte) (string, error) {
 	return c.JSON.Decode(b)
 }
 
-// Q-S13: the job moves to the dead-letter queue, or stays if there is none.
+// The job moves to the dead-letter queue, or stays if there is none.
 func TestWorkCodecPanicIsADecodeError(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
 		plain := &textQueue{Session: jobs.Session, Path: jobs.Path, Layout: jobs.Layout}

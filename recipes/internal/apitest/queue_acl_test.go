@@ -167,7 +167,7 @@ func TestAnonymousWorkerRetriesAJobWithAHiddenIdentity(t *testing.T) {
 	})
 }
 
-// Q-S34: workers that may not create entries cannot delay a job in a queue with
+// Workers that may not create entries cannot delay a job in a queue with
 // a limit. They say so, but they neither pause nor let a job that always snoozes
 // run in a tight loop.
 func TestDelayThatAnACLDeniesIsLogged(t *testing.T) {

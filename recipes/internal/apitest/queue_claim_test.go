@@ -36,7 +36,6 @@ func idleWorkers(t *testing.T, ctx context.Context, c *zktest.Cluster, each int)
 	return ran
 }
 
-// Q-L5
 func TestJobCostsTheSameInAnyFleet(t *testing.T) {
 	bubble(t, testsize.Pick(5, 50), zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		q := recipes.NewQueue[int](session(t, ctx, c.Member(0)), "/q")

@@ -576,7 +576,6 @@ func TestDeadLetterWithoutRecord(t *testing.T) {
 	})
 }
 
-// Q-S19
 func TestDeadLetterIsFoundByItsID(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
 		opt := recipes.EnqueueOptions{ID: "inv/1,a", OrderKey: "acme, inc", Priority: -7}
@@ -629,7 +628,6 @@ func TestJobsByStatus(t *testing.T) {
 	})
 }
 
-// Q-S19
 func TestWorkerOfDeadLettersGetsIDOrderKeyAndError(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
 		enqueue(t, ctx, jobs, "download", recipes.EnqueueOptions{ID: "video/7", OrderKey: "channel,1"}, true)

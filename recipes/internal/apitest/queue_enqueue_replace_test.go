@@ -62,7 +62,6 @@ func wantTexts(t *testing.T, ctx context.Context, q *textQueue, want ...string) 
 	}
 }
 
-// Q-S41
 func TestJobNeitherDropsNorReplacesAnotherTenantsJob(t *testing.T) {
 	withEachEnqueuer(t, func(t *testing.T, ctx context.Context, s *zk.Session, q *textQueue, add enqueuer) {
 		tenants := []string{"a=", "", "b"}
@@ -89,7 +88,6 @@ func TestJobNeitherDropsNorReplacesAnotherTenantsJob(t *testing.T) {
 	})
 }
 
-// Q-S50
 func TestReplaceLeavesNothingOfThePendingJob(t *testing.T) {
 	withEachEnqueuer(t, func(t *testing.T, ctx context.Context, s *zk.Session, q *textQueue, add enqueuer) {
 		const id = "a/b,c;="
@@ -135,7 +133,6 @@ func TestReplaceDoesNotWaitBehindProducersOfAFullQueue(t *testing.T) {
 	})
 }
 
-// Q-S50
 func TestReplaceTakesAFreeID(t *testing.T) {
 	withEachEnqueuer(t, func(t *testing.T, ctx context.Context, s *zk.Session, q *textQueue, add enqueuer) {
 		opt := recipes.EnqueueOptions{ID: "a", Replace: true, Keep: time.Hour}
@@ -156,7 +153,6 @@ func TestReplaceTakesAFreeID(t *testing.T) {
 	})
 }
 
-// Q-S50
 func TestReplaceLeavesARunningJobAlone(t *testing.T) {
 	withEachEnqueuer(t, func(t *testing.T, ctx context.Context, s *zk.Session, q *textQueue, add enqueuer) {
 		enqueue(t, ctx, q, "old", recipes.EnqueueOptions{ID: "a"}, true)
@@ -172,7 +168,6 @@ func TestReplaceLeavesARunningJobAlone(t *testing.T) {
 	})
 }
 
-// Q-S50
 func TestReplacingOperationsFailIfTheJobStartsBeforeTheCommit(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -193,7 +188,6 @@ func TestReplacingOperationsFailIfTheJobStartsBeforeTheCommit(t *testing.T) {
 	})
 }
 
-// Q-S50
 func TestReplaceKeepsTheOldJobIfTheNewOneIsRejected(t *testing.T) {
 	withEachEnqueuer(t, func(t *testing.T, ctx context.Context, s *zk.Session, q *textQueue, add enqueuer) {
 		q.Codec = rawText{}

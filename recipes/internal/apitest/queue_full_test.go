@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Q-L10. Each producer builds its own Queue for each job.
+// Each producer builds its own Queue for each job.
 func TestFullQueueCostsOneWriteForEachJobAdded(t *testing.T) {
 	for name, options := range map[string]func(job string) recipes.EnqueueOptions{
 		"plain":      func(string) recipes.EnqueueOptions { return recipes.EnqueueOptions{} },
@@ -77,7 +77,7 @@ func waitsToPut(t *testing.T, ctx context.Context, q *textQueue, jobs ...string)
 	return done
 }
 
-// Q-L10: neither a producer that gives up, nor small jobs, hold up a batch.
+// Neither a producer that gives up, nor small jobs, hold up a batch.
 func TestFullQueueAdmitsProducersInOrder(t *testing.T) {
 	withFullQueue(t, func(t *testing.T, ctx context.Context, q *textQueue) {
 		impatient, giveUp := context.WithCancel(ctx)
@@ -104,7 +104,6 @@ func TestFullQueueAdmitsProducersInOrder(t *testing.T) {
 	})
 }
 
-// Q-L10
 func TestOnlyProducersThatNeedRoomWait(t *testing.T) {
 	withFullQueue(t, func(t *testing.T, ctx context.Context, q *textQueue) {
 		ctx, stop := context.WithTimeout(ctx, time.Minute)
@@ -126,7 +125,6 @@ func TestOnlyProducersThatNeedRoomWait(t *testing.T) {
 	})
 }
 
-// Q-L10
 func TestWaitingBatchHoldsUpNoOtherQueueValue(t *testing.T) {
 	withFullQueue(t, func(t *testing.T, ctx context.Context, q *textQueue) {
 		importing, giveUp := context.WithCancel(ctx)
@@ -139,7 +137,6 @@ func TestWaitingBatchHoldsUpNoOtherQueueValue(t *testing.T) {
 	})
 }
 
-// Q-L10
 func TestBulkProducersHoldUpNoOtherQueueValue(t *testing.T) {
 	withFullQueue(t, func(t *testing.T, ctx context.Context, q *textQueue) {
 		importing, giveUp := context.WithCancel(ctx)
@@ -158,7 +155,7 @@ func TestBulkProducersHoldUpNoOtherQueueValue(t *testing.T) {
 	})
 }
 
-// Q-L10: the leader's producers are the first to see free room, and the fastest
+// The leader's producers are the first to see free room, and the fastest
 // to take it.
 func TestProducersOfAllMembersShareAFullQueue(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

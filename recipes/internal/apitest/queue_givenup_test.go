@@ -40,7 +40,6 @@ func withGivenUp(t *testing.T, fn func(ctx context.Context, c *zktest.Cluster, s
 	})
 }
 
-// Q-S33
 func TestGivenUpJobIsKeptAndRedriven(t *testing.T) {
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, _ *textQueue) {
 		holdClients(c)
@@ -56,7 +55,6 @@ func TestGivenUpJobIsKeptAndRedriven(t *testing.T) {
 	})
 }
 
-// Q-S33
 func TestOnlyTheNewestGivenUpJobsAreKept(t *testing.T) {
 	withGivenUp(t, func(ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue, log *logged) {
 		must(t, recipes.NewQueue[string](s, "/app/q-dead").Put(ctx, "own"))
@@ -79,7 +77,6 @@ func TestOnlyTheNewestGivenUpJobsAreKept(t *testing.T) {
 	})
 }
 
-// Q-S33
 func TestGivenUpJobsUseNoHardQuota(t *testing.T) {
 	for limit, kept := range map[string]int{"countHardLimit=40": 0, "byteHardLimit=20000": 0, "count=40": 30, "": 30} {
 		for name, layout := range map[string]recipes.Layout{"kazoo": recipes.Kazoo, "curator": recipes.Curator} {
@@ -109,7 +106,6 @@ func TestGivenUpJobsUseNoHardQuota(t *testing.T) {
 	}
 }
 
-// Q-S33
 func TestGivenUpJobsOfManyQueuesLeaveTheTreeFree(t *testing.T) {
 	const limit = 4 << 20
 	bubble(t, 1, zktest.Config{Base: zk.Config{MaxDataBytes: limit}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -126,7 +122,6 @@ func TestGivenUpJobsOfManyQueuesLeaveTheTreeFree(t *testing.T) {
 	})
 }
 
-// Q-S33
 func TestGivenUpJobThatCannotBeKeptDoesNotRunAgain(t *testing.T) {
 	withGivenUp(t, func(ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue, log *logged) {
 		must(t, q.Put(ctx, "x"))
@@ -138,7 +133,6 @@ func TestGivenUpJobThatCannotBeKeptDoesNotRunAgain(t *testing.T) {
 	})
 }
 
-// Q-S33
 func TestGivenUpJobsExpire(t *testing.T) {
 	withGivenUp(t, func(ctx context.Context, c *zktest.Cluster, _ *zk.Session, q *textQueue, log *logged) {
 		must(t, q.PutAll(ctx, "ada", "bob"))
@@ -153,7 +147,6 @@ func TestGivenUpJobsExpire(t *testing.T) {
 	})
 }
 
-// Q-S33
 func TestGivenUpJobsAreKeptWithoutTTLs(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{RefuseTTL: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Q-S29: in an outage every job of a backlog stores its error.
+// In an outage every job of a backlog stores its error.
 func TestRetryStoresLittleOfItsError(t *testing.T) {
 	for _, row := range []struct {
 		name, id, text string

@@ -60,7 +60,6 @@ func addReminders(t *testing.T, ctx context.Context, s *zk.Session, n int) {
 	}
 }
 
-// Q-S29
 func TestJobKeepsItsErrorAndItsAge(t *testing.T) {
 	for _, id := range []string{"", "a"} {
 		withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
@@ -95,7 +94,6 @@ func TestJobKeepsItsErrorAndItsAge(t *testing.T) {
 	}
 }
 
-// Q-S29
 func TestHistoryEndsWithItsJob(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, q *textQueue) {
 		for how, end := range map[string]func() error{
@@ -125,7 +123,7 @@ func TestHistoryEndsWithItsJob(t *testing.T) {
 	})
 }
 
-// Q-S29: other consumers end most jobs, and retry one.
+// Other consumers end most jobs, and retry one.
 func TestOrphanedHistoriesAreSwept(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
 		must(t, q.PutAll(ctx, make([]string, 300)...))
@@ -146,7 +144,7 @@ func TestOrphanedHistoriesAreSwept(t *testing.T) {
 	})
 }
 
-// Q-S29: the numbers of an empty queue begin anew.
+// The numbers of an empty queue begin anew.
 func TestJobDoesNotInheritAnOrphanedHistory(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		must(t, q.PutAll(ctx, "a", "b"))
@@ -180,7 +178,6 @@ func TestRetryKeepsItsDelayIfAnACLRefusesItsHistory(t *testing.T) {
 	})
 }
 
-// Q-L9
 func TestStatsCountsRetriesBehindScheduledJobs(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
 		addReminders(t, ctx, s, testsize.Pick(12, 200))
@@ -200,7 +197,6 @@ func TestStatsCountsRetriesBehindScheduledJobs(t *testing.T) {
 	})
 }
 
-// Q-L9
 func TestClientListsRetriesInFewRoundTrips(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
 		addReminders(t, ctx, s, 6)
@@ -225,7 +221,6 @@ func TestClientListsRetriesInFewRoundTrips(t *testing.T) {
 	})
 }
 
-// Q-L9
 func TestClientFindsARetryInALargeQueue(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {
 		addReminders(t, ctx, s, 21)

@@ -23,7 +23,6 @@ func slowCommits(c *zktest.Cluster) {
 	c.Network().Latency(time.Millisecond, time.Millisecond)
 }
 
-// Q-L7
 func TestJobsSpreadOverInstances(t *testing.T) {
 	for name, gap := range map[string]time.Duration{"one by one": time.Second, "at once": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -58,7 +57,6 @@ func TestJobsSpreadOverInstances(t *testing.T) {
 	}
 }
 
-// Q-L7
 func TestIdleWorkHasOneWaiter(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		slowCommits(c)
@@ -99,7 +97,7 @@ func TestIdleWorkHasOneWaiter(t *testing.T) {
 	})
 }
 
-// Q-L5. Workers that are idle beside a backlog must not slow it down.
+// Workers that are idle beside a backlog must not slow it down.
 func TestBacklogBesideIdleWorkers(t *testing.T) {
 	testsize.SkipByDefault(t, "it runs many jobs")
 	const jobs = 300

@@ -31,7 +31,6 @@ func numbers(n int) (list []string) {
 	return list
 }
 
-// Q-S35
 func TestStaleNameDoesNotAffectANewerJob(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		add := func() string {
@@ -58,7 +57,7 @@ func TestStaleNameDoesNotAffectANewerJob(t *testing.T) {
 	})
 }
 
-// Q-S36: all jobs are renamed at several points of a listing, which is resumed
+// All jobs are renamed at several points of a listing, which is resumed
 // once. 270 jobs are too many to be found by their names.
 func TestRetriedJobsAreListedOnce(t *testing.T) {
 	for _, row := range []struct {
@@ -101,7 +100,6 @@ func TestRetriedJobsAreListedOnce(t *testing.T) {
 	}
 }
 
-// Q-S36
 func TestListingEndsAlthoughJobsKeepArriving(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, _ *zk.Session, q *textQueue) {
 		must(t, q.PutAll(ctx, numbers(100)...))
@@ -121,7 +119,6 @@ func TestListingEndsAlthoughJobsKeepArriving(t *testing.T) {
 	})
 }
 
-// Q-S36
 func TestListingReportsAJobThatItMayNotRead(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, q *textQueue) {
 		must(t, q.Put(ctx, "open"))
@@ -141,7 +138,6 @@ func TestListingReportsAJobThatItMayNotRead(t *testing.T) {
 	})
 }
 
-// Q-S36
 func TestResumedListingSkipsARunningJobThatItMayNotRead(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, q *textQueue) {
 		app := sessionAs(t, ctx, c, "app")

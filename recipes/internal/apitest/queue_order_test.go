@@ -35,7 +35,6 @@ func drainCost(t *testing.T, ctx context.Context, c *zktest.Cluster, q *intQueue
 	return writes, took
 }
 
-// Q-L5, Q-L6
 func TestJobWithOrderKeyCostsOneWrite(t *testing.T) {
 	const jobs = 240
 	for _, k := range []struct {
@@ -69,7 +68,7 @@ func TestJobWithOrderKeyCostsOneWrite(t *testing.T) {
 	}
 }
 
-// Q-S4, Q-L5: the write that ends a job does not prefer the job that it frees.
+// Q-S4: the write that ends a job does not prefer the job that it frees.
 func TestBusyOrderKeyStarvesNoOtherJob(t *testing.T) {
 	for _, prefetch := range []int{0, 50} {
 		t.Run(fmt.Sprint("prefetch=", prefetch), func(t *testing.T) {
@@ -115,7 +114,7 @@ func TestBusyOrderKeyStarvesNoOtherJob(t *testing.T) {
 	}
 }
 
-// Q-L7: the instance that starts first does not keep all the keys.
+// The instance that starts first does not keep all the keys.
 func TestBusyOrderKeysSpreadToIdleInstances(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)

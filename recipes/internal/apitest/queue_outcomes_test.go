@@ -13,7 +13,6 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Q-S37
 func TestOutcomesAreCountedAndPurged(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, _ *zk.Session, q *textQueue) {
 		add := func(id string) { enqueue(t, ctx, q, id, recipes.EnqueueOptions{ID: id, Keep: time.Hour}, true) }
@@ -39,7 +38,6 @@ func TestOutcomesAreCountedAndPurged(t *testing.T) {
 	})
 }
 
-// Q-S37
 func TestPurgeDeletesMoreOutcomesThanATransactionHolds(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{MaxTxnOps: 100}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		holdClients(c)
@@ -52,7 +50,6 @@ func TestPurgeDeletesMoreOutcomesThanATransactionHolds(t *testing.T) {
 	})
 }
 
-// Q-S37
 func TestPurgeOfDeadLettersNeedsNoAccessToOutcomes(t *testing.T) {
 	for _, denied := range []zk.Perm{zk.PermRead, zk.PermDelete} {
 		withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, dead *textQueue) {

@@ -20,7 +20,7 @@ func stopIntake(t *testing.T, ctx context.Context, s *zk.Session) {
 	must(t, failureOf(s.SetACL(ctx, "/q/entries", noCreate, zk.AnyVersion)))
 }
 
-// Q-S34: the only worker runs the other job, and the snoozed one does not die.
+// The only worker runs the other job, and the snoozed one does not die.
 func TestJobKeepsADelayThatAnACLDenies(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		must(t, q.PutAll(ctx, "fail", "snooze", "work"))
@@ -48,7 +48,6 @@ func TestJobKeepsADelayThatAnACLDenies(t *testing.T) {
 	})
 }
 
-// Q-S34
 func TestClaimOfAParkedJobHoldsUpNoOtherJob(t *testing.T) {
 	for _, event := range []string{"limit", "cancel"} {
 		t.Run(event, func(t *testing.T) {
@@ -72,7 +71,7 @@ func TestClaimOfAParkedJobHoldsUpNoOtherJob(t *testing.T) {
 	}
 }
 
-// Q-S34: the jobs beyond the limit lose their delay, and hold up no other job.
+// The jobs beyond the limit lose their delay, and hold up no other job.
 func TestTooManyParkedJobsStopNoWorker(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		for range 2 {
@@ -91,7 +90,7 @@ func TestTooManyParkedJobsStopNoWorker(t *testing.T) {
 	})
 }
 
-// Q-S34: parked jobs leave most of a session's ephemeral znodes to its workers
+// Parked jobs leave most of a session's ephemeral znodes to its workers
 // and locks.
 func TestParkedJobsSpareASmallSession(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, q *textQueue) {

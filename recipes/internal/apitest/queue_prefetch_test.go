@@ -85,7 +85,6 @@ func awaitEmpty[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T]) {
 	})
 }
 
-// Q-L6
 func TestPrefetchCostsAFewWritesForABacklog(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const jobs = 300
@@ -258,7 +257,6 @@ func TestPrefetchResumesAfterAPartition(t *testing.T) {
 	}
 }
 
-// Q-L6
 func TestPrefetchCostsALoneJobNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		q := newQueue(session(t, ctx, c.Member(0)))
@@ -367,7 +365,7 @@ func markAttempted(t *testing.T, ctx context.Context, s *zk.Session, retried fun
 	must(t, err)
 }
 
-// Q-L6. Without Prefetch, the 8 workers would need 50 flushes.
+// Without Prefetch, the 8 workers would need 50 flushes.
 func TestRetriesDoNotEndPrefetching(t *testing.T) {
 	const jobs, workers = 400, 8
 	for name, k := range map[string]struct {
@@ -415,7 +413,7 @@ func TestRetriesAreClaimedOnlyForWaitingWorkers(t *testing.T) {
 	})
 }
 
-// Q-L6: a worker does not wait for the write that delays a first attempt, but
+// A worker does not wait for the write that delays a first attempt, but
 // Work does before it returns.
 func TestPrefetchDelaysFailedJobsInTheBackground(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -469,7 +467,7 @@ func TestPrefetchBoundsItsBytes(t *testing.T) {
 	})
 }
 
-// Q-S10 and Q-S13, for neighbours in a batch.
+// Q-S10, for neighbours in a batch.
 func TestPrefetchedJobsFailOneByOne(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

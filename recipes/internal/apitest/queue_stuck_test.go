@@ -12,7 +12,6 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// Q-S24
 func TestStuckJobIsLoggedAndCounted(t *testing.T) {
 	const limit = 10 * time.Second
 	for name, row := range map[string]struct {

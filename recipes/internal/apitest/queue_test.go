@@ -197,7 +197,7 @@ func TestQueueIDs(t *testing.T) {
 		}
 		n, err := q.Len(ctx)
 		must(t, err)
-		if n != 2*len(ids) { // Q-S6
+		if n != 2*len(ids) {
 			t.Errorf("%d entries, want %d", n, 2*len(ids))
 		}
 		m := receive(t, ctx, q, 0)

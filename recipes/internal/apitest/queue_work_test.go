@@ -420,7 +420,6 @@ func (q modelQueue) checkOutcomes(t *testing.T, ctx context.Context, jobs, dead 
 	}
 }
 
-// Q-S25
 func TestRetryAfterChoosesTheDelayAndUsesAnAttempt(t *testing.T) {
 	down := errors.New("down")
 	if err := recipes.RetryAfter(nil, time.Second); err != nil || !errors.Is(recipes.RetryAfter(down, 0), down) {
@@ -473,7 +472,7 @@ func (byLength) TimesAndTimeout(job string) (int, time.Duration) {
 	return len(job), time.Duration(len(job)) * time.Second
 }
 
-// Q-S9, Q-S13
+// Q-S9
 func TestPerJobReplacesTimesAndTimeout(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
 		do := func(ctx context.Context, _ *textMessage) error {

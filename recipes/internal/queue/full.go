@@ -16,7 +16,7 @@ import (
 )
 
 // producerLine holds the producers of one session that have found a queue full,
-// and admits only as many of them as there is room for (Q-L10). Otherwise all of
+// and admits only as many of them as there is room for. Otherwise all of
 // them would write whenever one job leaves the queue, and even a rejected write
 // adds its job's data to the raft log.
 //

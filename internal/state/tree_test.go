@@ -207,7 +207,10 @@ func TestNewTreeHasOnlySystemZnodes(t *testing.T) {
 }
 
 // DM-31: the version after 2147483647 is negative, and -1 is skipped. The znode
-// can still be written (PEER-53).
+// can still be written.
+//
+// Bug to avoid: a znode cannot be updated after its version has overflowed
+// (CURATOR-688).
 func TestVersionWrapsAndSkipsMinusOne(t *testing.T) {
 	for v, want := range map[int32]int32{0: 1, 5: 6, math.MaxInt32: math.MinInt32, math.MinInt32: math.MinInt32 + 1, -3: -2, -2: 0} {
 		if got := nextVersion(v); got != want {
@@ -224,7 +227,7 @@ func TestVersionWrapsAndSkipsMinusOne(t *testing.T) {
 		t.Errorf("version %d, aversion %d; want 1 and 0", n.Version, n.extra().aversion)
 	}
 	w.update(n, func() { n.Version = math.MaxInt32 })
-	w.must(t, id, OpSet("/a", []byte("x"), math.MaxInt32)) // PEER-53: it is not frozen there
+	w.must(t, id, OpSet("/a", []byte("x"), math.MaxInt32)) // it is not frozen there
 	w.must(t, id, OpSet("/a", []byte("y"), math.MinInt32))
 	if n.Version != math.MinInt32+1 || n.Data() != "y" {
 		t.Errorf("version %d, data %q; want %d and \"y\"", n.Version, n.Data(), math.MinInt32+1)

@@ -114,7 +114,10 @@ func TestDirectoryCannotBeOpenedTwice(t *testing.T) {
 }
 
 // Many open and close cycles of an ensemble under load leave no waiter and
-// nothing behind (P22, PEER-66).
+// nothing behind (P22).
+//
+// Bug to avoid: an embedded server cannot be closed, or opened again
+// (etcd #5981, etcd #7019, etcd #6042, etcd #10600, etcd #14745).
 func TestOpenCloseUnderLoadLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	for range size(testsize.Scale(1, 2, 2), 4, 1000) {
@@ -215,7 +218,10 @@ func TestWipedMemberRejoinsUnderItsID(t *testing.T) {
 }
 
 // A clean start and a clean close log nothing, and one process holds several
-// ensembles (PEER-67).
+// ensembles.
+//
+// Bug to avoid: an embedded library changes global loggers, or panics (etcd
+// PR #12861, etcd #9373).
 func TestCleanStartAndShutdownLogNothing(t *testing.T) {
 	var out bytes.Buffer
 	old := slog.Default()

@@ -17,7 +17,7 @@ import (
 
 // A call with a canceled context does nothing, and does not report an unknown
 // outcome. That also holds where a background goroutine would do the work. Each
-// call is repeated, because a race could hide the fault (PEER-10).
+// call is repeated, because a race could hide the fault.
 func TestCanceledCallsChangeNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

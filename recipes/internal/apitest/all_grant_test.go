@@ -153,6 +153,8 @@ func (sc *scene) none(t *testing.T, ctx context.Context, i int) {
 // grantReactions is the table "What happens by default" of
 // docs/internals/spec/recipes.md, for every kind of waiter and holder. The events hit the
 // first session.
+//
+// Bug to avoid: a release fails where the directory is empty (CURATOR-307).
 var grantReactions = []struct {
 	event string
 	who   string
@@ -202,8 +204,8 @@ var grantReactions = []struct {
 		must(t, sc.c.Expire(ctx, sc.s[0]))
 		synctest.Wait()
 		select {
-		case a := <-next: // PEER-09: at once, no time has passed since
-			wants(t, a.err, zk.ErrSessionExpired) // PEER-08
+		case a := <-next: // at once, no time has passed since
+			wants(t, a.err, zk.ErrSessionExpired)
 		default:
 			t.Fatal("it waits although its session is over")
 		}
@@ -217,14 +219,14 @@ var grantReactions = []struct {
 		over := sc.c.Expire(ctx, sc.s[0])
 		a := soon(t, "not granted", next)
 		must(t, errors.Join(over, a.err))
-		if end := lostAt(); end.After(a.at) { // HELD-S1, PEER-01
+		if end := lostAt(); end.After(a.at) { // HELD-S1
 			t.Fatalf("granted at %v, lost at %v, want the loss first", a.at, end)
 		}
 		isLost(t, h, zk.ErrSuspended)
 		if a.h.Token() <= h.Token() { // HELD-S2
 			t.Errorf("token %v after %v, want a greater one", a.h.Token(), h.Token())
 		}
-		must(t, h.Release(ctx)) // PEER-28: there is nothing to release, and that is no error
+		must(t, h.Release(ctx)) // there is nothing to release, and that is no error
 		must(t, a.h.Release(ctx))
 	}},
 	{"leader changes", "both", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -270,7 +272,7 @@ var grantReactions = []struct {
 		waiting(t, next)
 		healCluster(sc.c)
 		must(t, h.Release(ctx))
-		must(t, granted(t, next).Release(ctx)) // PEER-13
+		must(t, granted(t, next).Release(ctx))
 	}},
 	{"no quorum", "holds", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		h := granted(t, start(ctx, x.holds(sc.s[0])))
@@ -301,7 +303,7 @@ var grantReactions = []struct {
 			cancel(zk.ErrNotMember)
 			began := time.Now()
 			a := soon(t, "still waiting", next)
-			wants(t, a.err, context.Canceled, zk.ErrNotMember) // PEER-10, PEER-17
+			wants(t, a.err, context.Canceled, zk.ErrNotMember)
 			if a.at != began {
 				t.Error("the call returned later, want it to return at once")
 			}
@@ -314,7 +316,7 @@ var grantReactions = []struct {
 				}
 				healCluster(sc.c)
 			}
-			must(t, granted(t, after).Release(ctx)) // PEER-07, PEER-29: it has left nothing that blocks
+			must(t, granted(t, after).Release(ctx)) // it has left nothing that blocks
 			sc.none(t, ctx, 0)
 		}
 	}},
@@ -418,7 +420,7 @@ var grantReactions = []struct {
 		if path, ok := strings.CutSuffix(x.waitDir, "/locks"); ok {
 			containers(t, ctx, sc.s[2], path) // a semaphore writes its limit there
 		}
-		foreign := func(name string) { // PEER-15
+		foreign := func(name string) {
 			_, err := sc.s[2].Create(ctx, x.waitDir+"/"+name, nil, zk.Ephemeral|zk.Sequential|zk.Parents)
 			must(t, err)
 		}
@@ -487,7 +489,7 @@ var grantReactions = []struct {
 		for _, m := range sc.at {
 			must(t, sc.c.Member(m).Ready(ctx))
 		}
-		h := granted(t, start(ctx, x.waits(session(t, ctx, sc.c.Member(sc.at[1]))))) // PEER-33: the dead holders' grants are freed
+		h := granted(t, start(ctx, x.waits(session(t, ctx, sc.c.Member(sc.at[1]))))) // the dead holders' grants are freed
 		must(t, h.Release(ctx))
 	}},
 	{"free or not", "tries", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
@@ -501,7 +503,7 @@ var grantReactions = []struct {
 			writes := sc.c.Member(sc.at[0]).Stats().Writes
 			_, err := x.tries(sc.s[0])(ctx)
 			wants(t, err, recipes.ErrNotAcquired)
-			if n := sc.c.Member(sc.at[0]).Stats().Writes - writes; n != 0 { // LOCK-S3, PEER-06: nothing to leave behind
+			if n := sc.c.Member(sc.at[0]).Stats().Writes - writes; n != 0 { // LOCK-S3: nothing to leave behind
 				t.Errorf("%d writes, want none", n)
 			}
 			moveClients(sc.c)
@@ -535,7 +537,10 @@ func TestGrantReactions(t *testing.T) {
 }
 
 // Wherever ctx is canceled, the call returns a grant or an error, and an error
-// leaves no znode (PEER-10, PEER-29).
+// leaves no znode.
+//
+// Bug to avoid: a call returns no error although its context is done
+// (etcd #10111).
 func TestGrantCanceledAtEachStep(t *testing.T) {
 	step := testsize.Pick[time.Duration](7500, 1500) * time.Microsecond
 	for _, x := range exclusions {
@@ -553,7 +558,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 							some, cancel := context.WithTimeout(ctx, d)
 							got, err := get(sc.s[0])(some)
 							cancel()
-							if (got == nil) == (err == nil) { // PEER-10
+							if (got == nil) == (err == nil) {
 								t.Fatalf("cut after %v: %v and %v, want either a grant or an error", d, got, err)
 							}
 							if err == nil {
@@ -570,7 +575,7 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 						if outcomes[false] == 0 || !busy && outcomes[true] == 0 {
 							t.Errorf("outcomes %v, want some failures and, unless the lock is busy, some grants", outcomes)
 						}
-						sc.none(t, ctx, 0) // PEER-29, SEM-L2: neither a place in the wait queue nor a lease
+						sc.none(t, ctx, 0) // SEM-L2: neither a place in the wait queue nor a lease
 						if busy {
 							must(t, h.Verify(ctx))
 							must(t, h.Release(ctx))
@@ -582,8 +587,11 @@ func TestGrantCanceledAtEachStep(t *testing.T) {
 	}
 }
 
-// Whichever reply is lost, there is one contender, and the call knows it
-// (PEER-04).
+// Whichever reply is lost, there is one contender, and the call knows it.
+//
+// Bug to avoid: a create is committed, its answer is lost, and the orphaned
+// znode blocks everyone (CURATOR-45, CURATOR-79, samuel/go-zookeeper PR #237,
+// accumulo #637).
 func TestGrantSurvivesLostReplies(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {
@@ -595,7 +603,7 @@ func TestGrantSurvivesLostReplies(t *testing.T) {
 						must(t, err)
 						must(t, sc.c.Quiesce(ctx))
 						list := sc.znodes(t, ctx, 0)
-						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // PEER-04, E1
+						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // E1
 							t.Fatalf("%d replies lost: holds %s, znodes %+v, want %d znodes, among them that of a grant that verifies", n, h.Path(), list, x.znodes[i])
 						}
 						sc.c.DropForwards(sc.at[0], n)
@@ -678,8 +686,7 @@ func faultScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 }
 
 // Whatever fails at any step of any call, the result is a grant or an error. No
-// two grants are valid at once, waiters are granted, and nothing is left
-// (PEER-05, PEER-10, PEER-29).
+// two grants are valid at once, waiters are granted, and nothing is left.
 func TestGrantSurvivesFaults(t *testing.T) {
 	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	rounds := size(20, 1)
@@ -726,7 +733,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 						}
 						a := soon(t, what+" hangs", done)
 						cancel()
-						if what != "release" && (a.h == nil) == (a.err == nil) { // PEER-10
+						if what != "release" && (a.h == nil) == (a.err == nil) {
 							t.Fatalf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, zk.ErrSessionExpired) &&
@@ -754,7 +761,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 							}
 							must(t, a.h.Release(ctx))
 						}
-						last := granted(t, next) // PEER-29
+						last := granted(t, next)
 						for _, earlier := range []*recipes.Held{competitor, mine, a.h} {
 							if earlier != nil && earlier.Token() >= last.Token() { // HELD-S2
 								t.Errorf("token %v after %v, want a greater one", last.Token(), earlier.Token())
@@ -775,7 +782,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 }
 
 // The leader dies after it has committed, before the reply: each write of each
-// recipe takes effect once (PEER-05, E1).
+// recipe takes effect once (E1).
 func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
@@ -822,8 +829,8 @@ func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 			}, 1},
 			{"release of a unit", release, 0},
 		} {
-			leaderDiesAfterCommit(t, ctx, c, w.name, w.call)            // PEER-05
-			if n := c.Member(1).Stats().Ephemerals; n != w.ephemerals { // PEER-04
+			leaderDiesAfterCommit(t, ctx, c, w.name, w.call)
+			if n := c.Member(1).Stats().Ephemerals; n != w.ephemerals {
 				t.Errorf("%s: %d ephemerals, want %d", w.name, n, w.ephemerals)
 			}
 			if st, ok, err := s.Exists(ctx, "/app/timed/lease_holder"); err != nil || w.name == "renewal" && (!ok || st.Version != 1) || w.name == "release of a lease" && ok {

@@ -160,7 +160,7 @@ func TestModelBySnapshot(t *testing.T) {
 		bySnapshot(t, ctx, c, at, s[1], func() {
 			must(t, s[1].Delete(ctx, "/app/x", zk.AnyVersion))
 			must(t, s[1].Delete(ctx, "/app/y", zk.AnyVersion))
-			must(t, far.Put(ctx, "/app/x", 2)) // in version 0, as before: PEER-56
+			must(t, far.Put(ctx, "/app/x", 2)) // in version 0, as before
 			must(t, far.Put(ctx, "/app/z", 3))
 		})
 		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, E8

@@ -119,7 +119,10 @@ func ending(seq errorStream) <-chan []error {
 }
 
 // Each stream ends with its session or context, and its single, last error says
-// why (PEER-61).
+// why.
+//
+// Bug to avoid: a watch's channel is never closed (samuel/go-zookeeper #15,
+// go-zookeeper #145).
 func TestEveryStreamEndsWithItsCause(t *testing.T) {
 	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	why := errors.New("why")
@@ -182,7 +185,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 						end.do(t, ctx, l)
 					}
 					list := soon(t, "it continues", ended)
-					if len(list) != 1 || list[0] == nil { // PEER-61
+					if len(list) != 1 || list[0] == nil {
 						t.Fatalf("it ended with %v, want one error", list)
 					}
 					wants(t, list[0], end.want...)
@@ -204,7 +207,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 				}
 				list := soon(t, "it continues", ended)
 				cancel(why)
-				if len(list) != 1 || list[0] == nil { // PEER-61
+				if len(list) != 1 || list[0] == nil {
 					t.Fatalf("it ended with %v, want one error", list)
 				}
 				if stream.source {
@@ -218,7 +221,7 @@ func TestEveryStreamEndsWithItsCause(t *testing.T) {
 }
 
 // A stream without errors ends with a last value that says so. One-shot watches
-// and state channels are closed (PEER-61).
+// and state channels are closed.
 func TestChannelsCloseAfterLastValue(t *testing.T) {
 	for _, how := range []string{"expires", "closes", "member closes"} {
 		t.Run(fmt.Sprint(how), func(t *testing.T) {
@@ -255,14 +258,14 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 					must(t, c.Member(at).Close())
 				}
 				var last zk.State
-				for st := range states { // PEER-61: it ends
+				for st := range states { // it ends
 					last = st
 				}
 				if want := map[string]zk.State{"expires": zk.StateExpired, "closes": zk.StateClosed, "member closes": zk.StateClosed}[how]; last != want {
 					t.Errorf("%s: the last state is %v, want %v", how, last, want)
 				}
 				for _, ch := range []<-chan zk.Event{get, exists, children} {
-					if ev, ok := <-ch; !ok || ev.Type != zk.EventSession { // PEER-61
+					if ev, ok := <-ch; !ok || ev.Type != zk.EventSession {
 						t.Errorf("%s: got %+v, %v, want a session event", how, ev, ok)
 					}
 					if ev, ok := <-ch; ok {
@@ -270,7 +273,7 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 					}
 				}
 				here := true
-				for here = range published { // PEER-61: it is closed
+				for here = range published { // it is closed
 				}
 				if here {
 					t.Errorf("%s: it ended as published", how)
@@ -297,20 +300,20 @@ func TestChannelsCloseAfterLastValue(t *testing.T) {
 		must(t, p.Start(ctx))
 		published := p.Published()
 		must(t, p.Stop(ctx))
-		for range published { // PEER-61: it is closed
+		for range published { // it is closed
 		}
 		cancel()
-		if ev, ok := <-ch; ok { // PEER-61: closed without an event
+		if ev, ok := <-ch; ok { // closed without an event
 			t.Errorf("got %+v, want a closed channel", ev)
 		}
 		var failed error
 		for _, err := range s.States(some) {
 			failed = err
 		}
-		wants(t, failed, context.Canceled) // PEER-61
+		wants(t, failed, context.Canceled)
 		must(t, c.Member(0).Close())
 		var last zk.RoleInfo
-		for r := range roles { // PEER-61: it ends
+		for r := range roles { // it ends
 			last = r
 		}
 		if last.Role != zk.RoleStopped {

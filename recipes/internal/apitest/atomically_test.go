@@ -206,7 +206,10 @@ func TestAtomicallyRetriesOnlyAfterConflict(t *testing.T) {
 	}
 }
 
-// fn sees one snapshot, however long it runs (PEER-64).
+// fn sees one snapshot, however long it runs.
+//
+// Bug to avoid: a transaction's panic is lost on another goroutine, and a read
+// is torn (etcd #7309, etcd #11963).
 func TestAtomicallyIsNotTorn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(time.Millisecond, 2*time.Millisecond)
@@ -447,7 +450,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			at := follower(t, ctx, c)
 			s, err := newSession(ctx, c.Member(at), zk.SessionConfig{Timeout: time.Minute})
 			must(t, err)
-			for i := range 5 { // PEER-05
+			for i := range 5 {
 				c.DropForwards(at, i)
 				atomically(t, ctx, s, bump)
 				if got := value(t, ctx, s); got != strconv.Itoa(i+1) {
@@ -550,7 +553,7 @@ func TestAtomicallyEvents(t *testing.T) {
 			s := session(t, ctx, c.Member(0))
 			func() {
 				defer func() {
-					if v := recover(); v != "fn" { // PEER-64
+					if v := recover(); v != "fn" {
 						t.Errorf("recovered %v, want fn", v)
 					}
 				}()

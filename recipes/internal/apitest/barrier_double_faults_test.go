@@ -16,6 +16,8 @@ import (
 )
 
 // A wake-up alone admits nobody: Size members must be present at one moment.
+//
+// Bug to avoid: a spurious wake-up lets a member enter (curator GH-1290).
 func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -29,15 +31,15 @@ func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 			_, err := s.Set(ctx, "/db/"+name, []byte("wake up"), zk.AnyVersion)
 			must(t, err)
 		}
-		still(t, "two of three", a) // PEER-43
-		for range 5 {               // one comes for a larger round, and gives up
+		still(t, "two of three", a)
+		for range 5 { // one comes for a larger round, and gives up
 			some, cancel := context.WithCancel(ctx)
 			ch := entering(some, recipes.NewDoubleBarrier(source(ctx, c.Member(0)), "/db", 4))
 			cancel()
 			wants(t, soon(t, "ended", ch).err, context.Canceled)
-			still(t, "two of three", a) // PEER-43
+			still(t, "two of three", a)
 		}
-		still(t, "two of three", b) // PEER-43
+		still(t, "two of three", b)
 		third := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 3))
 		u.close(ctx, s, admitted(t, a).Path(), admitted(t, b).Path(), admitted(t, third).Path())
 	})
@@ -45,6 +47,9 @@ func TestDoubleBarrierIgnoresSpuriousWakeup(t *testing.T) {
 
 // A canceled Enter leaves no member, even if the reply to its create is lost
 // and the same session enters again.
+//
+// Bug to avoid: a failed enter leaves a member behind (CURATOR-330,
+// CURATOR-80).
 func TestCanceledEnterLeavesNoMember(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -64,13 +69,13 @@ func TestCanceledEnterLeavesNoMember(t *testing.T) {
 			_, err = s.Create(ctx, "/after", nil, zk.Sequential) // comes after whatever is still under way
 			must(t, err)
 			must(t, c.Quiesce(ctx))                                 // so that nobody looks before it was there
-			eventually(t, "a member was left behind", func() bool { // PEER-44, DB-L1
+			eventually(t, "a member was left behind", func() bool { // DB-L1
 				n, _ := inside(t, ctx, other, "/db")
 				return n == 0
 			})
 		}
 		mine, theirs := entering(ctx, b), entering(ctx, recipes.NewDoubleBarrier(other, "/db", 2))
-		admitted(t, mine) // PEER-44, DB-L4
+		admitted(t, mine) // DB-L4
 		admitted(t, theirs)
 	})
 }
@@ -101,7 +106,7 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 			cancel()
 			still(t, "one alone", again)
 			healCluster(c)
-			still(t, "one alone", again) // PEER-44, DB-S1
+			still(t, "one alone", again) // DB-S1
 			theirs := entering(ctx, recipes.NewDoubleBarrier(other, "/db", 2))
 			x, y := admitted(t, again), admitted(t, theirs)
 			done := leaving(ctx, x)
@@ -132,6 +137,9 @@ func TestDoubleBarrierCountsReturningMemberOnce(t *testing.T) {
 
 // With more members than Size, and while somebody stays inside, Leave keeps its
 // deadline and looks only when woken.
+//
+// Bug to avoid: leave loops, or the stack overflows (CURATOR-536, CURATOR-233,
+// etcd #14603).
 func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -148,12 +156,12 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 		defer cancel()
 		done := started(3, func(i int) error { return m[i].Leave(some) })
 		for range 3 {
-			wants(t, soon(t, "ended", done), context.DeadlineExceeded) // PEER-45, DB-L2
+			wants(t, soon(t, "ended", done), context.DeadlineExceeded) // DB-L2
 		}
 		if took := time.Since(began); took != time.Minute {
 			t.Errorf("the deadline of a minute took %v, want exactly that", took)
 		}
-		if n := c.Member(0).Stats().Reads - before; n > 30 { // PEER-45: it does not spin
+		if n := c.Member(0).Stats().Reads - before; n > 30 { // it does not spin
 			t.Errorf("%d reads in a minute of waiting, want at most 30", n)
 		}
 		ended, cancel := context.WithCancel(ctx)
@@ -165,6 +173,9 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 }
 
 // A leftover ready znode does not count as a member.
+//
+// Bug to avoid: the znode ready is counted as a member (Netflix/curator #99,
+// kazoo).
 func TestReadyZnodeIsNotAMember(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -174,20 +185,22 @@ func TestReadyZnodeIsNotAMember(t *testing.T) {
 		must(t, err)
 		u := watchOver(t, ctx, s, "/db", 2, false)
 		late := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 2))
-		still(t, "one and ready are not two", late) // PEER-46, DB-S2
+		still(t, "one and ready are not two", late) // DB-S2
 		second := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 2))
 		a, b := admitted(t, late), admitted(t, second)
 		third := entering(ctx, recipes.NewDoubleBarrier(s, "/db", 2))
 		done := leaving(ctx, a)
 		still(t, "one is inside, and one waits", done)
 		must(t, b.Leave(ctx))
-		all(t, "ready holds up nobody who leaves", 1, done) // PEER-46, DB-S2
-		still(t, "one alone", third)                        // PEER-46, DB-S3
+		all(t, "ready holds up nobody who leaves", 1, done) // DB-S2
+		still(t, "one alone", third)                        // DB-S3
 		u.close(ctx, s, a.Path(), b.Path())
 	})
 }
 
 // A member that enters while others leave neither wakes nor delays them.
+//
+// Bug to avoid: Enter's watch wakes Leave (curator PR #416).
 func TestEnterDoesNotDisturbLeave(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		two := func(i int) *recipes.DoubleBarrier {
@@ -204,17 +217,17 @@ func TestEnterDoesNotDisturbLeave(t *testing.T) {
 			for range 3 {
 				some, cancel := context.WithCancel(ctx)
 				waits := entering(some, two(1))
-				still(t, "another is inside", done) // PEER-47
+				still(t, "another is inside", done)
 				cancel()
 				wants(t, soon(t, "ended", waits).err, context.Canceled)
 			}
-			if n := c.Member(0).Stats().Reads - before; n > 0 { // PEER-47
+			if n := c.Member(0).Stats().Reads - before; n > 0 {
 				t.Errorf("%d reads while others came and went, want none", n)
 			}
 			some, cancel := context.WithCancel(ctx)
 			waits := entering(some, two(1))
 			must(t, b.Leave(ctx))
-			all(t, "all have left", 1, done) // PEER-47
+			all(t, "all have left", 1, done)
 			cancel()
 			wants(t, soon(t, "ended", waits).err, context.Canceled)
 			eventually(t, "somebody is left", func() bool { return len(below(t, ctx, c.Member(0), "/db")) == 0 })

@@ -440,6 +440,8 @@ func TestBarrierWaitSaysWhyItTimedOut(t *testing.T) {
 }
 
 // Unrelated writes between Set and Wait do not affect the wait.
+//
+// Bug to avoid: a barrier never releases (etcd PR #16223).
 func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -460,7 +462,7 @@ func TestBarrierIgnoresUnrelatedWrites(t *testing.T) {
 		still(t, "it is set", done)
 		must(t, b.Lift(ctx))
 		churn()
-		all(t, "it is lifted", 9, done) // PEER-42
+		all(t, "it is lifted", 9, done)
 	})
 }
 

@@ -326,6 +326,9 @@ func TestVerifyAsksTheLeader(t *testing.T) {
 
 // A grant's context ends with the grant, with its parent, and with its cancel
 // function.
+//
+// Bug to avoid: a holder has no way to learn of its loss
+// (samuel/go-zookeeper #20, etcd #6127).
 func TestHeldContext(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		type key struct{}
@@ -356,7 +359,7 @@ func TestHeldContext(t *testing.T) {
 		defer cancel()
 		isolateMember(sc.c, sc.at[0])
 		<-under.Done()
-		wants(t, context.Cause(under), recipes.ErrLost, zk.ErrSuspended) // PEER-14
+		wants(t, context.Cause(under), recipes.ErrLost, zk.ErrSuspended)
 		healCluster(sc.c)
 	})
 }
@@ -413,7 +416,10 @@ func TestReleaseIsIdempotent(t *testing.T) {
 	})
 }
 
-// Several handles on one grant: the last release counts (REENT-S1, PEER-24).
+// Several handles on one grant: the last release counts (REENT-S1).
+//
+// Bug to avoid: a lock is only partly reentrant, and a try blocks on the
+// caller's own lock (kazoo #291, #315).
 func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for k := range 4 {

@@ -28,7 +28,7 @@ var contends = []string{
 	"_c_" + strings.ToUpper(someUUID) + "-lock-0000000008", // whatever the case
 	"_c_" + someHex + "-lock-0000000009",                   // go-zookeeper's Lock
 	someHex + "__lock__0000000010",                         // kazoo's Lock
-	"_c_" + someUUID + "-lock-2147483648",                  // E11, PEER-16: beyond what an int32 holds
+	"_c_" + someUUID + "-lock-2147483648",                  // E11: beyond what an int32 holds
 	"_c_" + someUUID + "-lock-12345678901",                 // more than ten digits
 	someHex + "__lock__9223372036854775807",                // the last number there is
 }
@@ -47,7 +47,10 @@ var passedOver = []string{
 }
 
 // Other libraries' contenders count in the order of their numbers, and all
-// other children are skipped (PEER-15).
+// other children are skipped.
+//
+// Bug to avoid: a foreign child breaks or stalls the lock (go-zookeeper
+// PR #44).
 func TestLockRecognisesForeignNames(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		s := sc.s[1]
@@ -58,7 +61,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 		}
 		for _, name := range passedOver {
 			make(name)
-			if list := listContenders(t, ctx, sc.locks[1]); len(list) != 0 { // PEER-15
+			if list := listContenders(t, ctx, sc.locks[1]); len(list) != 0 {
 				t.Errorf("%q contends", name)
 			}
 		}
@@ -78,7 +81,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 				t.Errorf("got %+v, want %s with number %d, holding only if it is first", c, names[i], want)
 			}
 		}
-		if !slices.Equal(names, contends) { // PEER-16: by number, not by name
+		if !slices.Equal(names, contends) { // by number, not by name
 			t.Errorf("in the wait queue are\n%s\nwant\n%s", strings.Join(names, "\n"), strings.Join(contends, "\n"))
 		}
 		// A foreign holder is waited for like one of ours.

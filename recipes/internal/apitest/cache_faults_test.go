@@ -21,6 +21,8 @@ import (
 
 // A cache handles a large directory, and a change costs the same as in a small
 // one.
+//
+// Bug to avoid: more than 64 k children are never cached (CURATOR-690).
 func TestCacheHandlesLargeDirectory(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		n := size(100_000, 10_000)
@@ -43,7 +45,7 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 			}
 			return n
 		}
-		if got := children(); got != n { // CACHE-L3, PEER-57
+		if got := children(); got != n { // CACHE-L3
 			t.Errorf("%d children, want %d", got, n)
 		}
 		holdClients(c)
@@ -64,6 +66,10 @@ func TestCacheHandlesLargeDirectory(t *testing.T) {
 
 // Closed caches leave nothing, whether or not their roots exist. A cache of a
 // missing root is idle.
+//
+// Bug to avoid: watchers and threads leak, and a closed cache loops forever
+// (CURATOR-240, CURATOR-312, CURATOR-105, curator GH-1292, CURATOR-729,
+// kazoo #524, kazoo #543, kazoo PR #354).
 func TestClosedCachesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -88,7 +94,7 @@ func TestClosedCachesLeakNothing(t *testing.T) {
 			cancel()
 		}
 		synctest.Wait()
-		if n := c.Member(0).Stats().Watches; n != 0 { // CACHE-L4, PEER-58
+		if n := c.Member(0).Stats().Watches; n != 0 { // CACHE-L4
 			t.Errorf("%d watches, want none", n)
 		}
 		// The runtime's own, which come and go with its cleanups, are counted as well.
@@ -108,6 +114,8 @@ func TestClosedCachesLeakNothing(t *testing.T) {
 }
 
 // Watching what is deleted, again and again, piles up nothing.
+//
+// Bug to avoid: a watch on what is absent leaks (kazoo PR #648).
 func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -142,7 +150,7 @@ func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 			stop()
 			all.Wait()
 			synctest.Wait()
-			if w := c.Member(0).Stats().Watches; w != 2 { // VAL-L2, PEER-59: those of the cache
+			if w := c.Member(0).Stats().Watches; w != 2 { // VAL-L2: those of the cache
 				t.Fatalf("%d watches in round %d, want 2", w, i)
 			}
 		}
@@ -150,7 +158,9 @@ func TestWatchOfDeletedZnodeLeaksNothing(t *testing.T) {
 	})
 }
 
-// Each change is reported once, whatever else happens (PEER-60).
+// Each change is reported once, whatever else happens.
+//
+// Bug to avoid: a change is reported twice (kazoo #561).
 func TestCacheReportsEachChangeOnce(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -190,7 +200,7 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 		k1.Close()
 		all.Wait()
 		want := "added /d, updated /d, added /d/c, updated /d/c, removed /d/c, updated /d, added /d/c, removed /d/c, removed /d"
-		if got := strings.Join(log[0], ", "); got != want { // PEER-60
+		if got := strings.Join(log[0], ", "); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 		if got := strings.Join(log[1], ", "); got != "added /d, updated /d, updated /d, removed /d" {
@@ -200,6 +210,9 @@ func TestCacheReportsEachChangeOnce(t *testing.T) {
 }
 
 // Consumers that stop reading block nobody, and retain at most one old version.
+//
+// Bug to avoid: a slow watcher uses unbounded memory, or holds others up
+// (etcd #16839, etcd #8387, etcd #11906).
 func TestSlowConsumersBlockNobody(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates many rounds")
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -278,10 +291,10 @@ func TestSlowConsumersBlockNobody(t *testing.T) {
 		for range size(20_000, 3000) {
 			must(t, v.Set(ctx, data))
 		}
-		if now := heap(); now > before+16<<20 { // PEER-65: 30 MB were written
+		if now := heap(); now > before+16<<20 { // 30 MB were written
 			t.Errorf("%d MiB more, want at most 16", (now-before)>>20)
 		}
-		if now, n := others(); now > took || n > allocs*5/4+10 { // PEER-65: nobody waits for the slow ones, or pays for their backlog
+		if now, n := others(); now > took || n > allocs*5/4+10 { // nobody waits for the slow ones, or pays for their backlog
 			t.Errorf("others take %v and %d allocations, took %v and %d, want no more time and at most %d allocations", now, n, took, allocs, allocs*5/4+10)
 		}
 		settled(t, ctx, c.Member(0), k)

@@ -417,6 +417,9 @@ func TestCacheCost(t *testing.T) {
 }
 
 // The rows of the table of reactions.
+//
+// Bug to avoid: a cache misses what was deleted and created while it was away
+// (CURATOR-391).
 func TestCacheEvents(t *testing.T) {
 	t.Run("the session expires", func(t *testing.T) {
 		bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -469,7 +472,7 @@ func TestCacheEvents(t *testing.T) {
 						must(t, scribble(ctx, s, r))
 					}
 					// Deleted and created while it is away: the same version,
-					// another znode (PEER-56).
+					// another znode.
 					_, err := s.Create(ctx, "/r/same", []byte("same"), zk.Parents)
 					if err != nil {
 						_, err = s.Txn(ctx, zk.OpDelete("/r/same", zk.AnyVersion), zk.OpCreate("/r/same", []byte("same"), zk.Persistent))
@@ -538,7 +541,7 @@ func TestCacheEvents(t *testing.T) {
 	})
 	t.Run("the consumer uses the cache, and closes it", func(t *testing.T) {
 		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-			k := cached(t, ctx, source(ctx, c.Member(0)), "/", 0) // PEER-18
+			k := cached(t, ctx, source(ctx, c.Member(0)), "/", 0)
 			k.Filter = func(string) bool { k.Zxid(); return true }
 			for change, err := range k.Changes(ctx) {
 				if err != nil {

@@ -424,7 +424,7 @@ func TestCounterCancelAffectsOneCaller(t *testing.T) {
 		if !zk.MaybeApplied(r.err) {
 			t.Errorf("got %v, want an error that says the outcome is unknown", r.err)
 		}
-		if time.Now() != began { // PEER-17
+		if time.Now() != began {
 			t.Errorf("ended after %v, want at once", time.Since(began))
 		}
 		healCluster(c)
@@ -465,7 +465,7 @@ func TestCounterEvents(t *testing.T) {
 	t.Run("the leader dies after it has committed", func(t *testing.T) {
 		bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 			n := 0
-			for range 4 { // PEER-05
+			for range 4 {
 				l := leader(t, ctx, c)
 				at, third := (l+1)%3, (l+2)%3
 				must(t, c.Quiesce(ctx))
@@ -569,6 +569,8 @@ func TestCounterEvents(t *testing.T) {
 
 // Under lost replies and partitions, the counter is the sum of the additions,
 // and none counts twice.
+//
+// Bug to avoid: an addition counts twice after a lost answer (kazoo's Counter).
 func TestCounterAddsOnceUnderFaults(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates many rounds")
 	seeds := size(20, testsize.Pick(1, 2))
@@ -638,7 +640,7 @@ func TestCounterAddsOnceUnderFaults(t *testing.T) {
 					}
 					seen[d.before] = d
 				}
-				if total < int64(len(sure)) || total > int64(len(sure)+unknown) { // PEER-54
+				if total < int64(len(sure)) || total > int64(len(sure)+unknown) {
 					t.Errorf("the total is %d, %d have counted and %d may have, want a total within those bounds", total, len(sure), unknown)
 				}
 				t.Logf("%d have counted, %d may have, the total is %d", len(sure), unknown, total)

@@ -64,6 +64,9 @@ func (g *terms) run(t *testing.T, ctx context.Context, e *recipes.Election, hold
 
 // There are never two leaders, whatever the network does, and eventually there
 // is one.
+//
+// Bug to avoid: there are two leaders after an outage, an expiry or a reconnect
+// (CURATOR-696, CURATOR-620, CURATOR-653, CURATOR-460).
 func TestElectionNeverHasTwoLeaders(t *testing.T) {
 	seeds := size(30, testsize.Pick(1, 4))
 	for seed := range seeds {
@@ -100,12 +103,12 @@ func TestElectionNeverHasTwoLeaders(t *testing.T) {
 				healCluster(c)
 				n := g.len()
 				time.Sleep(20 * time.Second)
-				if g.len() == n { // ELEC-L1, PEER-41
+				if g.len() == n { // ELEC-L1
 					t.Error("nobody has led for 20 s")
 				}
 				stop()
 				all.Wait()
-				residue(t, ctx, c, "/e") // PEER-34
+				residue(t, ctx, c, "/e")
 			})
 		})
 	}
@@ -113,6 +116,9 @@ func TestElectionNeverHasTwoLeaders(t *testing.T) {
 
 // Candidates that are partitioned and come back again and again do not delete
 // and create their znodes for it.
+//
+// Bug to avoid: candidates delete and create their znodes forever (CURATOR-644,
+// CURATOR-645, CURATOR-504, CURATOR-87).
 func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		rounds := size(100, 30)
@@ -146,7 +152,7 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 		if len(now) != 2 || now[0].Token != first[0].Token || now[1].Token != first[1].Token || g.len() != 1 { // ELEC-L3, ELEC-L2
 			t.Errorf("%d terms, candidates %+v, were %+v, want 1 term and the same two candidates", g.len(), now, first)
 		}
-		if n := observer.LastZxid() - zxid; n > 4 && !movesClients(t) { // PEER-35
+		if n := observer.LastZxid() - zxid; n > 4 && !movesClients(t) {
 			t.Errorf("%d log entries for %d reconnects, want at most 4", n, rounds)
 		}
 		stop()
@@ -156,13 +162,15 @@ func TestFlappingCandidatesKeepTheirZnodes(t *testing.T) {
 }
 
 // The token comes with the grant, and needs no quorum later.
+//
+// Bug to avoid: the fencing path is read too late (CURATOR-537).
 func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		l := lead(t, ctx, h.e[0], "a")
 		path := l.Path()
 		st, ok, err := h.s[0].Exists(ctx, path)
 		must(t, err)
-		if !ok || l.Token() != zk.Token(st.Czxid) { // PEER-37
+		if !ok || l.Token() != zk.Token(st.Czxid) {
 			t.Errorf("token %v, created at %v, want the same", l.Token(), st.Czxid)
 		}
 		isolateMember(h.c, h.at[0])
@@ -175,6 +183,9 @@ func TestLeadershipKeepsTokenWhenPartitioned(t *testing.T) {
 
 // During a change of leader, Leader returns a leader or ErrNoLeader, and no
 // other error.
+//
+// Bug to avoid: nobody can ask who leads while the leader changes
+// (CURATOR-358).
 func TestLeaderQueryDuringChurn(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, time.Millisecond)
@@ -196,7 +207,7 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 					if who.Token == 0 || who.Session == 0 {
 						t.Errorf("leader is %+v, want a token and a session", who)
 					}
-				} else { // PEER-38
+				} else {
 					wants(t, err, recipes.ErrNoLeader)
 				}
 				if _, err := e.Candidates(ctx); err != nil {
@@ -216,6 +227,8 @@ func TestLeaderQueryDuringChurn(t *testing.T) {
 
 // An observer that is late to a change sees the current leader, not an
 // intermediate one.
+//
+// Bug to avoid: an observer sees the wrong leader (etcd #18163).
 func TestLateObserverSeesCurrentLeader(t *testing.T) {
 	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		some, stop := context.WithCancel(ctx)
@@ -238,7 +251,7 @@ func TestLateObserverSeesCurrentLeader(t *testing.T) {
 		must(t, a.Proclaim(ctx, []byte("a2")))
 		must(t, h.c.Quiesce(ctx))
 		goOn <- struct{}{}
-		if l := soon(t, "nothing observed", seen); l.Token != a.Token() || string(l.Value) != "a2" { // PEER-39
+		if l := soon(t, "nothing observed", seen); l.Token != a.Token() || string(l.Value) != "a2" {
 			t.Errorf("observed %+v, want %v", l, a.Token())
 		}
 		must(t, a.Resign(ctx)) // while it is held up again
@@ -262,6 +275,8 @@ func TestLateObserverSeesCurrentLeader(t *testing.T) {
 
 // An error in the middle of a campaign leaves no candidate behind that would
 // block all others.
+//
+// Bug to avoid: a campaign that fails leaves its key behind (etcd #21128).
 func TestFailedCampaignLeavesNoCandidate(t *testing.T) {
 	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		dir := h.e[0].Path
@@ -273,7 +288,7 @@ func TestFailedCampaignLeavesNoCandidate(t *testing.T) {
 		must(t, h.c.Quiesce(ctx))
 		_, err = h.e[0].Campaign(ctx, nil)
 		wants(t, err, zk.ErrNoAuth)
-		eventually(t, "a candidate is left", func() bool { return len(below(t, ctx, h.c.Member(h.at[1]), dir)) == 0 }) // PEER-40
+		eventually(t, "a candidate is left", func() bool { return len(below(t, ctx, h.c.Member(h.at[1]), dir)) == 0 })
 		nothing := func(context.Context, *recipes.Leadership) error { return nil }
 		wants(t, h.e[0].Run(ctx, nil, nothing), zk.ErrNoAuth)
 		_, err = h.s[1].SetACL(ctx, dir, zk.OpenACL(), zk.AnyVersion)
@@ -285,6 +300,8 @@ func TestFailedCampaignLeavesNoCandidate(t *testing.T) {
 }
 
 // All candidates are suspended at once, and come back: one of them leads.
+//
+// Bug to avoid: nobody leads after a missed ping (kazoo #116).
 func TestElectionRecoversAfterAllAreSuspended(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		some, stop := context.WithCancel(ctx)
@@ -307,7 +324,7 @@ func TestElectionRecoversAfterAllAreSuspended(t *testing.T) {
 				return !slices.ContainsFunc(sessions, func(s *zk.Session) bool { return s.State() == zk.StateActive })
 			})
 			healCluster(c)
-			eventually(t, "nobody leads", func() bool { return g.len() > n }) // PEER-41
+			eventually(t, "nobody leads", func() bool { return g.len() > n })
 		}
 		stop()
 		all.Wait()
@@ -356,7 +373,7 @@ func TestElectionWritesOnceWhenLeaderDies(t *testing.T) {
 			must(t, c.Member(ensemble).Ready(ctx))
 			must(t, c.Quiesce(ctx))
 			list := candidates(t, ctx, e)
-			switch step { // PEER-04, PEER-05
+			switch step {
 			case 0, 1:
 				if len(list) != 1 || list[0].Token != l.Token() || string(list[0].Data) != string("ab"[step]) {
 					t.Errorf("step %d: %+v, want one candidate with token %v and data %q", step, list, l.Token(), "ab"[step:step+1])

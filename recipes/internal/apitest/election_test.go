@@ -442,7 +442,7 @@ func TestElectionLayouts(t *testing.T) {
 		}
 		must(t, h.c.Quiesce(ctx))
 		_, err := h.e[0].Leader(ctx)
-		wants(t, err, recipes.ErrNoLeader) // PEER-15
+		wants(t, err, recipes.ErrNoLeader)
 		for layout, part := range map[recipes.Layout]string{0: "-latch-", recipes.Curator: "-latch-", recipes.Selector: "-lock-", recipes.Kazoo: "__lock__"} {
 			e := recipes.NewElection(h.s[0], dir)
 			e.Layout = layout
@@ -473,7 +473,7 @@ func TestElectionEvents(t *testing.T) {
 			isolateMember(h.c, h.at[0])
 			b := soon(t, "not elected", next)
 			must(t, b.err)
-			if at := lost(); !at.Before(b.at) { // ELEC-S1, HELD-L1, PEER-34
+			if at := lost(); !at.Before(b.at) { // ELEC-S1, HELD-L1
 				t.Errorf("lost at %v, the next was elected at %v, want the loss first", at, b.at)
 			}
 			isLost(t, l.Held, zk.ErrSuspended)
@@ -524,7 +524,7 @@ func TestElectionEvents(t *testing.T) {
 			isLost(t, l.Held, zk.ErrNoNode)
 		},
 		"the ensemble's leader changes": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
-			for range 5 { // ELEC-L2, PEER-22
+			for range 5 { // ELEC-L2
 				i := leader(t, ctx, h.c)
 				must(t, h.c.Member(i).TransferLeadership(ctx, ""))
 				leader(t, ctx, h.c)
@@ -552,7 +552,7 @@ func TestElectionEvents(t *testing.T) {
 		},
 		"a candidate's session expires": func(t *testing.T, ctx context.Context, h *electionScene, l *recipes.Leadership, next <-chan campaignResult) {
 			must(t, h.c.Expire(ctx, h.s[1]))
-			wants(t, soon(t, "it waits", next).err, zk.ErrSessionExpired) // PEER-09
+			wants(t, soon(t, "it waits", next).err, zk.ErrSessionExpired)
 			isHeld(t, l.Held)
 			must(t, l.Resign(ctx))
 		},
@@ -592,7 +592,7 @@ func TestElectionEvents(t *testing.T) {
 			if time.Now() != began {
 				t.Errorf("ended after %v, want at once", time.Since(began))
 			}
-			eventually(t, "the candidate is left", func() bool { return len(candidates(t, ctx, h.e[1])) == 2 }) // PEER-40
+			eventually(t, "the candidate is left", func() bool { return len(candidates(t, ctx, h.e[1])) == 2 })
 			must(t, l.Resign(ctx))
 			must(t, elected(t, third).Resign(ctx))
 		})
@@ -600,6 +600,9 @@ func TestElectionEvents(t *testing.T) {
 }
 
 // Run leads, again and again, until it is told to stop.
+//
+// Bug to avoid: a candidate is lost after an interrupt (CURATOR-518,
+// CURATOR-671).
 func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -650,7 +653,7 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 			before := l.Token()
 			disturb()
 			l = soon(t, "no term", terms)
-			if l.Token() <= before || !l.Valid() { // PEER-36, PEER-41
+			if l.Token() <= before || !l.Valid() {
 				t.Fatalf("token %v after %v, %v, want a greater one that is valid", l.Token(), before, l.Err())
 			}
 		}
@@ -660,7 +663,7 @@ func TestElectionRunLeadsUntilCanceled(t *testing.T) {
 		if l.Valid() {
 			t.Error("it still leads")
 		}
-		// An error of lead ends Run, which can be called again (PEER-36).
+		// An error of lead ends Run, which can be called again.
 		fail = true
 		some, stop = context.WithCancelCause(ctx)
 		go func() { done <- e.Run(some, nil, func(context.Context, *recipes.Leadership) error { return broken }) }()
@@ -736,7 +739,7 @@ func TestElectionCallsAreReentrant(t *testing.T) {
 	onElectionScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, h *electionScene) {
 		e := h.e[0]
 		enough := errors.New("enough")
-		err := e.Run(ctx, []byte("a"), func(ctx context.Context, l *recipes.Leadership) error { // PEER-18
+		err := e.Run(ctx, []byte("a"), func(ctx context.Context, l *recipes.Leadership) error {
 			must(t, l.Proclaim(ctx, []byte("b")))
 			for who, err := range e.Observe(ctx) {
 				must(t, err)

@@ -65,7 +65,7 @@ func (g *grantLog) work(t *testing.T, ctx context.Context, l *recipes.Lock, try 
 			acquire = l.TryAcquire
 		}
 		h, err := acquire(ctx)
-		if (h == nil) == (err == nil) { // PEER-10
+		if (h == nil) == (err == nil) {
 			t.Errorf("got %v and %v, want either a grant or an error", h, err)
 		}
 		if err != nil {
@@ -90,6 +90,9 @@ func (g *grantLog) work(t *testing.T, ctx context.Context, l *recipes.Lock, try 
 }
 
 // A partitioned holder loses the lock before another is granted it.
+//
+// Bug to avoid: a holder continues after expiry, without a signal (CURATOR-206,
+// etcd #10811, docker/libkv #156).
 func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 	seeds := size(1000, testsize.Pick(10, 40))
 	const each = 100 // in one ensemble
@@ -107,10 +110,10 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 					isolateMember(c, at)
 					a := soon(t, "not granted", next)
 					must(t, a.err)
-					if h.Valid() { // PEER-01, HELD-S1, E2
+					if h.Valid() { // HELD-S1, E2
 						t.Fatalf("seed %d: the grant is still valid beside the next one", seed)
 					}
-					if at := lost(); !at.Before(a.at) { // PEER-01
+					if at := lost(); !at.Before(a.at) {
 						t.Fatalf("seed %d: lost at %v, the next was granted at %v, want the loss first", seed, at, a.at)
 					}
 					isLost(t, h, zk.ErrSuspended)
@@ -126,6 +129,9 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 }
 
 // Packets vanish without an error: the holder knows within the lease.
+//
+// Bug to avoid: a loss is noticed minutes later when packets vanish
+// (consul #18271).
 func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
@@ -134,7 +140,7 @@ func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 		sc.c.Network().Drop(1)
 		began := time.Now()
 		soon(t, "not lost", h.Lost())
-		if took := time.Since(began); took > sc.s[0].Timeout() { // PEER-02
+		if took := time.Since(began); took > sc.s[0].Timeout() {
 			t.Errorf("noticed after %v, want at most %v", took, sc.s[0].Timeout())
 		}
 		isLost(t, h, zk.ErrSuspended)
@@ -142,6 +148,9 @@ func TestHolderNoticesSilenceWithinLease(t *testing.T) {
 }
 
 // A new session does not adopt what the dying one has left.
+//
+// Bug to avoid: a new session adopts the znode of the session that is ending
+// (CURATOR-604, CURATOR-498).
 func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -172,7 +181,7 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 			n := granted(t, again)
 			must(t, c.Quiesce(ctx))
 			list := listContenders(t, ctx, competitor)
-			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // PEER-03, E3
+			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // E3
 				t.Fatalf("granted to %v, in the wait queue %+v, want a new session, alone there and with a greater token", n.Session().ID(), list)
 			}
 			must(t, n.Release(ctx))
@@ -190,7 +199,7 @@ func TestWaiterDetectsReplacedZnode(t *testing.T) {
 		path := listContenders(t, ctx, sc.locks[0])[1].Path
 		_, err := sc.s[2].Txn(ctx, zk.OpDelete(path, zk.AnyVersion), zk.OpCreate(path, nil, zk.Ephemeral))
 		must(t, err)
-		wants(t, soon(t, "waits by the znode of another", next).err, recipes.ErrBroken) // PEER-03
+		wants(t, soon(t, "waits by the znode of another", next).err, recipes.ErrBroken)
 		must(t, sc.s[2].Delete(ctx, path, zk.AnyVersion))
 		must(t, h.Release(ctx))
 	})
@@ -198,6 +207,9 @@ func TestWaiterDetectsReplacedZnode(t *testing.T) {
 
 // The leader dies after it has committed, before the reply: each write takes
 // effect once (E1).
+//
+// Bug to avoid: if the leadership is lost during a commit, a write is applied
+// twice or forgotten (hashicorp/raft #561, consul #2893).
 func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		var h *recipes.Held
@@ -251,11 +263,11 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 			after, _, err := s.Exists(ctx, "/l")
 			must(t, err)
 			changes := map[string]int32{"revoke": 0}
-			if want, ok := changes[write.name]; ok && after.Cversion != before.Cversion+want || !ok && i > 0 && after.Cversion != before.Cversion+1 { // PEER-05
+			if want, ok := changes[write.name]; ok && after.Cversion != before.Cversion+want || !ok && i > 0 && after.Cversion != before.Cversion+1 {
 				t.Errorf("%s: %d changes of the wait queue, want 1, or none for a revoke", write.name, after.Cversion-before.Cversion)
 			}
 			wantLine := map[string]int{"acquire": 1, "try": 1, "revoke": 1, "grace": 1}[write.name]
-			if list := listContenders(t, ctx, recipes.NewLock(s, "/l")); len(list) != wantLine { // PEER-04
+			if list := listContenders(t, ctx, recipes.NewLock(s, "/l")); len(list) != wantLine {
 				t.Errorf("%s: in the wait queue %+v, want %d contenders", write.name, list, wantLine)
 			}
 		}
@@ -264,6 +276,8 @@ func TestLockWritesOnceWhenLeaderDies(t *testing.T) {
 }
 
 // Failed tries leave nothing, however many there are and however they fail.
+//
+// Bug to avoid: a failed try leaves its znode (kazoo #732).
 func TestFailedTriesLeaveNothing(t *testing.T) {
 	n := size(10_000, testsize.Pick(300, 2000))
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 3 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -315,12 +329,14 @@ func TestFailedTriesLeaveNothing(t *testing.T) {
 			t.Error("no try had success")
 		}
 		healCluster(c)
-		residue(t, ctx, c, "/") // PEER-06
+		residue(t, ctx, c, "/")
 	})
 }
 
 // A canceled wait deletes its znode even if the member's write queue is full
 // (E10).
+//
+// Bug to avoid: the cleanup runs under the canceled context (vitess #15756).
 func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 	const queued = 8
 	onScene(t, zktest.Config{Base: zk.Config{MaxQueuedWrites: queued}}, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -345,12 +361,15 @@ func TestCanceledWaitCleansUpWhenThrottled(t *testing.T) {
 			<-done
 		}
 		must(t, h.Release(ctx))
-		eventually(t, "a ghost is in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 }) // PEER-07
+		eventually(t, "a ghost is in the wait queue", func() bool { return len(listContenders(t, ctx, sc.locks[1])) == 0 })
 	})
 }
 
 // A waiter whose session has ended is not granted the lock, in whatever order
 // it learns of the expiry and the release.
+//
+// Bug to avoid: a lock is granted after the wait without a check of the lease
+// (etcd #11456, etcd #16221).
 func TestExpiredWaiterIsNotGranted(t *testing.T) {
 	for _, how := range []string{"expires", "suspended", "expires while partitioned", "snapshot"} {
 		t.Run(how, func(t *testing.T) {
@@ -361,7 +380,7 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 				if how == "expires" {
 					must(t, sc.c.Expire(ctx, sc.s[0]))
 					must(t, h.Release(ctx))
-					wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired) // PEER-08
+					wants(t, soon(t, "still waiting", next).err, zk.ErrSessionExpired)
 					return
 				}
 				expire := func() {
@@ -386,7 +405,7 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 					isHeld(t, a.h)
 					must(t, a.h.Release(ctx))
 				} else {
-					wants(t, a.err, zk.ErrSessionExpired) // PEER-08, E8
+					wants(t, a.err, zk.ErrSessionExpired) // E8
 				}
 			})
 		})
@@ -394,6 +413,8 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 }
 
 // An expired waiter does not wait for those before it.
+//
+// Bug to avoid: an expired waiter waits for all before it (etcd #19597).
 func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[1])
@@ -410,7 +431,7 @@ func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 		for _, waiter := range rest { // all at once, whatever they were doing
 			a := soon(t, "still waiting", waiter)
 			wants(t, a.err, zk.ErrSessionExpired)
-			if a.at != at { // PEER-09
+			if a.at != at {
 				t.Errorf("it returned %v after the end, want at once", a.at.Sub(at))
 			}
 		}
@@ -422,7 +443,7 @@ func TestExpiredWaitersReturnAtOnce(t *testing.T) {
 }
 
 // Wherever ctx is canceled, Do either runs its function or fails, and leaves no
-// znode (PEER-10).
+// znode.
 func TestDoCanceledAtEachStep(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, busy := range []bool{false, true} {
@@ -451,6 +472,8 @@ func TestDoCanceledAtEachStep(t *testing.T) {
 }
 
 // A release that comes late, or twice, deletes nobody else's lock.
+//
+// Bug to avoid: a late unlock deletes a newer lock (etcd #22082).
 func TestLateReleaseSparesNextHolder(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := leader(t, ctx, sc.c)
@@ -470,13 +493,13 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		healCluster(sc.c)
 		must(t, soon(t, "no reply", late))
 		must(t, h.Release(ctx))
-		must(t, n.Verify(ctx)) // PEER-11, HELD-S4
+		must(t, n.Verify(ctx)) // HELD-S4
 		isHeld(t, n)
 		// The same session again: the name is another, and so is the incarnation.
 		must(t, n.Release(ctx))
 		again := acquire(t, ctx, sc.locks[0])
 		must(t, h.Release(ctx))
-		must(t, again.Verify(ctx)) // PEER-11
+		must(t, again.Verify(ctx))
 		must(t, again.Release(ctx))
 		// Even the name may be taken again while a release is on its way: it
 		// deletes the incarnation that it holds.
@@ -492,7 +515,7 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 		must(t, err)
 		healCluster(sc.c)
 		must(t, h.Release(ctx))
-		if st, ok, err := sc.s[1].Exists(ctx, h.Path()); !ok || st.EphemeralOwner != sc.s[1].ID() { // PEER-11, HELD-S4
+		if st, ok, err := sc.s[1].Exists(ctx, h.Path()); !ok || st.EphemeralOwner != sc.s[1].ID() { // HELD-S4
 			t.Errorf("a late release deleted a newer znode: %+v, %v", st, err)
 		}
 		must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion))
@@ -500,6 +523,9 @@ func TestLateReleaseSparesNextHolder(t *testing.T) {
 }
 
 // A release that fails is not forgotten.
+//
+// Bug to avoid: a release that has failed is forgotten (CURATOR-486,
+// etcd #22123).
 func TestFailedReleaseIsRetried(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		gone, cancel := context.WithCancel(ctx)
@@ -511,17 +537,19 @@ func TestFailedReleaseIsRetried(t *testing.T) {
 			wants(t, h.Release(gone), context.Canceled)
 			healCluster(sc.c)
 			if again {
-				must(t, h.Release(ctx)) // PEER-12, HELD-L2
+				must(t, h.Release(ctx)) // HELD-L2
 				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 {
 					t.Errorf("%d in the wait queue, want 1", n)
 				}
 			}
-			must(t, granted(t, next).Release(ctx)) // PEER-12: also where nobody asks again
+			must(t, granted(t, next).Release(ctx)) // also where nobody asks again
 		}
 	})
 }
 
 // An acquire survives a suspension at any step.
+//
+// Bug to avoid: acquire hangs after suspension (kazoo #282, kazoo PR #170).
 func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 	steps := testsize.Pick(8, 24)
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
@@ -544,7 +572,7 @@ func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 			if h != nil {
 				must(t, h.Release(ctx))
 			}
-			a := soon(t, "it hangs", next) // PEER-13
+			a := soon(t, "it hangs", next)
 			must(t, a.err)
 			// A lease counts from its request, so the first one after a partition can end during Verify.
 			if !a.h.Valid() || a.h.Verify(ctx) != nil {
@@ -558,6 +586,9 @@ func TestAcquireSurvivesSuspensionAtEachStep(t *testing.T) {
 
 // The order of numbers holds where an int32 would turn negative, and where they
 // grow past ten digits.
+//
+// Bug to avoid: sequence numbers turn negative (go-zookeeper #65,
+// ZOOKEEPER-2944).
 func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
@@ -572,12 +603,12 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 			t.Fatalf("in the wait queue: %+v, want %d contenders, and token %v first", list, len(numbers)+1, h.Token())
 		}
 		for i, c := range list[1:] {
-			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // PEER-16, E11
+			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // E11
 				t.Errorf("%s is at %d, want the number %s there", c.Path, i, numbers[i])
 			}
 			before, ok, err := sc.s[0].Preceding(ctx, c.Path, func(string) bool { return true })
 			must(t, err)
-			if !ok || before.Path != list[i].Path { // PEER-16, E5
+			if !ok || before.Path != list[i].Path { // E5
 				t.Errorf("before %s is %s, want %s", c.Path, before.Path, list[i].Path)
 			}
 		}
@@ -590,6 +621,9 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 
 // Every call that waits returns as soon as its context is canceled, whatever it
 // waits for.
+//
+// Bug to avoid: a call takes no context, or ignores it (go-zookeeper PR #67,
+// etcd PR #14399).
 func TestLockCallsObeyContext(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		h := acquire(t, ctx, sc.locks[0])
@@ -616,7 +650,7 @@ func TestLockCallsObeyContext(t *testing.T) {
 		gone, cancel := context.WithCancelCause(ctx)
 		cancel(cause)
 		for _, name := range names[:len(names)-1] {
-			wants(t, calls[name](gone), context.Canceled, cause) // PEER-17
+			wants(t, calls[name](gone), context.Canceled, cause)
 		}
 		_, err := sc.locks[0].Contenders(gone)
 		wants(t, err, context.Canceled)
@@ -635,7 +669,7 @@ func TestLockCallsObeyContext(t *testing.T) {
 			cancel(cause)
 			synctest.Wait()
 			select {
-			case err := <-done: // PEER-17
+			case err := <-done:
 				wants(t, err, context.Canceled, cause)
 			default:
 				t.Errorf("%s continues waiting", name)
@@ -646,6 +680,9 @@ func TestLockCallsObeyContext(t *testing.T) {
 
 // Every method can be called while holding the lock, or on a loss: zk holds no
 // mutex while user code runs.
+//
+// Bug to avoid: a callback that uses the recipe deadlocks (CURATOR-495,
+// kazoo #381).
 func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		l := sc.locks[0]
@@ -672,7 +709,7 @@ func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 			soon(t, "not lost", h.Lost())
 			must(t, h.Release(ctx))
 		}
-		err := l.Do(ctx, func(under context.Context, h *recipes.Held) error { // PEER-18
+		err := l.Do(ctx, func(under context.Context, h *recipes.Held) error {
 			every(h)
 			<-under.Done()
 			return nil
@@ -687,11 +724,13 @@ func TestLockCallsAreSafeWhileHolding(t *testing.T) {
 			every(n)
 		}()
 		must(t, h.Release(ctx))
-		soon(t, "it hangs", done) // PEER-18
+		soon(t, "it hangs", done)
 	})
 }
 
 // No error hides another.
+//
+// Bug to avoid: a second error hides the first (CURATOR-41).
 func TestLockJoinsAllErrors(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		mine := errors.New("mine")
@@ -700,24 +739,26 @@ func TestLockJoinsAllErrors(t *testing.T) {
 			<-under.Done()
 			return fmt.Errorf("stopped: %w", errors.Join(mine, context.Cause(under)))
 		})
-		wants(t, err, mine, recipes.ErrLost, zk.ErrNoNode) // PEER-19
+		wants(t, err, mine, recipes.ErrLost, zk.ErrNoNode)
 		err = sc.locks[0].Do(ctx, func(under context.Context, h *recipes.Held) error {
 			isolateMember(sc.c, sc.at[0])
 			return mine
 		})
-		wants(t, err, mine, context.DeadlineExceeded, zk.ErrUnavailable) // PEER-19: the release's own
+		wants(t, err, mine, context.DeadlineExceeded, zk.ErrUnavailable) // the release's own
 		healCluster(sc.c)
 		some, cancel := context.WithCancelCause(ctx)
 		h := acquire(t, ctx, sc.locks[1])
 		next := queue(t, some, sc.locks[0])
 		cancel(mine)
-		wants(t, soon(t, "still waiting", next).err, mine, context.Canceled) // PEER-19
+		wants(t, soon(t, "still waiting", next).err, mine, context.Canceled)
 		must(t, h.Release(ctx))
 	})
 }
 
 // The reaper, or an operator, takes the directory away between any two steps:
 // no call fails for it.
+//
+// Bug to avoid: the parent is reaped between steps (CURATOR-180, CURATOR-724).
 func TestLockSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
@@ -734,24 +775,26 @@ func TestLockSurvivesReapedParent(t *testing.T) {
 				l.Grace = time.Second
 			}
 			h, err := acquire(ctx)
-			must(t, err) // PEER-20, E7
+			must(t, err) // E7
 			g.enter(t, h)
 			if i > 0 && strings.HasSuffix(h.Path(), "-0000000000") {
 				reaped++
 			}
 			must(t, h.Verify(ctx))
-			must(t, h.Release(ctx)) // PEER-20
+			must(t, h.Release(ctx))
 			time.Sleep(time.Duration(r.IntN(120)) * time.Millisecond)
 		}
 		if reaped == 0 {
 			t.Error("nothing was ever reaped")
 		}
 		healCluster(c)
-		residue(t, ctx, c, "/") // PEER-21
+		residue(t, ctx, c, "/")
 	})
 }
 
 // Locks that were used leave no directories, however many there were (LOCK-L3).
+//
+// Bug to avoid: empty directories pile up (Netflix/curator #307, CURATOR-173).
 func TestLocksLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		before := c.Member(0).Stats()
@@ -764,7 +807,7 @@ func TestLocksLeaveNoDirectories(t *testing.T) {
 			wants(t, err, recipes.ErrNotAcquired)
 			must(t, h.Release(ctx))
 		}
-		residue(t, ctx, c, "/") // PEER-21, LOCK-L3
+		residue(t, ctx, c, "/") // LOCK-L3
 		must(t, c.Quiesce(ctx))
 		if after := c.Member(0).Stats(); after.Znodes != before.Znodes || after.Ephemerals != 0 || after.DataBytes != before.DataBytes {
 			t.Errorf("%d znodes of %d bytes and %d ephemerals, want %d of %d and none", after.Znodes, after.DataBytes, after.Ephemerals, before.Znodes, before.DataBytes)
@@ -774,6 +817,9 @@ func TestLocksLeaveNoDirectories(t *testing.T) {
 
 // Ten changes of leader, by transfer or by crash, cost no lock and no place in
 // a wait queue.
+//
+// Bug to avoid: a Raft election causes locks to be lost (consul #912,
+// consul #5437).
 func TestLocksSurviveLeaderChanges(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const home = 0 // it hosts the sessions, and does not crash
@@ -796,20 +842,22 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			for j, h := range held {
-				isHeld(t, h) // PEER-22, E12
+				isHeld(t, h) // E12
 				must(t, h.Verify(ctx))
 				waiting(t, lines[j])
 			}
 		}
 		for j, h := range held {
 			must(t, h.Release(ctx))
-			must(t, granted(t, lines[j]).Release(ctx)) // PEER-22
+			must(t, granted(t, lines[j]).Release(ctx))
 		}
 		residue(t, ctx, c, "/")
 	})
 }
 
 // On a bad network at most one holds it at any time, and tokens increase.
+//
+// Bug to avoid: a lock has several holders on a bad network (consul #2332).
 func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates many rounds")
 	seeds, rounds := size(100, testsize.Pick(1, 3)), size(25, testsize.Pick(10, 25))
@@ -851,7 +899,7 @@ func TestLockIsExclusiveOnBadNetwork(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				n := g.len()
 				time.Sleep(time.Second)
-				if more := g.len() - n; more == 0 || n < 50 { // PEER-23
+				if more := g.len() - n; more == 0 || n < 50 {
 					t.Errorf("%d grants, %d more in the last second, want at least 50 and some more", n, more)
 				}
 				stop()
@@ -878,13 +926,13 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 				case 't':
 					began := time.Now()
 					_, err := sc.locks[0].TryAcquire(ctx)
-					wants(t, err, recipes.ErrNotAcquired) // PEER-24
+					wants(t, err, recipes.ErrNotAcquired)
 					if took := time.Since(began); took > time.Second {
 						t.Errorf("%s: a try took %v, want at most 1s", ops, took)
 					}
 				}
 				free := len(listContenders(t, ctx, sc.locks[0])) == 0
-				if last := i == len(ops)-1; free != last { // PEER-24, REENT-S1
+				if last := i == len(ops)-1; free != last { // REENT-S1
 					t.Fatalf("%s: free after step %d: %v, want %v", ops, i, free, last)
 				}
 			}
@@ -973,7 +1021,7 @@ func TestTryAcquireAndGraceSurviveFaults(t *testing.T) {
 						case <-time.After(10 * time.Minute):
 							t.Fatal("both hang")
 						}
-						if (a.h == nil) == (a.err == nil) { // PEER-10
+						if (a.h == nil) == (a.err == nil) {
 							t.Errorf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if err := a.err; err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, recipes.ErrNotAcquired) && !errors.Is(err, zk.ErrSessionExpired) &&

@@ -270,7 +270,7 @@ func TestGraceRecordCancelled(t *testing.T) {
 			some, cancel := context.WithTimeout(ctx, d)
 			h, err := sc.graceful(0).Acquire(some)
 			cancel()
-			if (h == nil) == (err == nil) { // PEER-10
+			if (h == nil) == (err == nil) {
 				t.Fatalf("got %v and %v, want either a grant or an error", h, err)
 			}
 			if err == nil {

@@ -203,6 +203,8 @@ func TestRWLockContenders(t *testing.T) {
 
 // A downgrade admits no waiting writer (RW-S2): the reader takes over the
 // writer's place and token.
+//
+// Bug to avoid: a writer enters after a downgrade (CURATOR-621).
 func TestDowngradeKeepsWritersOut(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
@@ -231,13 +233,13 @@ func TestDowngradeKeepsWritersOut(t *testing.T) {
 				t.Errorf("%s became %s, want the same sequence number", w.Path(), r.Path())
 			}
 			b := granted(t, before)
-			waiting(t, writer) // PEER-25, RW-S2
+			waiting(t, writer) // RW-S2
 			waiting(t, after)
 			must(t, w.Release(ctx)) // of what has ended: it takes nothing from the reader
 			isHeld(t, r)
 			must(t, r.Verify(ctx))
 			must(t, b.Release(ctx))
-			waiting(t, writer) // PEER-25
+			waiting(t, writer)
 			must(t, r.Release(ctx))
 			h := granted(t, writer)
 			if h.Token() <= r.Token() { // RW-S3
@@ -252,6 +254,8 @@ func TestDowngradeKeepsWritersOut(t *testing.T) {
 
 // These five steps made kazoo's reader and second writer wait for each other. A
 // waiter must watch only lower numbers (RW-L2).
+//
+// Bug to avoid: reader and writer wait for each other (kazoo #649).
 func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
@@ -264,15 +268,17 @@ func TestReaderDoesNotWaitForLaterWriter(t *testing.T) {
 			reader := sc.joins(t, ctx, 1, 1, lock(1).RLock)
 			second := sc.joins(t, ctx, 2, 1, lock(2).Lock)
 			must(t, first.Release(ctx))
-			r := granted(t, reader) // PEER-26: it does not wait for the writer that came later
+			r := granted(t, reader) // it does not wait for the writer that came later
 			waiting(t, second)
 			must(t, r.Release(ctx))
-			must(t, granted(t, second).Release(ctx)) // PEER-26
+			must(t, granted(t, second).Release(ctx))
 		}
 	})
 }
 
 // A waiter does not poll.
+//
+// Bug to avoid: the second writer spins after the first unlock (etcd #6408).
 func TestWaitingWriterDoesNotSpin(t *testing.T) {
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		reads := func() int64 {
@@ -289,7 +295,7 @@ func TestWaitingWriterDoesNotSpin(t *testing.T) {
 			}
 			must(t, h.Release(ctx))
 			h = granted(t, next)
-			if n := reads() - before; n > 4 { // PEER-27
+			if n := reads() - before; n > 4 {
 				t.Errorf("%d reads for a hand-over, want at most 4", n)
 			}
 		}
@@ -351,8 +357,7 @@ func TestRWLockWakeups(t *testing.T) {
 	})
 }
 
-// What Curator and kazoo write is honoured, and every other child is skipped
-// (PEER-15).
+// What Curator and kazoo write is honoured, and every other child is skipped.
 func TestRWLockForeignNames(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		create := func(name string) zk.Znode {
@@ -464,7 +469,7 @@ func TestDowngradeFaults(t *testing.T) {
 						fault(t, ctx, sc, r, cancel)
 						healCluster(sc.c)
 						a := soon(t, "it hangs", done)
-						if (a.h == nil) == (a.err == nil) { // PEER-10
+						if (a.h == nil) == (a.err == nil) {
 							t.Fatalf("got %v and %v, want either a grant or an error", a.h, a.err)
 						}
 						if w.Valid() {
@@ -488,7 +493,7 @@ func TestDowngradeFaults(t *testing.T) {
 	}
 }
 
-// One value is for all goroutines (PEER-32), and readers and writers exclude
+// One value is for all goroutines, and readers and writers exclude
 // each other whatever the order.
 func TestRWLockManyGoroutines(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {

@@ -366,6 +366,9 @@ func TestSemaphoreSharesPathWithCurator(t *testing.T) {
 
 // An acquire that is interrupted at any step, by a canceled context or a
 // suspension, leaves no lease that nobody owns.
+//
+// Bug to avoid: an interrupted acquire leaves a lease that blocks all
+// (CURATOR-315, CURATOR-335, CURATOR-462).
 func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for i := range size(60, 16) {
@@ -393,7 +396,7 @@ func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 				t.Errorf("got %v, want no error", a.err)
 			}
 			cancel()
-			must(t, granted(t, start(ctx, semaphore(sc.s[2], 1).Acquire)).Release(ctx)) // PEER-29
+			must(t, granted(t, start(ctx, semaphore(sc.s[2], 1).Acquire)).Release(ctx))
 			sc.none(t, ctx, 0)
 			sc.active(t, 0)
 		}
@@ -401,6 +404,8 @@ func TestInterruptedAcquireLeavesNoLease(t *testing.T) {
 }
 
 // Concurrent tries never exceed the limit, at any index of the log.
+//
+// Bug to avoid: a semaphore has more leases than its limit (kazoo #213).
 func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 	onScene(t, zktest.Config{Base: zk.Config{WatchBuffer: 1 << 16}}, func(t *testing.T, ctx context.Context, sc *scene) {
 		watching, stop := context.WithCancel(ctx)
@@ -426,7 +431,7 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 				}
 			}
 			must(t, sc.c.Quiesce(ctx))
-			g.says(t, 0, limit) // PEER-30
+			g.says(t, 0, limit)
 		}
 		sc.c.Network().Latency(0, 2*time.Millisecond)
 		var all sync.WaitGroup
@@ -459,13 +464,15 @@ func TestSemaphoreNeverExceedsLimit(t *testing.T) {
 		all.Wait()
 		healCluster(sc.c)
 		must(t, sc.c.Quiesce(ctx))
-		g.says(t, 0, limit) // PEER-30, SEM-S1: and it was used to the full
+		g.says(t, 0, limit) // SEM-S1: and it was used to the full
 		stop()
 	})
 }
 
 // A first waiter that dies, or fails to leave, does not block the wait queue
 // forever.
+//
+// Bug to avoid: a dead waiter stays first in the queue (kazoo #429).
 func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for _, how := range []string{"canceled, partitioned", "canceled, answers lost", "expired", "suspended"} {
@@ -492,7 +499,7 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 			}
 			must(t, h.Release(ctx))
 			healCluster(sc.c)
-			must(t, granted(t, next).Release(ctx)) // PEER-31, SEM-L2
+			must(t, granted(t, next).Release(ctx)) // SEM-L2
 			sc.none(t, ctx, 0)
 			sc.active(t, 0)
 		}
@@ -500,6 +507,8 @@ func TestFailedFirstWaiterDoesNotBlockOthers(t *testing.T) {
 }
 
 // One value is for all goroutines.
+//
+// Bug to avoid: a recipe is not safe for concurrent use (CURATOR-376).
 func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		const limit = 5
@@ -537,13 +546,15 @@ func TestSemaphoreIsSafeForConcurrentUse(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if most > limit || most < 2 { // PEER-32, SEM-S1
+		if most > limit || most < 2 { // SEM-S1
 			t.Errorf("%d in at once, want 2 to %d", most, limit)
 		}
 	})
 }
 
 // After all members restart, the units of the dead holders are freed.
+//
+// Bug to avoid: units are not freed after a restart (CURATOR-595).
 func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 3 {
@@ -564,7 +575,7 @@ func TestSemaphoreFreesUnitsAfterRestart(t *testing.T) {
 		}
 		var in []*recipes.Held
 		for i := range 3 {
-			in = append(in, granted(t, start(ctx, recipes.NewSemaphore(source(ctx, c.Member(i)), "/sem", 3).Acquire))) // PEER-33
+			in = append(in, granted(t, start(ctx, recipes.NewSemaphore(source(ctx, c.Member(i)), "/sem", 3).Acquire)))
 		}
 		for _, h := range in {
 			must(t, h.Release(ctx))
@@ -657,7 +668,7 @@ func TestSemaphoreManyWaiters(t *testing.T) {
 	})
 }
 
-// Semaphores that were used leave nothing, at all three levels (PEER-21).
+// Semaphores that were used leave nothing, at all three levels.
 func TestSemaphoresLeaveNoDirectories(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		for i := range 20 {
@@ -675,7 +686,7 @@ func TestSemaphoresLeaveNoDirectories(t *testing.T) {
 }
 
 // The reaper takes the directories away between any two steps: no call fails
-// for it (PEER-20).
+// for it.
 func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{ReapInterval: 100 * time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		c.Network().Latency(0, 2*time.Millisecond)
@@ -688,7 +699,7 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 				fn = sem.TryAcquire
 			}
 			h, err := fn(ctx)
-			must(t, err) // PEER-20, E7
+			must(t, err) // E7
 			if strings.HasSuffix(h.Path(), "-0000000000") {
 				reaped++
 			}

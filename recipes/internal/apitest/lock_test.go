@@ -278,7 +278,7 @@ func TestTryAcquireNeverWaits(t *testing.T) {
 			if list := listContenders(t, ctx, l); len(list) != 1 { // LOCK-S3
 				t.Fatalf("in the wait queue: %+v, want one", list)
 			}
-			// A foreign child makes no difference (PEER-15).
+			// A foreign child makes no difference.
 			_, err = sc.s[0].Create(ctx, "/app/lock/foreign", nil, zk.Ephemeral)
 			must(t, err)
 			_, err = sc.locks[(i+1)%3].TryAcquire(ctx)
@@ -667,8 +667,7 @@ func TestDoAlwaysReleases(t *testing.T) {
 		}), failed)
 		free()
 		wants(t, l.Do(some, func(context.Context, *recipes.Held) error { t.Error("fn was called"); return nil }), failed, context.Canceled)
-		// A loss cancels fn's context, and is returned with fn's error
-		// (PEER-19, PEER-14).
+		// A loss cancels fn's context, and is returned with fn's error.
 		sc.suspend(t, 0)
 		healCluster(sc.c)
 		sc.active(t, 0)

@@ -387,7 +387,7 @@ func TestTimedLeaseFaults(t *testing.T) {
 			some, cancel := context.WithTimeout(ctx, time.Duration(r.IntN(12))*time.Millisecond)
 			h, err := a.Try(some)
 			cancel()
-			if (h == nil) == (err == nil) { // PEER-10
+			if (h == nil) == (err == nil) {
 				t.Fatalf("got %v and %v, want either a grant or an error", h, err)
 			}
 			outcomes[err == nil]++

@@ -215,7 +215,10 @@ func TestMigrateRunsExternalStepOnce(t *testing.T) {
 }
 
 // An instance that has lost the lock unawares cannot repeat a step, because the
-// step's transaction also creates the record (PEER-68, MIG-S1).
+// step's transaction also creates the record (MIG-S1).
+//
+// Bug to avoid: a program that has lost its lock makes the same changes again
+// (Curator's MigrationManager).
 func TestMigrateLockLost(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -246,8 +249,7 @@ func TestMigrateLockLost(t *testing.T) {
 	})
 }
 
-// Each step is applied once, whatever fails at whatever point (MIG-S1,
-// PEER-05).
+// Each step is applied once, whatever fails at whatever point (MIG-S1).
 func TestMigrateFaults(t *testing.T) {
 	for seed := range uint64(size(40, 6)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -354,10 +356,10 @@ func TestMigrateReactions(t *testing.T) {
 		still(t, "it ends", makes)
 		still(t, "it ends", waits)
 		cancel()
-		wants(t, soon(t, "it continues", makes), context.Canceled) // PEER-17
+		wants(t, soon(t, "it continues", makes), context.Canceled)
 		wants(t, soon(t, "it waits", waits), context.Canceled)
 		must(t, c.Quiesce(ctx))
-		eventually(t, "somebody is left in the wait queue", func() bool { return len(below(t, ctx, c.Member(at), migrations+"-lock")) == 0 }) // PEER-07
+		eventually(t, "somebody is left in the wait queue", func() bool { return len(below(t, ctx, c.Member(at), migrations+"-lock")) == 0 })
 
 		// An operator deletes what waits in the queue.
 		makes, waits = begin(ctx, s, other)

@@ -166,7 +166,7 @@ func TestModelCost(t *testing.T) {
 }
 
 // A Model handles an expiry, a lost leader and a canceled context like a Value.
-// A write takes effect once, or its outcome is reported as unknown (PEER-05).
+// A write takes effect once, or its outcome is reported as unknown.
 // On a member it resumes with the next session.
 func TestModelReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -192,7 +192,7 @@ func TestModelReactions(t *testing.T) {
 		cancel()
 		err = soon(t, "it waits", done)
 		wants(t, err, context.Canceled)
-		if !zk.MaybeApplied(err) { // PEER-10
+		if !zk.MaybeApplied(err) {
 			t.Errorf("got %v, want an error that says it may be written", err)
 		}
 		healCluster(c)

@@ -459,7 +459,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		done()
 		func() {
 			defer func() {
-				if v := recover(); v != "oh" { // PEER-64: not lost in another goroutine
+				if v := recover(); v != "oh" { // not lost in another goroutine
 					t.Errorf("panicked with %v, want oh", v)
 				}
 			}()
@@ -487,7 +487,7 @@ func TestPartitionerRunPassesOnErrorsAndPanics(t *testing.T) {
 		p := recipes.NewPartitioner(s, "/w", "me", []string{"a", "a"})
 		some, cancel = context.WithTimeout(ctx, time.Minute)
 		err := p.Run(some, func(inner context.Context, item string, h *recipes.Held) error {
-			if got := p.Owned(); !slices.Equal(got, []string{"a"}) { // PEER-18
+			if got := p.Owned(); !slices.Equal(got, []string{"a"}) {
 				t.Errorf("owned %q, want only a", got)
 			}
 			wants(t, p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil }), zk.ErrBadArguments) // it is running

@@ -21,6 +21,11 @@ import (
 
 // presenceReactions is what happens to a presence on the scene's first member,
 // whose shared session has a timeout of a few seconds.
+//
+// Bug to avoid: a presence deletes a parent, is not published again, comes back
+// after its end, has old data, is not retried, or is deleted although it should
+// stay, and one bad entry hides all others (CURATOR-506, CURATOR-258,
+// CURATOR-164, CURATOR-181, CURATOR-146, CURATOR-617, CURATOR-94, CURATOR-574).
 var presenceReactions = []struct {
 	event string
 	fn    func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member)
@@ -47,7 +52,7 @@ var presenceReactions = []struct {
 		must(t, p.start(ctx))
 		must(t, p.set(ctx, "b"))
 		z := sc.only(t, ctx, "b", zk.Znode{})
-		for range 3 { // REG-L1, REG-S3, PEER-62: again and again, with what was set last
+		for range 3 { // REG-L1, REG-S3: again and again, with what was set last
 			s, err := source(ctx, m).Session(ctx)
 			must(t, err)
 			must(t, sc.c.Expire(ctx, s))
@@ -141,8 +146,8 @@ var presenceReactions = []struct {
 			if err == nil {
 				must(t, p.stop(ctx))
 			} else {
-				wants(t, err, context.DeadlineExceeded)   // PEER-10
-				if took := time.Since(began); took != d { // PEER-17
+				wants(t, err, context.DeadlineExceeded)
+				if took := time.Since(began); took != d {
 					t.Errorf("cut after %v: it took %v, want exactly that", d, took)
 				}
 			}
@@ -184,7 +189,7 @@ var presenceReactions = []struct {
 			if took := time.Since(began); took < ttl-ttl/3 {
 				t.Errorf("gone after %v, want at least %v", took, ttl-ttl/3)
 			}
-		case k.stays: // PEER-62: it outlives its process (REG-S4)
+		case k.stays: // it outlives its process (REG-S4)
 			time.Sleep(3 * s.Timeout())
 			must(t, sc.s[1].Delete(ctx, sc.only(t, ctx, "a", zk.Znode{}).Path, zk.AnyVersion))
 		default: // GRP-L1
@@ -213,7 +218,7 @@ var presenceReactions = []struct {
 		must(t, p.start(ctx))
 		must(t, p.set(ctx, "b"))
 		z := sc.only(t, ctx, "b", zk.Znode{})
-		for range 20 { // PRES-L1, PEER-62: not the first time alone
+		for range 20 { // PRES-L1: not the first time alone
 			began := time.Now()
 			must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 			z = sc.only(t, ctx, "b", z)
@@ -282,7 +287,7 @@ var presenceReactions = []struct {
 		for n := range 4 {
 			p := k.make(source(ctx, m), "a")
 			sc.c.DropForwards(sc.at[0], n)
-			must(t, p.start(ctx)) // PEER-04: one, and it is known
+			must(t, p.start(ctx)) // one, and it is known
 			z := sc.only(t, ctx, "a", zk.Znode{})
 			sc.c.DropForwards(sc.at[0], n)
 			must(t, p.set(ctx, "b"))
@@ -314,7 +319,7 @@ var presenceReactions = []struct {
 		if k.ttl {
 			must(t, sc.s[1].Delete(ctx, "/app/here/p", zk.AnyVersion))
 		}
-		sc.nobody(t, ctx, "after Stop") // PEER-62: a phantom
+		sc.nobody(t, ctx, "after Stop") // a phantom
 	}},
 	{"stopped while it is re-created", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {
 		_, err := source(ctx, m).Session(ctx)
@@ -402,7 +407,7 @@ func TestPresenceRepublishesNewestData(t *testing.T) {
 				})
 				healCluster(sc.c)
 				must(t, soon(t, "not set", set))
-				for range 3 { // PEER-62: CURATOR-146, CURATOR-181
+				for range 3 { // CURATOR-146, CURATOR-181
 					z := sc.only(t, ctx, "new", zk.Znode{})
 					must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion))
 					z = sc.only(t, ctx, "new", z)
@@ -428,7 +433,7 @@ func TestPresenceDoesNotAdoptOldZnode(t *testing.T) {
 		started := make(chan error, 1)
 		go func() { started <- p.Start(ctx) }()
 		synctest.Wait()
-		if len(started) > 0 { // PEER-03
+		if len(started) > 0 {
 			t.Fatal("it has taken what is another's")
 		}
 		must(t, former.Close())
@@ -448,7 +453,7 @@ func TestPresenceSurvivesReapedParent(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{ReapInterval: time.Millisecond}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
 		g, r := recipes.NewGroup(source(ctx, m), "/a/b/group"), recipes.NewRegistry[string](source(ctx, m), "/a/b/services")
-		for i := range 200 { // PEER-20
+		for i := range 200 {
 			p, err := g.Join(ctx, "p", nil)
 			must(t, err)
 			reg, err := r.Register(ctx, recipes.Instance[string]{Name: "web", ID: "i"})
@@ -459,18 +464,21 @@ func TestPresenceSurvivesReapedParent(t *testing.T) {
 			time.Sleep(time.Duration(i%7) * 500 * time.Microsecond)
 		}
 		time.Sleep(time.Second)
-		residue(t, ctx, c, "/") // PEER-21
+		residue(t, ctx, c, "/")
 	})
 }
 
 // Closed presences leave no goroutine, watch or memory.
+//
+// Bug to avoid: a znode with a time to live is never deleted, and a thread is
+// left running (curator #1258, curator #1263).
 func TestClosedPresencesLeakNothing(t *testing.T) {
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
 		synctest.Wait()
 		goroutines, watches := runtime.NumGoroutine(), c.Member(0).Stats().Watches
 		g := recipes.NewGroup(s, "/g")
-		for i := range size(10000, 300) { // PEER-63: #1263
+		for i := range size(10000, 300) { // #1263
 			p := recipes.NewPresence(s, fmt.Sprint("/p/", i), nil)
 			must(t, p.Start(ctx))
 			ttl := recipes.NewTTLPresence(s, "/ttl", time.Hour)
@@ -486,7 +494,7 @@ func TestClosedPresencesLeakNothing(t *testing.T) {
 			must(t, ttl.Stop(ctx))
 		}
 		synctest.Wait()
-		if n := runtime.NumGoroutine(); n > goroutines+5 { // PRES-L2, PEER-63
+		if n := runtime.NumGoroutine(); n > goroutines+5 { // PRES-L2
 			t.Errorf("%d goroutines, want at most 5 more than the %d before", n, goroutines)
 		}
 		if n := c.Member(0).Stats().Watches; n != watches {

@@ -192,7 +192,7 @@ func TestPresenceStopDeletesItsOwn(t *testing.T) {
 		must(t, p.Start(ctx))
 		must(t, p.Stop(ctx))
 		must(t, p.Stop(ctx))                                        // again is fine
-		if _, ok, err := s.Exists(ctx, "/dir"); !ok || err != nil { // PEER-62: the parent is not ours
+		if _, ok, err := s.Exists(ctx, "/dir"); !ok || err != nil { // the parent is not ours
 			t.Errorf("the parent is gone, %v", err)
 		}
 		wants(t, p.Set(ctx, nil), zk.ErrClosed)

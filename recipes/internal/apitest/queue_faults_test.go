@@ -40,7 +40,7 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 		fill(10)
 		few := steps()
 		fill(1000)
-		if many := steps(); many != few || many > 5*10 { // PEER-48, Q-L3
+		if many := steps(); many != few || many > 5*10 { // Q-L3
 			t.Errorf("%d reads for five takes with 4,000 entries, %d with 40, want the same, and at most 50", many, few)
 		}
 		// Claimed entries are skipped one by one, and the scan stops after
@@ -62,6 +62,8 @@ func TestMixedBacklogCostsNoMoreReads(t *testing.T) {
 
 // A consumer whose member catches up from a snapshot gets the jobs that were
 // put meanwhile.
+//
+// Bug to avoid: a consumer misses new items after a partition (CURATOR-623).
 func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 	for _, kind := range []string{"healed in time", "healed late", "by a snapshot"} {
 		t.Run(kind, func(t *testing.T) {
@@ -84,12 +86,12 @@ func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 					time.Sleep(time.Minute)
 				}
 				healCluster(c)
-				must(t, received(t, ch, 1).Ack(ctx)) // PEER-49, Q-L2, on the next session if healed late
+				must(t, received(t, ch, 1).Ack(ctx)) // Q-L2, on the next session if healed late
 				ch = receiving(ctx, q)
 				must(t, received(t, ch, 2).Ack(ctx))
 				ch = receiving(ctx, q)
 				must(t, far.Put(ctx, 3))
-				must(t, received(t, ch, 3).Ack(ctx)) // PEER-49, Q-L2
+				must(t, received(t, ch, 3).Ack(ctx)) // Q-L2
 			})
 		})
 	}
@@ -97,6 +99,8 @@ func TestConsumerCatchesUpFromSnapshot(t *testing.T) {
 
 // If another consumer takes a job between the scan and the claim, no claim is
 // left, and the next job is taken.
+//
+// Bug to avoid: stale claims block the consumers (kazoo #366, PR #501).
 func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		f := follower(t, ctx, c)
@@ -128,9 +132,9 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 				must(t, err)
 			}
 			healCluster(c)
-			r := soon(t, "blocked", first) // PEER-50
+			r := soon(t, "blocked", first)
 			must(t, r.err)
-			all(t, "blocked", 1, second) // PEER-50
+			all(t, "blocked", 1, second)
 			if got := r.m.Value; got != 2 && got != 3 && (got != 5 || kind != "put again") {
 				t.Errorf("%s: received %d, want a job that is still in the queue", kind, got)
 			}
@@ -141,7 +145,7 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 			for n := len(names(t, ctx, other, "/q/entries")); n > 0; n-- {
 				take(t, ctx, far, 1)
 			}
-			if left := names(t, ctx, other, "/q/taken"); len(left) != 0 { // PEER-50
+			if left := names(t, ctx, other, "/q/taken"); len(left) != 0 {
 				t.Errorf("%s: claims %q are left, want none", kind, left)
 			}
 		}
@@ -149,12 +153,15 @@ func TestLostClaimRaceLeavesNoClaim(t *testing.T) {
 		_, err := other.Create(ctx, "/q/taken/entry-100-0000009999", nil, zk.Parents)
 		must(t, err)
 		must(t, far.Put(ctx, 6))
-		must(t, receive(t, ctx, far, 6).Ack(ctx)) // PEER-50
+		must(t, receive(t, ctx, far, 6).Ack(ctx))
 	})
 }
 
 // Two jobs that are put while a consumer waits come in their order, and a watch
 // that ends is an error.
+//
+// Bug to avoid: items come out of order, and a closed watch causes a nil
+// dereference (etcd's Dequeue).
 func TestWaitingConsumerKeepsOrder(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(1))
@@ -174,19 +181,19 @@ func TestWaitingConsumerKeepsOrder(t *testing.T) {
 				must(t, s.Sync(ctx))
 				ch = receiving(ctx, q)
 			}
-			must(t, received(t, ch, 1).Ack(ctx)) // PEER-51, Q-S4
+			must(t, received(t, ch, 1).Ack(ctx)) // Q-S4
 			must(t, receive(t, ctx, q, 2).Ack(ctx))
 		}
 		ch := receiving(ctx, q)
 		must(t, s.Close())
 		r := soon(t, "it waits forever", ch)
 		wants(t, r.err, zk.ErrClosed)
-		if r.m != nil { // PEER-51
+		if r.m != nil {
 			t.Errorf("got %v, want no job", r.m.Value)
 		}
 		ch = receiving(ctx, newQueue(source(ctx, c.Member(2))))
 		must(t, crashMember(c, 2))
-		if r := soon(t, "it waits forever", ch); r.err == nil || r.m != nil { // PEER-51
+		if r := soon(t, "it waits forever", ch); r.err == nil || r.m != nil {
 			t.Errorf("got %+v, want an error and no job", r)
 		}
 	})
@@ -208,7 +215,7 @@ func TestCanceledConsumersLeakNothing(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if st := m.Stats(); st.Watches != 0 || st.Ephemerals != 0 { // PEER-52
+		if st := m.Stats(); st.Watches != 0 || st.Ephemerals != 0 {
 			t.Errorf("%d watches, %d ephemerals, want none", st.Watches, st.Ephemerals)
 		}
 	})

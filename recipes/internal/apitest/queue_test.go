@@ -140,9 +140,9 @@ func TestQueueNumbersGrow(t *testing.T) {
 				must(t, err)
 			}
 			m := receive(t, ctx, q, 1)
-			same(t, "by number", take(t, ctx, q, 3), 3, 2, 5) // PEER-16, Q-S4, E11
+			same(t, "by number", take(t, ctx, q, 3), 3, 2, 5) // Q-S4, E11
 			must(t, m.Nack(ctx, 0))
-			same(t, "by number", take(t, ctx, q, 3), 1, 0, 4) // PEER-16, Q-S4, E11
+			same(t, "by number", take(t, ctx, q, 3), 1, 0, 4) // Q-S4, E11
 		}
 	})
 }
@@ -883,6 +883,9 @@ func TestQueueWakesOne(t *testing.T) {
 }
 
 // The cost of dequeuing does not depend on the backlog.
+//
+// Bug to avoid: a queue collapses under its backlog
+// (Netflix/curator #76, #173).
 func TestQueueBacklog(t *testing.T) {
 	backlog := size(1_000_000, testsize.Pick(20_000, 100_000))
 	quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -927,7 +930,7 @@ func TestQueueBacklog(t *testing.T) {
 		grow(backlog)
 		for what, fn := range steps {
 			r, s, a := cost(fn)
-			if was := small[what]; r != was.reads || r > 12 || s > was.scanned || float64(a) > 1.5*float64(was.allocs)+50 { // Q-L3, PEER-48
+			if was := small[what]; r != was.reads || r > 12 || s > was.scanned || float64(a) > 1.5*float64(was.allocs)+50 { // Q-L3
 				t.Errorf("%s: %d reads of %d entries and %d allocations with %d entries, %d, %d and %d with a thousand, want the same reads (at most 12), no more entries and about as many allocations", what, r, s, a, backlog, was.reads, was.scanned, was.allocs)
 			}
 		}
@@ -935,6 +938,8 @@ func TestQueueBacklog(t *testing.T) {
 }
 
 // Putting and taking leaves nothing in memory.
+//
+// Bug to avoid: memory grows (kazoo #175).
 func TestQueueLeaksNoMemory(t *testing.T) {
 	testsize.LongOnly(t, "it takes thousands of jobs, and the race detector needs memory of its own")
 	quietBubble(t, 1, zktest.Config{Base: zk.Config{FeedBytes: 64 << 10}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -968,7 +973,7 @@ func TestQueueLeaksNoMemory(t *testing.T) {
 		before := cycles(6000) // its pools and buffers have their size then
 		n := size(1_000_000, 5000)
 		after := cycles(n)
-		if grown := int64(after) - int64(before); grown > int64(size(1<<20, 256<<10)) { // Q-L4, PEER-52
+		if grown := int64(after) - int64(before); grown > int64(size(1<<20, 256<<10)) { // Q-L4
 			t.Errorf("the heap grew by %d bytes in %d cycles, want at most %d", grown, n, size(1<<20, 256<<10))
 		}
 		st := m.Stats()

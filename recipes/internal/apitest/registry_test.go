@@ -110,7 +110,7 @@ func TestRegistrySkipsForeignZnodes(t *testing.T) {
 		r := recipes.NewRegistry[meta](s, "/services")
 		good, err := r.Register(ctx, recipes.Instance[meta]{Name: "web", ID: "m", Enabled: true})
 		must(t, err)
-		bad := map[string]string{ // PEER-62: CURATOR-574
+		bad := map[string]string{ // CURATOR-574
 			"empty": "", "null": "null", "text": "hello", "array": "[]", "object": "{}", "no id": `{"name":"web"}`, "other type": `{"name":"web","id":"x","serviceType":"ODD"}`,
 			"payload": `{"name":"web","id":"x","serviceType":"STATIC","payload":"text"}`, "port": `{"name":"web","id":"x","serviceType":"STATIC","port":"http"}`,
 			"partitioned": `{"name":"web","id":"x","servi`, "two": `{"name":"web","id":"x","serviceType":"STATIC"}{}`,
@@ -223,7 +223,7 @@ func TestRegistryTakesOver(t *testing.T) {
 			cancel()
 			wants(t, err, context.DeadlineExceeded)
 			healCluster(sc.c)
-			reg, err := r.Register(ctx, in) // PEER-62: CURATOR-617
+			reg, err := r.Register(ctx, in) // CURATOR-617
 			must(t, err)
 			must(t, reg.Deregister(ctx))
 		}
@@ -535,8 +535,8 @@ func TestProviderPicksTheEnabled(t *testing.T) {
 	})
 }
 
-// Pick from a strategy and a consumer that use the provider themselves
-// (PEER-18), and by many at once.
+// Pick from a strategy and a consumer that use the provider themselves,
+// and by many at once.
 func TestProviderIsReentrant(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -634,7 +634,7 @@ func FuzzRegistryDecode(f *testing.F) {
 			t.Fatal(err)
 		}
 		list, err := r.Instances(t.Context(), "s")
-		if err != nil || len(list) == 0 || list[0].ID != "good" { // PEER-62: CURATOR-574
+		if err != nil || len(list) == 0 || list[0].ID != "good" { // CURATOR-574
 			t.Fatalf(`got %+v, %v, want "good" first`, list, err)
 		}
 	})

@@ -157,7 +157,10 @@ func TestTwoPhaseConcurrentVotes(t *testing.T) {
 }
 
 // A site that does not vote blocks nobody: any participant decides at the
-// deadline (2PC-L1, PEER-69).
+// deadline (2PC-L1).
+//
+// Bug to avoid: all sites wait for a coordinator that is gone (the two-phased
+// commit of ZooKeeper's recipes page).
 func TestTwoPhaseDeadline(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -317,7 +320,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 		}},
 		{"answer lost", func(t *testing.T, ctx context.Context, c *zktest.Cluster, m *zk.Member, own *recipes.Proposal, others func(bool)) {
 			for i := range c.Len() {
-				c.DropForwards(i, 1) // PEER-04
+				c.DropForwards(i, 1)
 			}
 			must(t, own.Vote(ctx, true))
 			others(true)
@@ -330,7 +333,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 			began := time.Now()
 			cancel(zk.ErrNotMember)
 			v := soon(t, "it waits", ch)
-			wants(t, v.err, context.Canceled, zk.ErrNotMember) // PEER-10, PEER-17
+			wants(t, v.err, context.Canceled, zk.ErrNotMember)
 			if v.at != began || v.commit {
 				t.Errorf("%v later: %v, want an abort at once", v.at.Sub(began), v.commit)
 			}
@@ -473,7 +476,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 }
 
 // Each write takes effect once, even if the leader dies between commit and
-// reply (PEER-04, PEER-05, E1).
+// reply (E1).
 func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		tp := recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc")

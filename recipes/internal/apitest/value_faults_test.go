@@ -138,7 +138,7 @@ func TestValueIsWrittenOnceWhenReplyIsLost(t *testing.T) {
 					} else {
 						err := soon(t, "no reply", done)
 						wants(t, err, fault.target)
-						if !zk.MaybeApplied(err) { // PEER-05
+						if !zk.MaybeApplied(err) {
 							t.Errorf("it failed with %v, want an error that is MaybeApplied", err)
 						}
 						healCluster(c)
@@ -189,7 +189,7 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 				}
 			})
 		}
-		for i := range 64 { // PEER-32
+		for i := range 64 {
 			all.Go(func() {
 				for range 5 {
 					if _, _, err := n.Add(ctx, 1); err != nil {
@@ -221,6 +221,8 @@ func TestValueIsSafeForConcurrentUse(t *testing.T) {
 
 // A value that is changed while its watcher is suspended is not kept stale;
 // version 0 is a change like any other.
+//
+// Bug to avoid: a shared value stays stale (CURATOR-311, CURATOR-329).
 func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
@@ -239,7 +241,7 @@ func TestWatchSeesChangeDuringSuspension(t *testing.T) {
 		must(t, s.Delete(ctx, "/v", zk.AnyVersion))
 		must(t, v.Set(ctx, 2)) // in version 0, as before
 		healCluster(c)
-		for y := soon(t, "nothing", got); y.v != 2; y = soon(t, "nothing", got) { // PEER-55
+		for y := soon(t, "nothing", got); y.v != 2; y = soon(t, "nothing", got) {
 			if y.err != nil || y.v == 1 {
 				t.Fatalf("got %+v, want another value than 1", y)
 			}

@@ -305,7 +305,7 @@ func TestValueEvents(t *testing.T) {
 				if y := soon(t, "nothing", got); y.v != 100 || y.err != nil {
 					t.Errorf("got %+v, want 100", y)
 				}
-				must(t, v.Set(ctx, i)) // version 0 each time: PEER-55
+				must(t, v.Set(ctx, i)) // version 0 each time
 				if y := soon(t, "nothing", got); y.v != i || y.err != nil {
 					t.Errorf("got %+v, want %d", y, i)
 				}
@@ -315,7 +315,7 @@ func TestValueEvents(t *testing.T) {
 			stop()
 			wants(t, soon(t, "it continues", got).err, context.Canceled)
 			synctest.Wait()
-			if n := c.Member(0).Stats().Watches; n != 0 { // VAL-L2, PEER-59
+			if n := c.Member(0).Stats().Watches; n != 0 { // VAL-L2
 				t.Errorf("%d watches, want none", n)
 			}
 		})
@@ -336,7 +336,7 @@ func TestValueEvents(t *testing.T) {
 				}
 			})
 			healCluster(c)
-			if y := soon(t, "nothing", got); y.v != 199 || y.err != nil { // VAL-L1, PEER-55
+			if y := soon(t, "nothing", got); y.v != 199 || y.err != nil { // VAL-L1
 				t.Errorf("got %+v, want 199", y)
 			}
 			stop()

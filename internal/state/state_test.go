@@ -394,7 +394,7 @@ func TestCloseDeletesEphemeralsUnderOneZxid(t *testing.T) {
 }
 
 // CG-10: each batch takes effect once, in order; older incarnations and
-// strangers are refused (E1).
+// strangers are refused (P3).
 func TestBatchesApplyOnceInOrder(t *testing.T) {
 	s := New()
 	s.Configure([]Server{{"a", true}})

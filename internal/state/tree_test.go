@@ -234,7 +234,7 @@ func TestVersionWrapsAndSkipsMinusOne(t *testing.T) {
 	}
 }
 
-// DM-29, E11: the counter grows past ten digits and past 32 bits; cversion is
+// DM-29: the counter grows past ten digits and past 32 bits; cversion is
 // computed in 32 bits (DM-30).
 func TestCounterNeverWraps(t *testing.T) {
 	w := newWorld()

@@ -306,7 +306,7 @@ func TestReadSetsItsWatchAtomically(t *testing.T) {
 }
 
 // A watch that begins with a read reports every later change once and in order,
-// on any member. A read after an event shows that change (E4).
+// on any member. A read after an event shows that change (P14).
 func TestWatchBeginsWithRead(t *testing.T) {
 	const changes = 200
 	rig.Bubble(t, 3, zktest.Config{Base: zk.Config{WatchBuffer: 2 * changes}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -353,7 +353,7 @@ func TestWatchBeginsWithRead(t *testing.T) {
 				for err == nil && last(paths[1]).Version < changes/2 {
 					ev := <-w.Events()
 					l.told = append(l.told, ev.Zxid)
-					if now := last(ev.Path).Mzxid; now < ev.Zxid { // E4
+					if now := last(ev.Path).Mzxid; now < ev.Zxid { // P14
 						t.Errorf("read %v after the event of %v, want at least that zxid", now, ev.Zxid)
 					}
 				}
@@ -375,7 +375,7 @@ func TestWatchBeginsWithRead(t *testing.T) {
 					want = append(want, z)
 				}
 			}
-			if fmt.Sprint(l.told) != fmt.Sprint(want) { // E4
+			if fmt.Sprint(l.told) != fmt.Sprint(want) { // P14
 				t.Fatalf("from %v on it was told of %d changes, there were %d", l.from, len(l.told), len(want))
 			}
 		}

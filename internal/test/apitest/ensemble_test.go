@@ -349,7 +349,7 @@ func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
 }
 
 // A lagging follower gets a snapshot. Its watchers get the differences, and its
-// sessions survive (E8, P17).
+// sessions survive (WT-35, P17).
 func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)

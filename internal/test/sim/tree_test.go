@@ -88,7 +88,7 @@ func (c *numberCheck) add(res zk.Result) {
 }
 
 // check fails unless the numbers grow with the zxids, without repeats (DM-25,
-// E11).
+// DM-29).
 func (c *numberCheck) check() error {
 	slices.SortFunc(c.list, func(a, b number) int { return cmp.Or(cmp.Compare(a.zxid, b.zxid), cmp.Compare(a.seq, b.seq)) })
 	for i := 1; i < len(c.list); i++ {

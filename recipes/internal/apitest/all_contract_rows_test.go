@@ -462,7 +462,7 @@ func checkOpOptions(x *parties) {
 	must(x.T, failureOf(s.Do(x.ctx, set))) // it is still there, and open
 }
 
-// ALL-8. The consumer's member knows of a job, but not yet of a more urgent one.
+// Q-S4. The consumer's member knows of a job, but not yet of a more urgent one.
 func checkQueueOrder(x *parties) {
 	for name, take := range map[string]func(q *recipes.Queue[int]) (int, error){
 		"Take": func(q *recipes.Queue[int]) (int, error) { return q.Take(x.ctx) },

@@ -18,7 +18,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// The contract of all recipes, ALL-1 to ALL-8. This file has the rules, and
+// The contract of all recipes, ALL-1 to ALL-7, Q-S4. This file has the rules, and
 // all_contract_rows_test.go the recipes.
 
 type (

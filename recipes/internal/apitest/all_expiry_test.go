@@ -119,7 +119,7 @@ var lastingRecipes = map[string]lasting{
 
 // A client does not learn the outcome of a write that was under way when its
 // session expired. What outlives sessions goes on all the same, whichever of its
-// first messages is the last to get through (E1).
+// first messages is the last to get through (P3).
 func TestRecipesOutliveExpiryDuringWrite(t *testing.T) {
 	const oneWay = time.Millisecond
 	for name, use := range lastingRecipes {

@@ -239,7 +239,7 @@ var grantReactions = []struct {
 			isHeld(t, h)
 			must(t, h.Verify(ctx))
 		}
-		if n := sc.c.Member(sc.at[0]).Stats().Watches; n != watches { // E12
+		if n := sc.c.Member(sc.at[0]).Stats().Watches; n != watches { // P17
 			t.Errorf("%d watches, want %d as before", n, watches)
 		}
 		must(t, h.Release(ctx))
@@ -449,7 +449,7 @@ var grantReactions = []struct {
 		next := sc.joins(t, ctx, 0, x.znodes[1], x.waits(sc.s[0]))
 		leaveBehind(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, h.Release(ctx)) })
 		healCluster(sc.c)
-		must(t, granted(t, next).Release(ctx)) // E8: it was the release that the snapshot brought
+		must(t, granted(t, next).Release(ctx)) // WT-35: it was the release that the snapshot brought
 	}},
 	{"restored from a backup", "both", func(t *testing.T, ctx context.Context, sc *scene, x exclusion) {
 		before := granted(t, start(ctx, x.holds(sc.s[1])))
@@ -603,7 +603,7 @@ func TestGrantSurvivesLostReplies(t *testing.T) {
 						must(t, err)
 						must(t, sc.c.Quiesce(ctx))
 						list := sc.znodes(t, ctx, 0)
-						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // E1
+						if len(list) != x.znodes[i] || !slices.Contains(slices.Collect(paths(list)), h.Path()) || h.Verify(ctx) != nil { // P3
 							t.Fatalf("%d replies lost: holds %s, znodes %+v, want %d znodes, among them that of a grant that verifies", n, h.Path(), list, x.znodes[i])
 						}
 						sc.c.DropForwards(sc.at[0], n)
@@ -782,7 +782,7 @@ func TestGrantSurvivesFaults(t *testing.T) {
 }
 
 // The leader dies after it has committed, before the reply: each write of each
-// recipe takes effect once (E1).
+// recipe takes effect once (P3).
 func TestGrantWritesOnceWhenLeaderDies(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := newSession(ctx, c.Member(0), zk.SessionConfig{Timeout: 30 * time.Second}) // elections take less
@@ -1030,7 +1030,7 @@ func TestGrantRejectsBadArguments(t *testing.T) {
 	})
 }
 
-// All znodes of a grant are released together, by its last handle (REENT-S1).
+// All znodes of a grant are released together, by its last handle.
 func TestRetainKeepsAllZnodes(t *testing.T) {
 	for _, x := range exclusions {
 		t.Run(x.name, func(t *testing.T) {

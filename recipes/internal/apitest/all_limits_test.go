@@ -311,7 +311,6 @@ func outlasts(t *testing.T, ctx context.Context, log *logged, run loopRun, lift 
 	}
 }
 
-// ALL-9
 func TestLoopsOutlastLimits(t *testing.T) {
 	for _, loop := range loops {
 		for _, limit := range passingLimits {
@@ -333,7 +332,7 @@ func TestLoopsOutlastLimits(t *testing.T) {
 	}
 }
 
-// ALL-9: only a client's feeds have a limit.
+// Only a client's feeds have a limit.
 func TestFollowOutlastsTheLimitOfFeeds(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -363,7 +362,6 @@ func (two twoSessions) Session(ctx context.Context) (*zk.Session, error) {
 	return two[1].Session(ctx)
 }
 
-// ALL-9
 func TestCacheOutlastsALimitOnceItIsFilled(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -384,7 +382,7 @@ func TestCacheOutlastsALimitOnceItIsFilled(t *testing.T) {
 	})
 }
 
-// ALL-9: a job with an id needs one watch more than its claim.
+// A job with an id needs one watch more than its claim.
 func TestRefusedWatchUsesNoAttempt(t *testing.T) {
 	for free := range 4 {
 		t.Run(fmt.Sprint(free, " watches are free"), func(t *testing.T) {
@@ -496,7 +494,6 @@ func TestScheduleOfAnEarlierReleaseRunsInAFullTree(t *testing.T) {
 	})
 }
 
-// ALL-9
 func TestPartitionerMovesShardsWhileNewOnesHaveNoRoom(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -533,7 +530,6 @@ func TestPartitionerMovesShardsWhileNewOnesHaveNoRoom(t *testing.T) {
 	})
 }
 
-// ALL-9
 func TestWorkersShareTheirWarning(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, withLimits(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -24,7 +24,7 @@ func TestDoubleBarrierBySnapshot(t *testing.T) {
 			others[0], others[1] = entering(ctx, three(1)), entering(ctx, three(2))
 			m[1], m[2] = admitted(t, others[0]), admitted(t, others[1])
 		})
-		m[0] = admitted(t, waits) // DB-S1, E8
+		m[0] = admitted(t, waits) // DB-S1, WT-35
 		var gone [2]<-chan error
 		bySnapshot(t, ctx, c, at, s[1], func() {
 			gone[0], gone[1] = leaving(ctx, m[1]), leaving(ctx, m[2])
@@ -48,7 +48,7 @@ func TestDoubleBarrierBySnapshot(t *testing.T) {
 			must(t, m[1].Release(ctx))
 			must(t, m[2].Release(ctx))
 		})
-		all(t, "the others have left", 1, done) // E8
+		all(t, "the others have left", 1, done) // WT-35
 		// It is removed, both inside and while it waits.
 		for i := range others {
 			others[i] = entering(ctx, three(i+1))
@@ -86,7 +86,7 @@ func TestTimedLeaseBySnapshot(t *testing.T) {
 			must(t, s[1].Delete(ctx, leaseHolder, zk.AnyVersion))
 			n = tried(t, ctx, b)
 		})
-		isLost(t, h, zk.ErrNoNode) // E8
+		isLost(t, h, zk.ErrNoNode) // WT-35
 		refusedLease(t, ctx, a)
 		bySnapshot(t, ctx, c, at, s[1], func() { must(t, n.Release(ctx)) })
 		must(t, tried(t, ctx, a).Release(ctx))
@@ -117,14 +117,14 @@ func TestElectionBySnapshot(t *testing.T) {
 		}
 		observed(first.Token(), "first")
 		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Proclaim(ctx, []byte("still"))) })
-		observed(first.Token(), "still") // E8
+		observed(first.Token(), "still") // WT-35
 		select {
 		case b := <-next:
 			t.Fatalf("the next campaign ended with %v, want it to wait", b.err)
 		default:
 		}
 		bySnapshot(t, ctx, c, at, s[1], func() { must(t, first.Resign(ctx)) })
-		l := elected(t, next) // ELEC-L1, E8
+		l := elected(t, next) // ELEC-L1, WT-35
 		observed(l.Token(), "next")
 		after := stand(t, ctx, e(2), "after")
 		bySnapshot(t, ctx, c, at, s[1], func() {})
@@ -163,7 +163,7 @@ func TestModelBySnapshot(t *testing.T) {
 			must(t, far.Put(ctx, "/app/x", 2)) // in version 0, as before
 			must(t, far.Put(ctx, "/app/z", 3))
 		})
-		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, E8
+		if y := soon(t, "nothing", got); y.v != 2 || y.err != nil { // VAL-L1, WT-35
 			t.Errorf("got %+v, want 2", y)
 		}
 		all := ""

@@ -178,7 +178,7 @@ func TestLatchEvents(t *testing.T) {
 			l := recipes.NewLatch(session(t, ctx, c.Member(at)), "/latch", 10)
 			for i := range 10 {
 				c.DropForwards(at, i%4)
-				if n, err := l.CountDown(ctx); n != 9-i || err != nil { // LATCH-S1, E1
+				if n, err := l.CountDown(ctx); n != 9-i || err != nil { // LATCH-S1, P3
 					t.Errorf("got %d, %v, want %d", n, err, 9-i)
 				}
 			}

@@ -43,7 +43,6 @@ type secretCodec struct{ recipes.JSON[secretMail] }
 
 func (secretCodec) Encode(m secretMail) ([]byte, error) { return []byte(m.to + "{}"), nil }
 
-// ALL-15
 func TestEveryRecipeRejectsAStructWithoutExportedFields(t *testing.T) {
 	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
 		s, mail, none := sc.s[0], secretMail{"ada"}, recipes.EnqueueOptions{}

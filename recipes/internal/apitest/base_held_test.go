@@ -132,7 +132,7 @@ var reactions = []reaction{
 		must(t, h.Verify(ctx))
 		waiting(t, next)
 		bySnapshot(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, h.Path(), zk.AnyVersion)) })
-		isLost(t, h, zk.ErrNoNode) // HELD-L1, E8
+		isLost(t, h, zk.ErrNoNode) // HELD-L1, WT-35
 		must(t, granted(t, next).Release(ctx))
 		must(t, s.Close())
 	}},
@@ -193,7 +193,7 @@ func TestLostByTimer(t *testing.T) {
 }
 
 // At the lease's end by the local clock, the grant is invalid, even if no timer
-// has fired yet (HELD-L1, E2).
+// has fired yet (HELD-L1, P11).
 func TestInvalidAtDeadline(t *testing.T) {
 	onScene(t, short, func(t *testing.T, ctx context.Context, sc *scene) {
 		for range 20 {
@@ -416,7 +416,7 @@ func TestReleaseIsIdempotent(t *testing.T) {
 	})
 }
 
-// Several handles on one grant: the last release counts (REENT-S1).
+// Several handles on one grant: the last release counts.
 //
 // Bug to avoid: a lock is only partly reentrant, and a try blocks on the
 // caller's own lock (kazoo #291, #315).
@@ -433,7 +433,7 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 				handles = append(handles, again)
 			}
 			for i, one := range handles {
-				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 { // REENT-S1
+				if n := len(listContenders(t, ctx, sc.locks[0])); n != 1 {
 					t.Fatalf("%d in the wait queue before release %d of %d, want 1", n, i, len(handles))
 				}
 				must(t, one.Verify(ctx))
@@ -449,7 +449,7 @@ func TestRetainKeepsLockUntilLastRelease(t *testing.T) {
 			default:
 				t.Error("the grant is not lost")
 			}
-			if n := len(listContenders(t, ctx, sc.locks[0])); n != 0 { // REENT-S1
+			if n := len(listContenders(t, ctx, sc.locks[0])); n != 0 {
 				t.Fatalf("%d in the wait queue after %d releases, want none", n, len(handles))
 			}
 			// What has ended cannot be retained.

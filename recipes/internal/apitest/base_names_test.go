@@ -28,7 +28,7 @@ var contends = []string{
 	"_c_" + strings.ToUpper(someUUID) + "-lock-0000000008", // whatever the case
 	"_c_" + someHex + "-lock-0000000009",                   // go-zookeeper's Lock
 	someHex + "__lock__0000000010",                         // kazoo's Lock
-	"_c_" + someUUID + "-lock-2147483648",                  // E11: beyond what an int32 holds
+	"_c_" + someUUID + "-lock-2147483648",                  // DM-29: beyond what an int32 holds
 	"_c_" + someUUID + "-lock-12345678901",                 // more than ten digits
 	someHex + "__lock__9223372036854775807",                // the last number there is
 }

@@ -110,7 +110,7 @@ func TestPartitionedHolderLosesLockBeforeNextGrant(t *testing.T) {
 					isolateMember(c, at)
 					a := soon(t, "not granted", next)
 					must(t, a.err)
-					if h.Valid() { // HELD-S1, E2
+					if h.Valid() { // HELD-S1, P11
 						t.Fatalf("seed %d: the grant is still valid beside the next one", seed)
 					}
 					if at := lost(); !at.Before(a.at) {
@@ -181,7 +181,7 @@ func TestNewSessionDoesNotAdoptOldZnode(t *testing.T) {
 			n := granted(t, again)
 			must(t, c.Quiesce(ctx))
 			list := listContenders(t, ctx, competitor)
-			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // E3
+			if n.Session() == old || len(list) != 1 || list[0].Session == old.ID() || list[0].Session != n.Session().ID() || n.Token() <= h.Token() { // P12
 				t.Fatalf("granted to %v, in the wait queue %+v, want a new session, alone there and with a greater token", n.Session().ID(), list)
 			}
 			must(t, n.Release(ctx))
@@ -206,7 +206,7 @@ func TestWaiterDetectsReplacedZnode(t *testing.T) {
 }
 
 // The leader dies after it has committed, before the reply: each write takes
-// effect once (E1).
+// effect once (P3).
 //
 // Bug to avoid: if the leadership is lost during a commit, a write is applied
 // twice or forgotten (hashicorp/raft #561, consul #2893).
@@ -405,7 +405,7 @@ func TestExpiredWaiterIsNotGranted(t *testing.T) {
 					isHeld(t, a.h)
 					must(t, a.h.Release(ctx))
 				} else {
-					wants(t, a.err, zk.ErrSessionExpired) // E8
+					wants(t, a.err, zk.ErrSessionExpired) // WT-35
 				}
 			})
 		})
@@ -603,7 +603,7 @@ func TestLockOrdersLargeSequenceNumbers(t *testing.T) {
 			t.Fatalf("in the wait queue: %+v, want %d contenders, and token %v first", list, len(numbers)+1, h.Token())
 		}
 		for i, c := range list[1:] {
-			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // E11
+			if fmt.Sprintf("%010d", c.Seq) != numbers[i] || !strings.HasSuffix(c.Path, numbers[i]) { // DM-29
 				t.Errorf("%s is at %d, want the number %s there", c.Path, i, numbers[i])
 			}
 			before, ok, err := sc.s[0].Preceding(ctx, c.Path, func(string) bool { return true })
@@ -842,7 +842,7 @@ func TestLocksSurviveLeaderChanges(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			for j, h := range held {
-				isHeld(t, h) // E12
+				isHeld(t, h) // P17
 				must(t, h.Verify(ctx))
 				waiting(t, lines[j])
 			}
@@ -932,7 +932,7 @@ func TestOnlyHandlesAreReentrant(t *testing.T) {
 					}
 				}
 				free := len(listContenders(t, ctx, sc.locks[0])) == 0
-				if last := i == len(ops)-1; free != last { // REENT-S1
+				if last := i == len(ops)-1; free != last {
 					t.Fatalf("%s: free after step %d: %v, want %v", ops, i, free, last)
 				}
 			}

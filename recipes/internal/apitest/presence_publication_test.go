@@ -256,7 +256,7 @@ var presenceReactions = []struct {
 		z := sc.only(t, ctx, "a", zk.Znode{})
 		leaveBehind(t, ctx, sc.c, sc.at[0], sc.s[1], func() { must(t, sc.s[1].Delete(ctx, z.Path, zk.AnyVersion)) })
 		healCluster(sc.c)
-		sc.only(t, ctx, "a", z) // E8: the snapshot has brought the deletion
+		sc.only(t, ctx, "a", z) // WT-35: the snapshot has brought the deletion
 		must(t, p.stop(ctx))
 	}},
 	{"backup restored", func(t *testing.T, ctx context.Context, sc *scene, k keeper, m *zk.Member) {

@@ -140,9 +140,9 @@ func TestQueueNumbersGrow(t *testing.T) {
 				must(t, err)
 			}
 			m := receive(t, ctx, q, 1)
-			same(t, "by number", take(t, ctx, q, 3), 3, 2, 5) // Q-S4, E11
+			same(t, "by number", take(t, ctx, q, 3), 3, 2, 5) // Q-S4, DM-29
 			must(t, m.Nack(ctx, 0))
-			same(t, "by number", take(t, ctx, q, 3), 1, 0, 4) // Q-S4, E11
+			same(t, "by number", take(t, ctx, q, 3), 1, 0, 4) // Q-S4, DM-29
 		}
 	})
 }

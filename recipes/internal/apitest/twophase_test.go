@@ -476,7 +476,7 @@ func TestTwoPhaseReactions(t *testing.T) {
 }
 
 // Each write takes effect once, even if the leader dies between commit and
-// reply (E1).
+// reply (P3).
 func TestTwoPhaseLeaderDiesAfterCommit(t *testing.T) {
 	bubble(t, 3, zktest.Config{Base: zk.Config{SessionTimeout: 30 * time.Second}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		tp := recipes.NewTwoPhase(source(ctx, c.Member(0)), "/2pc")

@@ -307,7 +307,7 @@ func (p *Publication) latest() ([]byte, *setRequest) {
 // result to that request.
 //
 // The write cannot be canceled, so that the publication always learns whether
-// its znode exists (E1). A conflict with another writer is not an error,
+// its znode exists (P3). A conflict with another writer is not an error,
 // because the caller runs reconcile again.
 func (p *Publication) write(req *setRequest, own *contend.Contender, op zk.Op, before ...zk.Op) error {
 	// If too many writes are pending, the write should wait rather than fail.

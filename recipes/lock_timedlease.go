@@ -96,6 +96,11 @@ import (
 // the ensemble's time, which is the time that TimedLease uses. A kazoo program
 // locks PATH while it examines the lease, and Try fails for as long as that
 // lock is held.
+//
+// kazoo creates the lease's directory just before it takes that lock, so the
+// empty directory could be deleted automatically between the two steps. If you
+// use both zk and kazoo, prevent this by creating PATH and the directories of
+// its slots beforehand, as persistent znodes.
 type TimedLease struct {
 	_ base.NoCopy
 

@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-func TestPartitionedLeaderDoesNotSeeItself(t *testing.T) { // ELEC-S4
+func TestPartitionedLeaderDoesNotSeeItself(t *testing.T) {
 	bubble(t, 3, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		at := follower(t, ctx, c)
 		own := source(ctx, c.Member(at))

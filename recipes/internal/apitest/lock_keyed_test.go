@@ -100,7 +100,6 @@ func TestLostKeyStaysLockedUntilUnlock(t *testing.T) {
 	})
 }
 
-// KEYED-S3
 func TestRelockRegainsLostLock(t *testing.T) {
 	onKeyedLocks(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, a, b *recipes.KeyedLock) {
 		relock := func(want bool) func(int) error {

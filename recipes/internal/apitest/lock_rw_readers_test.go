@@ -10,7 +10,7 @@ import (
 )
 
 // A reader's cost does not grow with the readers, and it finds the nearest writer
-// among them (RW-L1, RW-L3).
+// among them (RW-L1).
 func TestRWLockAmongManyReaders(t *testing.T) {
 	for _, layout := range []recipes.Layout{recipes.Curator, recipes.Kazoo} {
 		t.Run(layout.String(), func(t *testing.T) {

@@ -714,7 +714,7 @@ func TestSemaphoreSurvivesReapedParent(t *testing.T) {
 	})
 }
 
-// A limit stays although a user without SharedLimit has made the path a container (SEM-S4).
+// A limit stays although a user without SharedLimit has made the path a container.
 func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
 	log := &logged{}
 	bubble(t, 1, logTo(log), func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -47,7 +47,7 @@ func waitAtBarrier(ctx context.Context, c *zktest.Cluster) <-chan error {
 	return started(1, func(int) error { return recipes.NewBarrier(c.Member(0), "/app/b").Wait(ctx) })
 }
 
-// BAR-S6. The call that ends first exits, so the other must lift the barrier.
+// The call that ends first exits, so the other must lift the barrier.
 func TestLastOfOverlappingCallsLiftsBarrier(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		for _, late := range []bool{false, true} {
@@ -128,7 +128,6 @@ func TestNestedCallsDoNotWait(t *testing.T) {
 	})
 }
 
-// BAR-S6.
 func TestBarrierDoLeavesNothingBehind(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -145,7 +144,6 @@ func TestBarrierDoLeavesNothingBehind(t *testing.T) {
 	})
 }
 
-// BAR-S6.
 func TestBarrierCallOutlastsItsSession(t *testing.T) {
 	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		long, passed := beginMaintenance(ctx, source(ctx, c.Member(0))), waitAtBarrier(ctx, c)

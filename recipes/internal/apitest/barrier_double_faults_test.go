@@ -68,14 +68,14 @@ func TestCanceledEnterLeavesNoMember(t *testing.T) {
 			healCluster(c)
 			_, err = s.Create(ctx, "/after", nil, zk.Sequential) // comes after whatever is still under way
 			must(t, err)
-			must(t, c.Quiesce(ctx))                                 // so that nobody looks before it was there
-			eventually(t, "a member was left behind", func() bool { // DB-L1
+			must(t, c.Quiesce(ctx)) // so that nobody looks before it was there
+			eventually(t, "a member was left behind", func() bool {
 				n, _ := inside(t, ctx, other, "/db")
 				return n == 0
 			})
 		}
 		mine, theirs := entering(ctx, b), entering(ctx, recipes.NewDoubleBarrier(other, "/db", 2))
-		admitted(t, mine) // DB-L4
+		admitted(t, mine)
 		admitted(t, theirs)
 	})
 }
@@ -156,7 +156,7 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 		defer cancel()
 		done := started(3, func(i int) error { return m[i].Leave(some) })
 		for range 3 {
-			wants(t, soon(t, "ended", done), context.DeadlineExceeded) // DB-L2
+			wants(t, soon(t, "ended", done), context.DeadlineExceeded)
 		}
 		if took := time.Since(began); took != time.Minute {
 			t.Errorf("the deadline of a minute took %v, want exactly that", took)
@@ -166,7 +166,7 @@ func TestLeaveKeepsDeadlineWithoutSpinning(t *testing.T) {
 		}
 		ended, cancel := context.WithCancel(ctx)
 		cancel()
-		wants(t, m[3].Leave(ended), context.Canceled) // DB-L2
+		wants(t, m[3].Leave(ended), context.Canceled)
 		must(t, m[4].Leave(ctx))
 		residue(t, ctx, c, "/db")
 	})
@@ -280,7 +280,7 @@ func TestDoubleBarrierSuspendedInside(t *testing.T) {
 					wants(t, sc.s[0].Err(), zk.ErrSessionExpired)
 					src = source(ctx, sc.c.Member(sc.at[0]))
 				}
-				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3)) // DB-L4
+				again := entering(ctx, recipes.NewDoubleBarrier(src, "/app/lock/db", 3))
 				still(t, "one alone", again)
 				x, y := entering(ctx, three(1)), entering(ctx, three(2))
 				for _, ch := range []<-chan enterResult{again, x, y} {

@@ -445,7 +445,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			ch := entering(some, recipes.NewDoubleBarrier(t.s[0], "/db", 3))
 			cancel(why)
 			wants(t.T, soon(t.T, "ended", ch).err, context.Canceled, why)
-			end(t, "") // DB-L1
+			end(t, "")
 			full(t)
 		},
 		"ctx ends in Leave": func(t *room) {
@@ -453,7 +453,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			began := time.Now()
 			some, cancel := context.WithTimeout(t.ctx, 100*time.Millisecond)
 			defer cancel()
-			wants(t.T, m[0].Leave(some), context.DeadlineExceeded) // DB-L2
+			wants(t.T, m[0].Leave(some), context.DeadlineExceeded)
 			if took := time.Since(began); took > 150*time.Millisecond {
 				t.Errorf("it took %v, want at most 150ms", took)
 			}
@@ -465,12 +465,12 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			for range 3 {
 				some, cancel := context.WithTimeout(t.ctx, 100*time.Millisecond)
 				done := leaving(some, m[0])
-				wants(t.T, m[0].Leave(some), context.DeadlineExceeded) // DB-L2
+				wants(t.T, m[0].Leave(some), context.DeadlineExceeded)
 				wants(t.T, soon(t.T, "ended", done), context.DeadlineExceeded)
 				cancel()
 			}
 			again := leaving(t.ctx, m[0])
-			still(t.T, "two are inside", again) // DB-L2
+			still(t.T, "two are inside", again)
 			second := leaving(t.ctx, m[1])
 			still(t.T, "one is inside", again)
 			still(t.T, "one is inside", second)
@@ -553,7 +553,7 @@ func TestDoubleBarrierEvents(t *testing.T) {
 			must(t.T, err)
 			must(t.T, t.s[1].Delete(t.ctx, "/db/"+names[0], zk.AnyVersion))
 			wants(t.T, soon(t.T, "broken", ch).err, recipes.ErrBroken)
-			full(t) // DB-L4
+			full(t)
 		},
 		"operator deletes a member inside": func(t *room) {
 			m := full(t)

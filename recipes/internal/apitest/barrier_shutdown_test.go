@@ -254,7 +254,7 @@ func TestCloseIsImmediateAfterAnOpening(t *testing.T) {
 }
 
 // ErrReleased would say that all have left, and the session's error alone would not end a
-// loop that repeats Leave (DB-L2).
+// loop that repeats Leave.
 func TestLeaveAfterAnExpiryIsLost(t *testing.T) {
 	for _, lowest := range []bool{false, true} { // that one leaves last
 		for _, patience := range []time.Duration{time.Second, time.Hour} {

@@ -217,7 +217,7 @@ func TestBarrierEvents(t *testing.T) {
 	})
 }
 
-// BAR-S3. Programs of earlier releases rely on this.
+// Programs of earlier releases rely on this.
 func TestBarrierDoOutlastsALift(t *testing.T) {
 	for _, ephemeral := range []bool{false, true} {
 		t.Run(fmt.Sprint("ephemeral=", ephemeral), func(t *testing.T) {
@@ -241,7 +241,6 @@ func TestBarrierDoOutlastsALift(t *testing.T) {
 	}
 }
 
-// BAR-S3.
 func TestBarrierDoTellsALossFromAnOutage(t *testing.T) {
 	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		gate, other := recipes.NewBarrier(source(ctx, c.Member(0)), "/b"), recipes.NewBarrier(session(t, ctx, c.Member(0)), "/b")
@@ -261,7 +260,7 @@ func TestBarrierDoTellsALossFromAnOutage(t *testing.T) {
 	})
 }
 
-// BAR-S4. The holder of a lock is cut off, and its successor finds the barrier up.
+// The holder of a lock is cut off, and its successor finds the barrier up.
 func TestLateLiftLeavesTheSuccessorsBarrier(t *testing.T) {
 	testsize.SkipByDefault(t, "it opens an ensemble for each of many cases")
 	do := func(ctx context.Context, b *recipes.Barrier, fn task) error { return b.Do(ctx, fn) }

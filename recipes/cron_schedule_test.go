@@ -42,7 +42,6 @@ func loadZone(t *testing.T, name string) *time.Location {
 	return zone
 }
 
-// CRON-S4
 func TestCalendarDaylightSaving(t *testing.T) {
 	at := func(hour int, minutes ...int) wallClock {
 		return func(h, m int) bool { return (hour < 0 || h == hour) && slices.Contains(minutes, m) }
@@ -242,7 +241,7 @@ func ticksAround(e expression, hourly bool, change time.Time, span time.Duration
 }
 
 // Around every change of the clocks in every zone, no tick is lost or doubled,
-// from whichever moment the calendar is asked (CRON-S4).
+// from whichever moment the calendar is asked.
 func TestCalendarInEveryZone(t *testing.T) {
 	testsize.SkipByDefault(t, "it loads every time zone")
 	const span = 36 * time.Hour

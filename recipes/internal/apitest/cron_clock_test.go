@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// CRON-S9. The simulated time starts at midnight. The clock is wrong by the first offset when the
+// The simulated time starts at midnight. The clock is wrong by the first offset when the
 // job starts, and changes to the next offset every two minutes.
 func TestCronFollowsCorrectedClock(t *testing.T) {
 	const hour, minute = time.Hour, time.Minute
@@ -74,7 +74,6 @@ func TestCronFollowsCorrectedClock(t *testing.T) {
 	}
 }
 
-// CRON-S9
 func TestCronDoesNotCatchUpAfterASlowClock(t *testing.T) {
 	for name, startsSlow := range map[string]bool{"started before": false, "started meanwhile": true} {
 		t.Run(name, func(t *testing.T) {

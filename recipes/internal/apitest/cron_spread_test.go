@@ -75,7 +75,7 @@ func (f *cronFleet) busiest() int {
 }
 
 // Jobs spread over instances that start one by one, and again after a rolling
-// restart. One of them is a client on a slow link (CRON-L2).
+// restart. One of them is a client on a slow link.
 func TestCronSpreads(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		const jobs = 40
@@ -170,7 +170,7 @@ func TestCronTakeover(t *testing.T) {
 }
 
 // An instance that has stalled the job by losing its lease does not take it
-// back for a while (CRON-L2).
+// back for a while.
 func TestCronProbation(t *testing.T) {
 	bubble(t, 1, short, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		flapping := client(t, ctx, c)

@@ -499,7 +499,7 @@ func TestModelRestored(t *testing.T) {
 		restore()
 		wants(t, recipes.NewModel[int](s, "/app/{a}").Put(ctx, "/app/changed", 12), zk.ErrSessionExpired)
 		all := ""
-		for it, err := range m.All(ctx) { // MODEL-S1
+		for it, err := range m.All(ctx) {
 			must(t, err)
 			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
 		}

@@ -167,7 +167,7 @@ func TestModelBySnapshot(t *testing.T) {
 			t.Errorf("got %+v, want 2", y)
 		}
 		all := ""
-		for it, err := range m.All(ctx) { // MODEL-S1
+		for it, err := range m.All(ctx) {
 			must(t, err)
 			all += fmt.Sprintf("%s=%d;", it.Path, it.Value)
 		}

@@ -133,7 +133,6 @@ func TestCronContinuesAfterPanic(t *testing.T) {
 	}
 }
 
-// VAL-S3.
 func TestLiveKeepsLastGoodAfterPanic(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		v := &recipes.Value[string]{Session: source(ctx, c.Member(0)), Path: "/v", Codec: poisonedCodec{}, Default: "first"}

@@ -188,7 +188,7 @@ func TestCacheReadsEverythingAfterAnOverflow(t *testing.T) {
 }
 
 // A distant client reads everything again only if that takes fewer round trips
-// than reading the changed paths (CACHE-L7).
+// than reading the changed paths.
 func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 	const roundTrip = 80 * time.Millisecond
 	ops := func(n int, format string, op func(path string) zk.Op) (list []zk.Op) {

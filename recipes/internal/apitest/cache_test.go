@@ -704,7 +704,6 @@ func TestCacheCatchesUpFromSnapshot(t *testing.T) {
 	})
 }
 
-// CACHE-L6
 func TestCacheRefreshesFollowEveryVersion(t *testing.T) {
 	zktest.Run(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		tree := recipes.NewTree(c.Member(0), "/")
@@ -745,7 +744,7 @@ func createAll(t *testing.T, ctx context.Context, s *zk.Session, format string, 
 }
 
 // At a round trip of 20 ms, reading one znode after another would manage 50
-// changes a second (CACHE-L5).
+// changes a second.
 func TestCacheAndLiveKeepUpOnDistantClient(t *testing.T) {
 	for _, depth := range []int{0, 2, 3} {
 		t.Run(fmt.Sprint("depth=", depth), func(t *testing.T) {
@@ -804,7 +803,6 @@ func TestCacheOnClientSkipsWhatIsTooDeep(t *testing.T) {
 	})
 }
 
-// CACHE-S4, VAL-S4.
 func TestCacheAndLiveSayWhenStale(t *testing.T) {
 	cfg := zktest.Config{Base: zk.Config{SessionTimeout: time.Minute}}
 	bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

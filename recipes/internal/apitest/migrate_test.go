@@ -427,7 +427,7 @@ func TestMigrateCost(t *testing.T) {
 	})
 }
 
-// Only a program whose own steps all match gets ErrUnknownStep (MIG-S3).
+// Only a program whose own steps all match gets ErrUnknownStep.
 func TestMigrateTellsARollbackFromAChangedStep(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

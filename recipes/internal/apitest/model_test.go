@@ -82,8 +82,7 @@ func TestModelStoresTypedValues(t *testing.T) {
 }
 
 // All yields every matching znode, in order, from one snapshot. An undecodable
-// one is reported with its path and zxid, and hides no other (MODEL-S1,
-// MODEL-S2).
+// one is reported with its path and zxid, and hides no other.
 func TestModelAll(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -257,7 +257,7 @@ func TestRateOfANewPlanNeedsItsOwnPath(t *testing.T) {
 }
 
 // A long reservation takes a second write. If a limit rejects that write, the
-// events are reserved all the same (RATE-S2).
+// events are reserved all the same.
 func TestRateDoesNotHideAReservationBehindARejection(t *testing.T) {
 	bubble(t, 1, zktest.Config{Base: zk.Config{EnforceQuota: true}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -42,7 +42,7 @@ func violated(t *testing.T, what string, err error, rule string) {
 	}
 }
 
-// Each operation is checked against its rule (SCHEMA-S1).
+// Each operation is checked against its rule.
 func TestSchemaValidate(t *testing.T) {
 	const none = "allowed"
 	create, set, del := zk.OpCreate, zk.OpSet, zk.OpDelete
@@ -115,7 +115,7 @@ func TestSchemaValidate(t *testing.T) {
 	}
 }
 
-// No method of a SchemaSession sends what the schema forbids (SCHEMA-S1).
+// No method of a SchemaSession sends what the schema forbids.
 func TestSchemaSession(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		raw := session(t, ctx, c.Member(0))

@@ -23,7 +23,6 @@ func (f *renamedFlag) UnmarshalJSON(b []byte) error {
 	return err
 }
 
-// VAL-S7
 func TestValueFillsInOnlyFieldsThatJSONAlwaysWrites(t *testing.T) {
 	type limit struct{ Max, Burst int }
 	type common struct{ Region string }
@@ -78,7 +77,6 @@ func TestValueFillsInOnlyFieldsThatJSONAlwaysWrites(t *testing.T) {
 	})
 }
 
-// VAL-S7
 func TestNewSettingHasItsDefaultAndIsLoggedOnce(t *testing.T) {
 	type config struct{ Workers, MaxUploads, Unset int }
 	jsonmerge.Warned.Forget()

@@ -63,7 +63,6 @@ func idCase[E any](id string) func(*testing.T) {
 	}
 }
 
-// VAL-S6.
 func TestUpdateGoesByID(t *testing.T) {
 	type Base struct {
 		ID int `json:"key"`

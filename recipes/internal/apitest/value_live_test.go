@@ -12,7 +12,7 @@ import (
 )
 
 // Live keeps the last good value, logs to the member's logger, and says when it
-// no longer follows (VAL-S3).
+// no longer follows.
 func TestLiveKeepsLastGood(t *testing.T) {
 	log := &logged{}
 	onScene(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {

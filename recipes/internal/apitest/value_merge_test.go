@@ -30,7 +30,6 @@ func nextDefault() nextRelease {
 	return d
 }
 
-// VAL-S5.
 func TestValueMergesDefault(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -94,7 +93,6 @@ func TestValueMergesDefault(t *testing.T) {
 	})
 }
 
-// VAL-S5.
 func TestMergeDefaultComparesMapKeysExactly(t *testing.T) {
 	type config struct {
 		Units map[string]struct{ Size, Digits int }

@@ -638,7 +638,7 @@ func validPool(s zk.SessionSource) *recipes.Value[poolSettings] {
 }
 
 // An invalid value is neither written nor returned, and Update can repair one
-// that another client has stored (VAL-S3).
+// that another client has stored.
 func TestValueValidation(t *testing.T) {
 	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		v := validPool(sc.s[0])

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// VAL-S6. The older program does not know the field X.
+// The older program does not know the field X.
 func TestUpdateKeepsUnknownFieldsAtAnyDepth(t *testing.T) {
 	type host struct {
 		N int    `json:",omitempty"`

@@ -263,7 +263,6 @@ func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 	}
 }
 
-// GRP-L2.
 func TestGroupHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {
 		n := testsize.Pick(3000, 10_000)
@@ -295,7 +294,6 @@ func TestGroupHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	})
 }
 
-// REG-L3.
 func TestRegistryHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {
 		n := testsize.Pick(3000, 10_000)

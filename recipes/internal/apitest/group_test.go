@@ -311,7 +311,6 @@ func TestSettledNoticesAJoinBetweenTwoCalls(t *testing.T) {
 	})
 }
 
-// GRP-L3.
 func TestSettledCountsFromAChangeThatAnEarlierCallSaw(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -336,7 +335,6 @@ func TestSettledCountsFromAChangeThatAnEarlierCallSaw(t *testing.T) {
 	})
 }
 
-// GRP-L2.
 func TestGroupCostsDoNotGrowWithMembers(t *testing.T) {
 	measure := func(n int) (bytes uint64) {
 		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

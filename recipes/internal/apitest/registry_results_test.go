@@ -226,7 +226,7 @@ func TestNewPayloadTypeIsIgnoredOrLoggedOnce(t *testing.T) {
 	})
 }
 
-// REG-L6. To skip more than a fifth could overload the rest.
+// To skip more than a fifth could overload the rest.
 func TestFewErrorsEjectAtMostAFifthOfTheInstances(t *testing.T) {
 	for _, row := range []struct {
 		instances, bad int

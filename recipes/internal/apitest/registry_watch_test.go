@@ -59,7 +59,6 @@ func allocatedBy(fn func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// REG-L3.
 func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 	measure := func(n int) (picks, changes uint64) {
 		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

@@ -104,6 +104,8 @@ func (m *Mirror) Current(s *zk.Session) bool {
 // version has been published before, CatchUp therefore waits for at most
 // mirrorPatience for a client's read. It then returns nil, and the previous
 // version stays in use.
+//
+// CatchUp does not wait for the read at all while the session is suspended.
 func (m *Mirror) CatchUp(ctx context.Context, src Source) error {
 	s := src.Session
 	if s.Member() != nil || !m.primed.Load() {

@@ -339,7 +339,7 @@ func (m *monitor) reportObservers(ctx context.Context, _ map[string][]string) (f
 }
 
 // reportVoters returns the voters that are listed in the znode
-// /zookeeper/config (OP-40).
+// /zookeeper/config (DM-15).
 func (m *monitor) reportVoters(ctx context.Context, _ map[string][]string) (fields, error) {
 	view := fields{}
 	for line := range strings.Lines(configText(ctx, m.member)) {

@@ -231,7 +231,7 @@ func TestUnlistedWordsAreRefused(t *testing.T) {
 }
 
 // In an ensemble the words report the leader, the members and their client
-// addresses (WP-87, OP-20, OP-40).
+// addresses (WP-87, OP-20, DM-15).
 func TestWordsReportRolesAndMembers(t *testing.T) {
 	bubble(t, 3, zktest.Config{NonVoters: 1}, func(s *Server) {
 		s.Words = []string{"*"}

@@ -20,7 +20,7 @@ import (
 )
 
 // Authorized clients can change the members, with ZooKeeper's checks (DM-54,
-// WP-87, OP-40, OP-42 to OP-44, OP-47).
+// WP-87, DM-15, OP-42 to OP-44, OP-47).
 func TestReconfigChangesMembers(t *testing.T) {
 	super := zk.DigestID("super:secret")
 	bubble(t, 3, zktest.Config{Base: zk.Config{SuperDigest: super}}, func(s *Server) {

@@ -195,7 +195,7 @@ func (s *State) left(id string) {
 func (s *State) ShownAt() Zxid { return s.nodes.get(ConfigPath).Mzxid }
 
 // writeConfigNode writes the current configuration to the config znode, in
-// ZooKeeper's format (OP-40). The znode stays empty for as long as the ensemble
+// ZooKeeper's format (DM-15). The znode stays empty for as long as the ensemble
 // has never had more than one member.
 func (s *State) writeConfigNode() {
 	n := s.nodes.get(ConfigPath)

@@ -287,7 +287,7 @@ var ErrFrameTooLarge = errors.New("wire: frame exceeds the limit")
 const MaxFrame = 1<<20 - 1
 
 // ConfigPath is the znode in which an ensemble publishes the list of its
-// members (OP-40). A client's chroot does not apply to this path.
+// members (DM-15). A client's chroot does not apply to this path.
 const ConfigPath = "/zookeeper/config"
 
 // ErrMalformed reports a frame that cannot be decoded.

@@ -208,7 +208,7 @@ func TestWatchesAndEphemeralsAreListed(t *testing.T) {
 	rig.Wants(t, err, zk.ErrUnknownSession)
 }
 
-// Every member knows and keeps the client addresses of all (OP-40, WP-87).
+// Every member knows and keeps the client addresses of all (DM-15, WP-87).
 func TestClientAddressesAreKnownEverywhere(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		o := rig.Session(t, ctx, c.Member(0))

@@ -430,7 +430,7 @@ func TestTTLPresence(t *testing.T) {
 		if !there() {
 			t.Error("it does not outlive who kept it")
 		}
-		eventually(t, "it stays forever", func() bool { return !there() }) // PEER-63, though there never was a child
+		eventually(t, "it stays forever", func() bool { return !there() }) // though there never was a child
 		if took := time.Since(began); took < ttl-ttl/3 || took > ttl+5*time.Second {
 			t.Errorf("it went after %v, want %v to %v", took, ttl-ttl/3, ttl+5*time.Second)
 		}

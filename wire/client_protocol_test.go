@@ -384,7 +384,7 @@ func TestClientRestoresAuthAndWatchesOnReconnect(t *testing.T) {
 }
 
 // If the connection breaks, a read is retried and a write has an unknown
-// outcome (SS-32, SS-34).
+// outcome (SS-32).
 func TestClientRetriesOnlyReadsAfterDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeServer(t)

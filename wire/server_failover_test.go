@@ -53,7 +53,7 @@ func TestSessionMovesBetweenMembers(t *testing.T) {
 
 // After a leader crash the other members keep their connections, sessions,
 // ephemerals and watches. A session of the crashed member attaches elsewhere
-// (SS-11, CG-7).
+// (SS-11, P8).
 func TestSessionsSurviveLeaderCrash(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, nil, func(t *testing.T, e *ensemble) {
 		l := e.leader()

@@ -96,7 +96,7 @@ func TestSessionOutlastsStoppedServer(t *testing.T) {
 }
 
 // A silent client loses its session, and its connection closes without a reply.
-// Other clients keep theirs (WP-17, WP-28, SS-6, SS-7, SS-10, SS-35).
+// Other clients keep theirs (WP-17, WP-28, SS-6, SS-7, SS-10, P11).
 func TestSilentClientLosesItsSession(t *testing.T) {
 	var log lockedBuffer
 	bubble(t, 1, zktest.Config{}, func(s *Server) {

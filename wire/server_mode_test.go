@@ -50,7 +50,7 @@ func TestNewClientsAreRefusedWithoutLeader(t *testing.T) {
 }
 
 // Without a quorum the server closes connections and refuses new ones, and the
-// words say so. It resumes when the quorum is back (WP-16, WP-63, OP-60, CG-7).
+// words say so. It resumes when the quorum is back (WP-16, WP-63, OP-60, P8).
 func TestServerClosesConnectionsWithoutQuorum(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		c, d := e.open(0), e.open(1)

@@ -363,7 +363,7 @@ func TestPipelinedRequestsRunInOrder(t *testing.T) {
 		if p.Code != 0 || p.Xid != i && !(i%5 == 4 && p.Xid == zkproto.XidPing) {
 			t.Fatalf("answer %d: xid %d, code %d; want that xid and code 0", i, p.Xid, p.Code)
 		}
-		if p.Zxid < last { // CG-4
+		if p.Zxid < last { // P7
 			t.Fatalf("answer %d: zxid %d after %d, want no lower one", i, p.Zxid, last)
 		}
 		last = p.Zxid

@@ -30,7 +30,7 @@ func (r *rawClient) do(changes ...string) {
 }
 
 // The traces of docs/internals/spec/watches-sessions.md hold between two connections
-// (WT-1 to WT-15, WT-17, WT-20 to WT-23, WT-27).
+// (WT-1 to WT-11, WT-13 to WT-15, DM-34, WT-17, WT-20 to WT-23, WT-27).
 func TestWatchTracesMatchTheSpec(t *testing.T) {
 	m := member(t, zk.Config{})
 	addr := serve(t, &Server{Member: m})

@@ -104,7 +104,7 @@ func TestFeedDeliversWholeTransactions(t *testing.T) { // WT-47
 	})
 }
 
-func TestFeedIsFilteredByACLs(t *testing.T) { // WT-48
+func TestFeedIsFilteredByACLs(t *testing.T) {
 	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		auth := []zk.Auth{{Scheme: "digest", Cred: []byte("ann:secret")}}
 		ann, err := c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: auth})

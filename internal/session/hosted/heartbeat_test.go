@@ -33,7 +33,7 @@ func until(t *testing.T, ctx context.Context, s *zk.Session, want zk.State) {
 
 // A session is active once it is open. Each heartbeat extends its lease, which
 // ends when it says. Local reads then still work, but fresh ones do not. A
-// session that recovers has a new lease (SS-26, SS-31, SS-36, CG-7).
+// session that recovers has a new lease (SS-26, SS-31, SS-36, P8).
 func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 	base := zk.Config{SessionTimeout: 10 * time.Second, LeaseMargin: 900 * time.Millisecond}
 	rig.Bubble(t, 3, zktest.Config{Base: base}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -74,7 +74,7 @@ func TestLeaseIsExtendedLapsesAndRecovers(t *testing.T) {
 			_, _, err := s.Get(ctx, "/e", opt...)
 			must(t, err)
 		}
-		_, _, err := s.Get(ctx, "/e", zk.Fresh(5*time.Second)) // CG-7
+		_, _, err := s.Get(ctx, "/e", zk.Fresh(5*time.Second)) // P8
 		rig.Wants(t, err, zk.ErrStale)
 		short, cancel := context.WithTimeout(ctx, time.Millisecond)
 		defer cancel()

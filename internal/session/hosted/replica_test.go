@@ -19,7 +19,7 @@ import (
 )
 
 // Sequential names are unique, whichever member creates them, across changes of
-// leader and deletions of earlier names (CG-12, DM-121).
+// leader and deletions of earlier names (DM-121).
 func TestSequentialNamesAreUnique(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Settled(t, ctx, c)
@@ -67,7 +67,7 @@ func TestSequentialNamesAreUnique(t *testing.T) {
 }
 
 // No read of any kind, on any member, sees part of a transaction. Nor does a
-// read that reacts to the transaction's first event (CG-3, CG-14).
+// read that reacts to the transaction's first event (P5, CG-14).
 func TestReadsSeeWholeTransactions(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		w := rig.Session(t, ctx, c.Member(0))
@@ -90,7 +90,7 @@ func TestReadsSeeWholeTransactions(t *testing.T) {
 					if a.Mzxid != b.Mzxid && a.Version > 0 || a.Version != b.Version || a.Version > 0 && dir.Pzxid != a.Mzxid {
 						t.Errorf("%s sees a part: %+v, %+v, %+v", how, a, b, dir)
 					}
-					if a.Version < version { // CG-4
+					if a.Version < version { // P7
 						t.Errorf("%s went back from %d to %d", how, version, a.Version)
 					}
 					version = a.Version
@@ -218,7 +218,7 @@ func TestReadsShowCommittedWrites(t *testing.T) {
 }
 
 // A local read may be stale, even after a write was acknowledged on another
-// member. A linearizable read is not, nor is one after Sync (CG-8, DM-51).
+// member. A linearizable read is not, nor is one after Sync (P6, DM-51).
 func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)
@@ -242,7 +242,7 @@ func TestOnlyLocalReadsMayBeStale(t *testing.T) {
 			}
 			_, fresh, err := s.Get(ctx, "/x", opt)
 			must(t, err)
-			if fresh.Version != st.Version { // CG-8
+			if fresh.Version != st.Version { // P6
 				t.Errorf("round %d: version %d, %d was acknowledged", round, fresh.Version, st.Version)
 			}
 		}

@@ -224,7 +224,7 @@ func TestContextWhileEndsWithItsZnodeOrLease(t *testing.T) {
 // The state decides the writes that a partitioned owner had in flight once it
 // is back, and refuses them if its session has ended. A caller that stopped
 // waiting gets an unknown outcome. The session stays ended, and a new one
-// starts empty (SS-20, SS-32, SS-34, SS-35, CG-11).
+// starts empty (SS-32, P11, CG-11).
 func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)
@@ -257,7 +257,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 			t.Errorf("while partitioned it cannot know: %v, %v; want suspended without an error", s.State(), s.Err())
 		}
 		c.Heal()
-		for _, call := range []*zk.Call{first, second} { // SS-20, SS-32
+		for _, call := range []*zk.Call{first, second} { // SS-32
 			<-call.Done
 			rig.Wants(t, call.Error, zk.ErrSessionExpired)
 			if zk.MaybeApplied(call.Error) {
@@ -272,7 +272,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 				t.Errorf("%s is there", p)
 			}
 		}
-		// SS-34: a write whose caller leaves is resent, under the same number,
+		// A write whose caller leaves is resent, under the same number,
 		// and applied once.
 		c.Isolate(f)
 		short, cancel = context.WithTimeout(ctx, time.Second)
@@ -289,7 +289,7 @@ func TestWritesOfEndedSessionAreRefused(t *testing.T) {
 		if len(names) != 4 || m.Stats().Redrives == 0 { // after, two resent, zookeeper
 			t.Errorf("children %v; want 4, after a resend", names)
 		}
-		// SS-35
+		// P11
 		for range 3 {
 			rig.Wants(t, s.Err(), zk.ErrSessionExpired)
 			_, err = s.Create(ctx, "/dead", nil, zk.Persistent)

@@ -99,7 +99,7 @@ func (x *stage) refused(code zk.Code, ops ...zk.Op) {
 // The trigger table: what each kind of watch on /a/b, and on its parent, hears
 // of each operation, and which are consumed. D is set by GetW, E by ExistsW, C
 // by ChildrenW; P is WatchNode, S WatchChildSet, R WatchSubtree; "p" stands for
-// the parent's (WT-1 to WT-10, WT-12 to WT-15).
+// the parent's (WT-1 to WT-10, WT-13 to WT-15, DM-34).
 func TestWatchTriggerTable(t *testing.T) {
 	node := func(path string) zk.Op { return zk.OpCreate(path, nil, zk.Persistent) }
 	set := func(path string) zk.Op { return zk.OpSet(path, []byte("x"), zk.AnyVersion) }
@@ -126,7 +126,7 @@ func TestWatchTriggerTable(t *testing.T) {
 		{"create with parents", nil, func(x *stage) { x.do(zk.OpCreate("/a/b/k", nil, zk.Parents)) },
 			"E 1:/a/b end, P 1:/a/b 4:/a/b, S 4:/a/b, R 1:/a/b 1:/a/b/k, pC 4:/a end, pP 4:/a, pS 4:/a, pR 1:/a/b 1:/a/b/k"},
 		{"set", existing, func(x *stage) { x.do(set("/a/b")) }, changed},
-		{"set the same", func(x *stage) { x.do(node("/a/b"), set("/a/b")) }, func(x *stage) { x.do(set("/a/b")) }, changed}, // WT-12
+		{"set the same", func(x *stage) { x.do(node("/a/b"), set("/a/b")) }, func(x *stage) { x.do(set("/a/b")) }, changed}, // DM-34
 		{"delete", existing, func(x *stage) { x.do(del("/a/b")) }, gone},                                                    // WT-14
 		{"its session is closed", owned, func(x *stage) { must(x.t, owner.Close()) }, gone},
 		{"its session expires", owned, func(x *stage) {
@@ -222,8 +222,7 @@ func TestWatchTriggerTable(t *testing.T) {
 }
 
 // A read that shows a change on a member finds its event delivered, on any
-// goroutine and with any kind of read. So does the writer (WT-20, WT-21,
-// WT-43).
+// goroutine and with any kind of read. So does the writer (WT-20, WT-21).
 func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
 	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, o := rig.Session(t, ctx, c.Member(0)), rig.Session(t, ctx, c.Member(0))
@@ -260,7 +259,7 @@ func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
 							t.Error(err)
 							return
 						case v != st.Version:
-							if len(once) == 0 || len(tree.Events()) == 0 { // WT-20, WT-43
+							if len(once) == 0 || len(tree.Events()) == 0 { // WT-20
 								t.Error("the change was read before its event was there")
 							}
 							return
@@ -284,8 +283,8 @@ func TestEventIsDeliveredBeforeItsDataIsRead(t *testing.T) {
 
 // Events have ZooKeeper's numbers and their transaction's zxid, and no data:
 // reading again shows at least what they report. What happens between a
-// one-shot's event and its renewal is not reported (WT-17 to WT-19, WT-22,
-// WT-23, WT-45).
+// one-shot's event and its renewal is not reported (WT-17, WT-18, WT-22,
+// WT-23).
 func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 	if zk.EventCreated != 1 || zk.EventDeleted != 2 || zk.EventChanged != 3 || zk.EventChildren != 4 { // WT-17
 		t.Error("the numbers are not ZooKeeper's")
@@ -297,7 +296,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 		must(t, s.Sync(ctx))
 		tree, err := s.Watch(ctx, "/", zk.WatchSubtree)
 		must(t, err)
-		if tree.From() != s.LastZxid() { // WT-45
+		if tree.From() != s.LastZxid() {
 			t.Errorf("from %v, applied %v; want them equal", tree.From(), s.LastZxid())
 		}
 		made := rig.Create(t, ctx, o, "/x", zk.Persistent).Stat.Czxid
@@ -314,7 +313,7 @@ func TestEventsHaveTypeAndZxidButNoData(t *testing.T) {
 			if ev != want {
 				t.Errorf("event %+v, want %+v", ev, want)
 			}
-			if s.LastZxid() < ev.Zxid { // WT-19
+			if s.LastZxid() < ev.Zxid {
 				t.Errorf("event %+v at %v", ev, s.LastZxid())
 			}
 		}
@@ -560,7 +559,7 @@ func silent(t *testing.T, ch <-chan string) {
 
 // WatchValue yields the current state, then each newest one. It yields none for
 // a change of children and none twice. A slow consumer gets only the last,
-// however many events were dropped (WT-19, WT-42).
+// however many events were dropped (WT-42).
 func TestWatchValueYieldsEachNewestState(t *testing.T) {
 	rig.Bubble(t, 1, zktest.Config{Base: zk.Config{WatchBuffer: 2}}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		m := c.Member(0)
@@ -590,7 +589,7 @@ func TestWatchValueYieldsEachNewestState(t *testing.T) {
 		silent(t, values)
 		set("b")
 		yields(t, values, "/v=b 1")
-		set("b") // WT-12: a set is a change
+		set("b") // DM-34: a set is a change
 		yields(t, values, "/v=b 2")
 		must(t, sub.Delete(ctx, "/v", zk.AnyVersion))
 		yields(t, values, "no /v")
@@ -728,7 +727,7 @@ func TestWatchValueYieldsEachConfiguration(t *testing.T) {
 
 // However a session ends, every watch gets its pending events, then
 // EventSession with the final state, and then its channel is closed. No watch
-// is left, and the Session stays dead (WT-2, WT-36, WT-40, SS-32, SS-35).
+// is left, and the Session stays dead (WT-2, WT-36, WT-40, SS-32, P11).
 func TestWatchesEndWithSession(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -794,7 +793,7 @@ func TestWatchesEndWithSession(t *testing.T) {
 						t.Errorf("state %v, %v; want %v", st, err, tc.state)
 					}
 				}
-				// SS-32, SS-35: the Session is dead and stays so.
+				// SS-32, P11: the Session is dead and stays so.
 				rig.Wants(t, s.Err(), tc.code)
 				for _, k := range setters {
 					_, err := k.set(ctx, s, "/x")
@@ -1009,8 +1008,7 @@ func TestEqualAdjacentEventsAreCoalesced(t *testing.T) {
 }
 
 // Watches survive a partition of their member and a change of leader. Only
-// States reports the suspension. Missed events arrive in order (WT-35, WT-37,
-// WT-41, TR-21).
+// States reports the suspension. Missed events arrive in order (WT-35, WT-37, TR-21).
 func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Settled(t, ctx, c)
@@ -1043,7 +1041,7 @@ func TestWatchesSurvivePartitionsAndElections(t *testing.T) {
 				break
 			}
 		}
-		if got := strings.Join(all(), ""); got != "" { // WT-37, WT-41
+		if got := strings.Join(all(), ""); got != "" { // WT-37
 			t.Errorf("suspension: heard %q, want none", got)
 		}
 		_, err := o.Set(ctx, "/x", nil, zk.AnyVersion)

@@ -71,7 +71,7 @@ func TestZeroConfigNeedsNoSocketOrFile(t *testing.T) {
 	}
 }
 
-// A member on disk starts again with all acknowledged writes (CG-5, P19), and
+// A member on disk starts again with all acknowledged writes (P1, P19), and
 // keeps its id.
 func TestRestartKeepsWritesAndID(t *testing.T) {
 	dir := t.TempDir()

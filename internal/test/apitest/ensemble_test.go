@@ -268,7 +268,7 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 	})
 }
 
-// All members stop and start again with their data (CG-5).
+// All members stop and start again with their data (P1).
 func TestWholeEnsembleRestarts(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.Session(t, ctx, c.Member(0))

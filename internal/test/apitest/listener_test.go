@@ -528,7 +528,7 @@ func TestListenerRepliesMatchZooKeeper(t *testing.T) {
 }
 
 // Of the writes that a closing member fails, only those in a batch may have
-// been applied (SS-34).
+// been applied.
 func TestListenerWritesAtCloseAreUnknownOnlyIfSent(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, cl *zktest.Cluster) {
 		host := (rig.Leader(t, ctx, cl) + 1) % 3

@@ -12,7 +12,7 @@ import (
 )
 
 // A session says that it is stale long before its lease ends, also on a client
-// of the member that is cut off (WT-53).
+// of the member that is cut off.
 func TestSessionIsStaleWithItsMember(t *testing.T) {
 	zktest.Run(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		lead, err := c.Leader(ctx)

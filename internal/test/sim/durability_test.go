@@ -18,7 +18,7 @@ import (
 
 // The leader writes to its disk in parallel with its followers. Whenever all
 // members crash, any two of them have every acknowledged write, however long
-// each disk takes (P19, CG-5).
+// each disk takes (P19, P1).
 func TestAcknowledgedWritesSurviveACrashOfAllMembers(t *testing.T) {
 	testsize.SkipByDefault(t, "it crashes dozens of ensembles")
 	const step = 500 * time.Microsecond

@@ -94,7 +94,7 @@ func partition[In any, K comparable](key func(In) K) func([]porcupine.Operation)
 }
 
 // linearizable asks porcupine, outside of virtual time.
-func (r *run) linearizable(name string, model porcupine.Model, h *history) { // CG-1, P2, P6
+func (r *run) linearizable(name string, model porcupine.Model, h *history) { // P2, P6
 	result, info := porcupine.CheckOperationsVerbose(model, h.ops, 0)
 	if result == porcupine.Ok {
 		return

@@ -443,7 +443,7 @@ func (r *run) check() {
 		}
 	}
 	// Ephemerals go with their sessions, everywhere; then all members agree
-	// (P10, P18, CG-4).
+	// (P10, P18, P7).
 	time.Sleep(r.settle)
 	if err := r.c.Quiesce(ctx); err != nil {
 		r.t.Error(err)

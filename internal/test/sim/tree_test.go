@@ -130,7 +130,7 @@ func (c *digestCheck) heard(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// take compares a digest with another member's at that zxid (P18, CG-4). It
+// take compares a digest with another member's at that zxid (P18, P7). It
 // also fails if a member has stopped because it diverged.
 func (c *digestCheck) take(member string, sum uint64, z zk.Zxid) error {
 	c.mu.Lock()

@@ -118,7 +118,7 @@ func (r *run) followOne(ctx context.Context, i int, m *mirror, s *zk.Session, ra
 			time.Sleep(millis(random.IntN(300))) // a slow consumer
 		}
 		if random.IntN(10) == 0 {
-			if list := m.compare(ctx, s, w); len(list) > 0 { // P14, WT-43
+			if list := m.compare(ctx, s, w); len(list) > 0 { // P14, WT-20
 				r.t.Errorf("member %d: %s", i, strings.Join(list, "\n"))
 			}
 		}
@@ -247,7 +247,7 @@ func (r *run) onceClient(client int, random *rand.Rand) {
 		stop()
 		now, _, err := s.Exists(context.Background(), path)
 		if err == nil && ctx.Err() == nil && (now.Czxid != st.Czxid || now.Mzxid != st.Mzxid) {
-			select { // WT-43: the event is there before the read can show the change
+			select { // WT-20: the event is there before the read can show the change
 			case ev, ok := <-ch:
 				if ok {
 					events = append(events, ev)

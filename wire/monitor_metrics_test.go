@@ -56,7 +56,7 @@ func summaryKeys(key string, detailed bool) (keys []string) {
 	return keys
 }
 
-// everyKey are the keys that mntr has in every role (OP-20, OP-24).
+// everyKey are the keys that mntr has in every role (OP-20).
 func everyKey() []string {
 	keys := strings.Fields(`
 		version server_state avg_latency min_latency max_latency packets_received packets_sent
@@ -216,7 +216,7 @@ func TestMntrCountsRequests(t *testing.T) {
 }
 
 // The leader has additional keys in mntr and srvr. Every member that takes part
-// in an election counts it (OP-20, OP-24).
+// in an election counts it (OP-20).
 func TestMntrReportsLeaderAndElections(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(s *Server) { s.Words = []string{"*"} }, func(t *testing.T, e *ensemble) {
 		l := e.leader()

@@ -27,7 +27,7 @@ var seeds = flag.Int("takeover.seeds", 0, "how many random takeovers to run; by 
 
 // An operator replaces ZooKeeper, makes mistakes, gives up and tries again. No
 // acknowledged write disappears unless the operator was told that it could, and
-// only one side at a time grants a lock (OP-80 to OP-90).
+// only one side at a time grants a lock (OP-80, OP-81, OP-83 to OP-90).
 //
 // A seed fixes the operator's choices, but not the timing of raft. So repeat a seed
 // that has failed, with -count.

@@ -47,7 +47,6 @@ func TestLaterEpochBeatsLongerLog(t *testing.T) {
 	})
 }
 
-// OP-82
 func TestMembersWithoutFilesWaitForThoseThatMayHaveSome(t *testing.T) {
 	run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		first := start(t, ctx, c.Member(0), nil, nil)

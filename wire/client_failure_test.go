@@ -21,7 +21,7 @@ import (
 )
 
 // If TLS cannot work, Dial and Open fail at once and say what to do. If
-// ZooKeeper is installed, it is one of the servers without TLS (WP-89).
+// ZooKeeper is installed, it is one of the servers without TLS.
 func TestDialFailsFastOnTLSErrors(t *testing.T) {
 	testsize.SkipByDefault(t, "it waits in real time")
 	t.Parallel()
@@ -107,7 +107,7 @@ func checkDial(t *testing.T, says string, cfg ClientConfig) {
 }
 
 // Dial and Open retry a server that refuses or hangs up, even if another server
-// has a permanent error (WP-89).
+// has a permanent error.
 func TestDialRetriesTemporaryFailures(t *testing.T) {
 	for name, c := range map[string]struct{ tls, other bool }{
 		"alone":                         {},

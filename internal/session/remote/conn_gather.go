@@ -13,12 +13,14 @@ const (
 )
 
 // gatherer is the part of a Conn that batches requests, so that they share one
-// write system call (RS-18). The Conn's mutex guards it.
+// write system call. The Conn's mutex guards it.
 //
 // A single read from the network often delivers many replies. Each reply wakes
 // the goroutine that waits for it, and these goroutines often send their next
 // request immediately. To send those requests together, the Conn holds a
 // request back until all of the woken goroutines have had a chance to run.
+//
+// A lone caller and a renewal never wait.
 type gatherer struct {
 	expected  int
 	gathering bool        // requests are being held back, and the overdue timer is running

@@ -25,7 +25,7 @@ func (w *writeCounter) Write(b []byte) (int, error) {
 }
 
 // Requests wait for woken callers and share a write, but only few, and not for long.
-// A renewal never waits (RS-18).
+// A renewal never waits.
 func TestWhatWaitsForWokenCallers(t *testing.T) {
 	for name, end := range map[string]func(*Conn){
 		"the last caller runs": (*Conn).arrive,

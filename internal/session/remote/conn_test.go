@@ -19,7 +19,7 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// A caller that is alone waits for nobody, whatever has become of earlier calls (RS-18).
+// A caller that is alone waits for nobody, whatever has become of earlier calls.
 // In a bubble, a read takes time only if it waits for a timer.
 func TestCanceledCallsLeaveNoDelay(t *testing.T) {
 	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

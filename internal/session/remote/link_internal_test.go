@@ -22,7 +22,7 @@ func TestOldReplyDoesNotSetTimeBack(t *testing.T) {
 	})
 }
 
-// A caller whose reply and cancellation come together is not expected afterwards (RS-18).
+// A caller whose reply and cancellation come together is not expected afterwards.
 func TestCallThatIsAnsweredAndCanceledLeavesNoDelay(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -31,6 +31,11 @@ import (
 // of an attribute as the same text. For such a value, the functions in
 // spellings deviate from Java and Go, and print the value's encoding or its
 // correct text.
+//
+// This affects Java 17's spelling of non-ASCII text in a BMPString or
+// T61String, Java's spelling of invalid text or of text that begins with NUL,
+// Go's spelling of a BMPString that ends with NUL, and Go 1.27's spelling of a
+// value that is not text, unless it is spelled in hex.
 var spellings = func() []func(attribute) string {
 	list := []func(attribute) string{attribute.go126, attribute.go127, attribute.java17, attribute.java25}
 	if unnamed := (pkix.RDNSequence{{{Type: asn1.ObjectIdentifier{1, 2}, Value: "a"}}}); unnamed.String() == "1.2=a" {

@@ -268,7 +268,7 @@ func TestBatchIsResentToTheNextLeader(t *testing.T) {
 	})
 }
 
-// All members stop and start again with their data (CG-5).
+// All members stop and start again with their data (P1).
 func TestWholeEnsembleRestarts(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := rig.Session(t, ctx, c.Member(0))
@@ -349,7 +349,7 @@ func TestMemberJoinsVotesAndIsRemoved(t *testing.T) {
 }
 
 // A lagging follower gets a snapshot. Its watchers get the differences, and its
-// sessions survive (E8, P17).
+// sessions survive (WT-35, P17).
 func TestLaggardInstallsASnapshotAndKeepsItsSessions(t *testing.T) {
 	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		l := rig.Leader(t, ctx, c)

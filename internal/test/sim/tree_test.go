@@ -88,7 +88,7 @@ func (c *numberCheck) add(res zk.Result) {
 }
 
 // check fails unless the numbers grow with the zxids, without repeats (DM-25,
-// E11).
+// DM-29).
 func (c *numberCheck) check() error {
 	slices.SortFunc(c.list, func(a, b number) int { return cmp.Or(cmp.Compare(a.zxid, b.zxid), cmp.Compare(a.seq, b.seq)) })
 	for i := 1; i < len(c.list); i++ {
@@ -130,7 +130,7 @@ func (c *digestCheck) heard(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// take compares a digest with another member's at that zxid (P18, CG-4). It
+// take compares a digest with another member's at that zxid (P18, P7). It
 // also fails if a member has stopped because it diverged.
 func (c *digestCheck) take(member string, sum uint64, z zk.Zxid) error {
 	c.mu.Lock()

@@ -188,7 +188,7 @@ func TestCacheReadsEverythingAfterAnOverflow(t *testing.T) {
 }
 
 // A distant client reads everything again only if that takes fewer round trips
-// than reading the changed paths (CACHE-L7).
+// than reading the changed paths.
 func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 	const roundTrip = 80 * time.Millisecond
 	ops := func(n int, format string, op func(path string) zk.Op) (list []zk.Op) {
@@ -263,7 +263,6 @@ func TestDistantCacheFollowsALargeBurstInFewRoundTrips(t *testing.T) {
 	}
 }
 
-// GRP-L2.
 func TestGroupHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {
 		n := testsize.Pick(3000, 10_000)
@@ -295,7 +294,6 @@ func TestGroupHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	})
 }
 
-// REG-L3.
 func TestRegistryHandlesOnlyTheChangesOfABurst(t *testing.T) {
 	onMemberAndClient(t, zk.Config{}, func(t *testing.T, ctx context.Context, sc *burstScene) {
 		n := testsize.Pick(3000, 10_000)

@@ -82,8 +82,7 @@ func TestModelStoresTypedValues(t *testing.T) {
 }
 
 // All yields every matching znode, in order, from one snapshot. An undecodable
-// one is reported with its path and zxid, and hides no other (MODEL-S1,
-// MODEL-S2).
+// one is reported with its path and zxid, and hides no other.
 func TestModelAll(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))
@@ -166,7 +165,7 @@ func TestModelCost(t *testing.T) {
 }
 
 // A Model handles an expiry, a lost leader and a canceled context like a Value.
-// A write takes effect once, or its outcome is reported as unknown (PEER-05).
+// A write takes effect once, or its outcome is reported as unknown.
 // On a member it resumes with the next session.
 func TestModelReactions(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -192,7 +191,7 @@ func TestModelReactions(t *testing.T) {
 		cancel()
 		err = soon(t, "it waits", done)
 		wants(t, err, context.Canceled)
-		if !zk.MaybeApplied(err) { // PEER-10
+		if !zk.MaybeApplied(err) {
 			t.Errorf("got %v, want an error that says it may be written", err)
 		}
 		healCluster(c)

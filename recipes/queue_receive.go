@@ -241,7 +241,8 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 // would hold up other jobs. In such a queue, the job is requeued without the
 // delay instead, and a snooze does use up an attempt. The same happens once the
 // session holds 1,000 such claims, or they take a tenth of
-// [zk.Session.MaxEphemerals].
+// [zk.Session.MaxEphemerals]. The delay of a job that has stayed claimed also
+// ends early if the queue gets a concurrency limit.
 //
 // The Curator layout does not support delays. There, Nack with a delay fails
 // with [zk.ErrBadArguments], and the job stays claimed.

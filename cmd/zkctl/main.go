@@ -31,6 +31,13 @@
 // parent exits right after starting it. On Windows, it kills the processes
 // without giving them a chance to stop gracefully.
 //
+// # Copies of implicit parents
+//
+// A parent that zk.Parents has created is deleted after its last child, unless
+// someone has written to it. ZooKeeper's protocol cannot create such a znode,
+// so zkctl backup, export and migrate copy it as a plain znode, which stays
+// when it is empty.
+//
 // # Restore and import
 //
 // zkctl restore and zkctl import check the file first. They change nothing if

@@ -125,6 +125,9 @@ func AwaitClosed(c net.Conn) {
 // on a separate goroutine, with a buffer that the guard owns. The guard's
 // caller can therefore return at a deadline or on Close, even if the call to
 // conn is still blocked.
+//
+// The price is that if a call to conn never returns, its goroutine keeps
+// running after Close.
 type guard struct {
 	conn    net.Conn
 	in, out direction

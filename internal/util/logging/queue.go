@@ -33,6 +33,9 @@ const (
 // logs a record returns. The limit argument is the queue's capacity, in
 // records. A record is dropped only if the queue is full and the handler is
 // stuck. The number of dropped records is logged once the handler recovers.
+//
+// A goroutine that logs normally waits for the handler because a crash would
+// otherwise lose the last records.
 func Queued(l *slog.Logger, limit int) *slog.Logger {
 	if l == nil || queueOf(l) != nil {
 		return l

@@ -30,6 +30,9 @@ func (g *Gate) load() (files *zkdata.Tree, unlogged, err error) {
 // offer writes this member's offer to the takeover record. The offer tells the
 // other members how up to date this member's ZooKeeper files are, or that it
 // has none.
+//
+// The members have to compare their files because one ZooKeeper server may have
+// stopped before the others, and missed some writes.
 func (g *Gate) offer(ctx context.Context, s sight) (awaited string, err error) {
 	// Check for a marker only before the first offer. A marker that appears
 	// later was written by a member of this same ensemble that shares

@@ -65,6 +65,9 @@ type Origin struct {
 // Rounds.mu may be acquired while Store.mu is held.
 //
 // Invariant: whenever entries are being held back, the timer is running.
+//
+// Because the leader waits for particular members and not for a fixed time, a
+// single writer is not delayed.
 type Rounds struct {
 	mu      sync.Mutex // guards the fields below
 	origin  func(*raft.Log) Origin

@@ -178,6 +178,9 @@ func AppendBatch(b []byte, f *Batch) []byte {
 
 // ReadBatch decodes a batch. The requests in it remain encoded, and share their
 // memory with b.
+//
+// If a request in a batch cannot be decoded, it fails in the same way on every
+// member. A malicious batch therefore cannot stop the ensemble.
 func ReadBatch(b []byte) (f Batch, err error) {
 	r := codec.NewReader(b)
 	if kind, v := r.Byte(), r.Byte(); r.Err() == nil && (kind != commandBatch || v != commandVersion) {

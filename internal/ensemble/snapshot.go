@@ -128,6 +128,10 @@ func (s *Snapshotter) write() error {
 //     be the leader by the time the entries are needed.
 //   - A leader also keeps older entries for members that are catching up, up to
 //     lagBytes of log.
+//
+// The most recent entries are those that fit into the snapshot's size divided
+// by trailingShare, but at least the last trailingLogs entries. Only trimLog
+// deletes more, when disk space is short.
 func (s *Snapshotter) compactLog() error {
 	n, log := s.node, raftstore.Retention{Store: s.node.store.Store}
 	last, _ := n.store.LastIndex()
@@ -189,6 +193,9 @@ func (s *Snapshotter) logLimit(first bool) int64 {
 // worthwhile then, because a restarting member rebuilds the tree by replaying
 // the log on top of the last snapshot, and so would need the peak amount of
 // memory again.
+//
+// While a large queue drains, the total size of these extra snapshots is less
+// than the size of the queue's backlog.
 func (s *Snapshotter) shrunk() bool {
 	var now int64
 	s.node.machine.Read(func(st *state.State) { now = st.Memory() })

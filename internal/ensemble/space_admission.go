@@ -18,6 +18,9 @@ import (
 // Unless space is ample, the proposer first waits until the member's earlier
 // batches have been applied. A rejected write therefore gets its error only
 // after the earlier writes have got their results.
+//
+// Because this check happens outside the log, it needs no new data format, but
+// the limit is not exact.
 
 const (
 	// ampleBytes is how much space must be left for the proposer to skip

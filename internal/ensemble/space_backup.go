@@ -17,6 +17,11 @@ import (
 // That limit is derived from the ratio of size to memory of the znodes that the
 // tree has now, and the znodes in a backup may have a different ratio. A budget
 // therefore also has backupLimits, which do not depend on the current tree.
+//
+// A member checks these limits while it decodes the backup, so a backup that is
+// far too large never fills the memory. The limit on the memory for both trees
+// exists only where the kernel would kill the process for using too much
+// memory, and MaxDataBytes does not override it.
 
 // These constants are the indexes into backupLimits. The limits are encoded in
 // this order in the messages between members.

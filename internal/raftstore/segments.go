@@ -297,6 +297,8 @@ func (g *Segments) DeleteRange(from, to uint64) error {
 // reap removes the segments that no longer contain any entry of the log. It
 // does not sync the directory, so any of them may reappear after a power loss.
 // Segments.load tolerates that.
+//
+// A sync after each removal would delay writes.
 func (g *Segments) reap() (err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -18,6 +18,14 @@ import (
 // never bootstrap another one (D26). If the last voters stopped before it had
 // joined, and their data was deleted with them, the newcomer would wait for
 // them forever.
+//
+// A newcomer can still be left waiting. It may arrive when a majority of the
+// voters has already decided to stop, it may have probed only a minority of
+// them, or it may take too long to copy the tree. An operator must then restart
+// the newcomer with an empty directory. A stopping member cannot tell the
+// newcomer to bootstrap a new ensemble, because the member does not know
+// whether it will be restarted with its data. After such a restart, there would
+// be an empty ensemble beside the one that has the data.
 
 // handOverToAnyone calls handOverVote, which lets this member keep its vote if
 // all members are stopping. If this member has kept its vote, and its data will

@@ -49,6 +49,9 @@ func ReadIDs(r *codec.Reader) (ids []string) {
 
 // resume applies a recovery from a lost quorum. It starts a new range of zxids,
 // and ends all sessions at the first zxid of that range.
+//
+// The placeholder lease that resume adds starts to run when the new leader
+// takes office, because no survivor knows when the old quorum stopped.
 func (s *State) resume(r *Recovery) {
 	first := zxidAt(r.Clock)
 	if used := max(s.Zxid, zxidAt(s.Now)); first <= used { // the survivors' clocks are behind the log

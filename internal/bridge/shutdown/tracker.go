@@ -119,4 +119,8 @@ func (t *Tracker) WhilePassing(ctx context.Context) (context.Context, context.Ca
 //
 // On a client it returns false immediately, because voters do not tell clients
 // that they are shutting down.
+//
+// A recipe whose context is done uses AwaitNoQuorum to stop waiting for its
+// last writes. Leases and all other calls are not affected, because the voters
+// may only be restarting.
 func (t *Tracker) AwaitNoQuorum(ctx context.Context) bool { return t != nil && t.awaitNoQuorum(ctx) }

@@ -30,6 +30,9 @@ type Server struct {
 // for DemoteAfter. If another instance answers at the member's address, the
 // member counts as gone after only StableAfter, which is enough time for it to
 // restart at a new address.
+//
+// An address does not prove that the old member is gone (D70), so such a member
+// loses only its vote, and stays listed as an observer.
 func (s Server) gone() bool {
 	return max(s.Silent, s.DegradedFor) >= DemoteAfter || s.Displaced && s.Silent >= StableAfter
 }

@@ -148,6 +148,10 @@ func (t *tree) OldestDue(class Expiring, now func(mtime int64) int64) (age int64
 // that is too large for a sweep gets its own ReqReap. A sweep cannot skip a
 // znode, so the ReqReap requests come first, and delete the large znodes before
 // any sweep reaches them.
+//
+// The limit is not exact. If one request deletes the last child of a parent, a
+// later sweep in the same list may delete that parent too, although the parent
+// was not counted.
 func (s *State) Reaps(class Expiring, limit int, now func(mtime int64) int64) (list []Request, more bool) {
 	var sweeps []Request
 	room := 0 // how many more znodes the last sweep can delete

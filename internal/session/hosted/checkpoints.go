@@ -18,6 +18,8 @@ import (
 //
 // The check is cheap. The digest is updated incrementally with every change, so
 // each batch only costs a comparison of two numbers.
+//
+// The digest covers the znodes and the last session number.
 
 const (
 	// recentChecks is how many recent digests a member remembers, one per

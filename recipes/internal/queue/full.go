@@ -16,7 +16,7 @@ import (
 )
 
 // producerLine holds the producers of one session that have found a queue full,
-// and admits only as many of them as there is room for (Q-L10). Otherwise all of
+// and admits only as many of them as there is room for. Otherwise all of
 // them would write whenever one job leaves the queue, and even a rejected write
 // adds its job's data to the raft log.
 //
@@ -43,6 +43,11 @@ type producerLine struct {
 // closest to the leader would get all of it. A line therefore pauses for a
 // random time before it takes the last room. The other lines get their chance
 // during the pause, and fewer writes collide.
+//
+// A line cannot tell whether it has competitors, because a failed write leaves
+// no trace in the tree, so a single line pauses too. A line that all sessions
+// share would cost more writes than it saves, because a producer would have to
+// create and delete a znode in it.
 type race struct {
 	took   time.Duration // how long the line's latest write took
 	won    time.Time     // when the line last added a job, or was created

@@ -20,6 +20,9 @@ import (
 // An orphan is a history znode whose job no longer exists. Orphans are left
 // behind when kazoo finishes a job, because kazoo does not delete histories.
 // These constants control the search for orphans.
+//
+// A TTL on the histories would not work, because a queue can be paused for any
+// length of time.
 
 const (
 	maxHistorySample = 200 // the most histories in one sample

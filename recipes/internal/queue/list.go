@@ -126,6 +126,10 @@ func (q *Queue[T]) describeRenamed(
 // listing finds the entries for one iteration of JobsByStatus. It orders them
 // by their sequence numbers, because delaying a job changes the name of its
 // entry, but not the number.
+//
+// A snapshot of all names would also list each job once, but it could not be
+// resumed by a later request, and every page would cost as much as the whole
+// queue.
 type listing struct {
 	q      queueStore
 	s      *zk.Session
@@ -164,7 +168,7 @@ func (q *Queue[T]) newListing(ctx context.Context, status JobStatus, after strin
 const maxListedByName = 4 * maxReadTogether
 
 // maxScannedByClient is the largest queue, in entries, that a client scans
-// completely to find the retrying jobs.
+// completely to find the retrying jobs. A longer scan would time out.
 const maxScannedByClient = 10_000
 
 // candidates calls fn for each entry that may have the listing's status, until

@@ -139,6 +139,9 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 // errors than usual. The limit is a fifth of the instances because the other
 // four fifths can absorb the calls of the skipped ones. Skipping a third of the
 // instances might overload the rest.
+//
+// The drawback is that if all instances have occasional errors, it takes longer
+// to skip an instance that fails a tenth of its calls.
 func (p *instancePool[T]) amongFew(i incarnation) bool {
 	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
@@ -163,6 +166,9 @@ func (p *instancePool[T]) endOutage() {
 // has caused i to be skipped. Skipping has two conditions: the failing argument
 // must be true, and i must have had at least threshold recent errors. The
 // instance is then skipped until its number of recent errors drops again.
+//
+// There is no limit on how many instances are skipped, because a limit would
+// keep dead instances in use.
 func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}

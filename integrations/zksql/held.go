@@ -29,6 +29,9 @@ const cooldownFactor, minCooldown, maxCooldown = 9, time.Second, time.Minute
 //
 // This state determines only when a row is retried. Whether the row can be
 // enqueued depends on the table and the tree alone.
+//
+// A relay decides only from stored facts, because a new relay must make the
+// same decisions as the relay that it replaces.
 type heldQueue struct {
 	after  int64         // the next step starts after the row with this seq
 	full   bool          // the pass is waiting for space in the queue

@@ -59,6 +59,10 @@ var (
 // because their election already decides which of them runs. A relay of another
 // ensemble must first ask the holder for a renewal, and takes over only if none
 // comes. The holder renews only when asked, so an idle relay writes nothing.
+//
+// The relay does not use the database's advisory locks to keep other ensembles
+// out. An advisory lock would tie up a connection, which a pool with a single
+// connection cannot spare, and SQLite has no advisory locks.
 type lease struct {
 	relay int64 // a random, nonzero ID for this call to Relay
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
@@ -85,7 +85,7 @@ func Atomically(ctx context.Context, src zk.SessionSource, fn func(tx *Tx) error
 	if fn == nil {
 		return fault.BadArgument("atomically", "", "nil function")
 	}
-	return base.OnSession(ctx, src, "atomically", "/", func(s *zk.Session) error { return atomically(ctx, s, fn, opt) })
+	return call.OnSession(ctx, src, "atomically", "/", func(s *zk.Session) error { return atomically(ctx, s, fn, opt) })
 }
 
 func atomically(ctx context.Context, s *zk.Session, fn func(tx *Tx) error, opt []zk.ReadOption) error {
@@ -178,7 +178,7 @@ func (tx *Tx) awaitWriters(ctx context.Context, t *cas.Ticket) (waited bool, err
 			return false, nil
 		}
 	}
-	for i := 0; i < len(tx.order) && t.Group == nil && !waited && err == nil; i++ {
+	for i := 0; i < len(tx.order) && !t.Joined() && !waited && err == nil; i++ {
 		waited, err = t.Await(ctx, tx.session, conflictQueuePath(tx.order[i].path), conflicts)
 	}
 	return waited, err
@@ -191,7 +191,7 @@ func (tx *Tx) awaitWriters(ctx context.Context, t *cas.Ticket) (waited bool, err
 // Use a Tx only on the goroutine that runs that function. After the function
 // has returned, the methods of the Tx fail with [zk.ErrClosed].
 type Tx struct {
-	_ base.NoCopy
+	_ noCopy
 
 	session *zk.Session
 	view    *zk.View

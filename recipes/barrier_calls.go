@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -37,8 +37,8 @@ func (z *barrierZnode) register(ctx context.Context, s *zk.Session, path string)
 	// A registration that cannot be deleted would keep the barrier set for as
 	// long as the session lives, and one that cannot be set would make a nested
 	// call wait forever for an answer (see awaitCall).
-	create := zk.OpCreate(zkpath.Join(path+callsSuffix, contend.NewUUID()), base.LabelOf(s), zk.Ephemeral|zk.Parents)
-	c, err := contend.CreateContender(ctx, s, zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)),
+	create := zk.OpCreate(zkpath.Join(path+callsSuffix, contend.NewUUID()), call.LabelOf(s), zk.Ephemeral|zk.Parents)
+	c, err := contend.Create(ctx, s, zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)),
 		create, zk.OpSet(create.Path(), nil, zk.AnyVersion), zk.OpDelete(create.Path(), zk.AnyVersion), create)
 	if fault.NoAuth(err) || fault.OverLimit(err) {
 		s.Logger().Warn("an overlapping call may lift a barrier while a function runs under it",
@@ -46,7 +46,7 @@ func (z *barrierZnode) register(ctx context.Context, s *zk.Session, path string)
 		return nil
 	}
 	z.call.Store(c)
-	return base.Repeatable(err)
+	return call.Repeatable(err)
 }
 
 // unregister deletes the call's registration, if it has one.
@@ -103,7 +103,7 @@ func liftUnlessInUse(ctx context.Context, s *zk.Session, path string, steps ...z
 // the lift does not depend on this process (see liftAfterOthers).
 func (b *Barrier) handOver(ctx context.Context, s *zk.Session, z *barrierZnode) error {
 	settled := b.liftAfterOthers(z)
-	rest, cancel := base.FinishContext(ctx, s, base.CloseTimeout)
+	rest, cancel := call.FinishContext(ctx, s, call.CloseTimeout)
 	defer cancel()
 	select {
 	case err := <-settled:
@@ -138,7 +138,7 @@ func (b *Barrier) liftAfterOthers(z *barrierZnode) <-chan error {
 	settled := make(chan error, 2)
 	running := sync.OnceFunc(func() { settled <- nil })
 	go func() {
-		err := base.WriteDetached(b.Session, "lift barrier", b.Path, func(ctx context.Context, s *zk.Session) error {
+		err := call.WriteDetached(b.Session, "lift barrier", b.Path, func(ctx context.Context, s *zk.Session) error {
 			err := z.unregister(ctx, b.Path)
 			if err == nil {
 				err = awaitCalls(ctx, s, b.Path+callsSuffix, running)
@@ -205,8 +205,9 @@ func awaitCall(ctx context.Context, s *zk.Session, path string, running func()) 
 // cleared it (see awaitCall). By doing so, it promises that this call will lift
 // the barrier. It returns when ctx is done or the registration is gone.
 func (z *barrierZnode) answerCalls(ctx context.Context, c *contend.Contender, path string) {
-	stillSet, answer := zk.OpCheckCreated(path, zk.Token(z.stat.Czxid)), zk.OpSet(c.Path, base.LabelOf(c.Session), zk.AnyVersion)
-	base.RetryWhileDenied(ctx, c.Session, func() error {
+	stillSet := zk.OpCheckCreated(path, zk.Token(z.stat.Czxid))
+	answer := zk.OpSet(c.Path, call.LabelOf(c.Session), zk.AnyVersion)
+	call.RetryWhileDenied(ctx, c.Session, func() error {
 		for {
 			data, _, changed, err := c.Session.GetW(ctx, c.Path)
 			if err == nil && len(data) == 0 {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/shutdown"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -58,7 +58,7 @@ import (
 // PATH-lock is a wait queue that CountDown uses after conflicts. It is empty at
 // other times.
 type Latch struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -80,7 +80,7 @@ func (l *Latch) begin(ctx context.Context, op string) (*zk.Session, error) {
 	if l.Count < 0 {
 		return nil, fault.BadArgument(op, l.Path, "the count is negative")
 	}
-	return base.Session(ctx, l.Session, op, l.Path)
+	return call.Session(ctx, l.Session, op, l.Path)
 }
 
 // remaining returns how many more calls of CountDown are needed to open the
@@ -166,7 +166,7 @@ func (l *Latch) Wait(ctx context.Context) error {
 	if _, err := l.begin(ctx, "wait at latch"); err != nil {
 		return err
 	}
-	return base.OnSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
+	return call.OnSession(ctx, l.Session, "wait at latch", l.Path, func(s *zk.Session) error { return l.wait(ctx, s) })
 }
 
 func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
@@ -184,7 +184,7 @@ func (l *Latch) wait(ctx context.Context, s *zk.Session) error {
 	}
 	atFirst, _ := l.remaining(z)
 	var latch zk.Zxid // the czxid first seen, to detect that the znode was deleted and created again
-	for z, err := range base.LogLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
+	for z, err := range call.LogLockouts(s, l.Path, s.WatchValue(ctx, l.Path)) {
 		if err != nil {
 			return fault.EndOfWait(ctx, s, err)
 		}

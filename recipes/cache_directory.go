@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -39,10 +39,10 @@ func openDirectory(ctx context.Context, src zk.SessionSource, path string) (*dir
 // If a limit rejects the request, followDirectory waits and retries instead of
 // returning the error.
 func followDirectory(ctx context.Context, src zk.SessionSource, op, path string) (d *directory, err error) {
-	if _, err := base.Session(ctx, src, op, path); err != nil {
+	if _, err := call.Session(ctx, src, op, path); err != nil {
 		return nil, err
 	}
-	err = base.RetryAtLimit(ctx, src, base.NoRoomToFollow, path, func() (err error) {
+	err = call.RetryAtLimit(ctx, src, call.NoRoomToFollow, path, func() (err error) {
 		d, err = openDirectory(ctx, src, path)
 		return err
 	})
@@ -75,7 +75,7 @@ func (d *directory) changesSince(before *subtree.Tree) []Change {
 }
 
 // entries returns the children in the current snapshot, in the same form as
-// ReadChildren.
+// call.ReadChildren.
 func (d *directory) entries() (list []zk.Znode) {
 	d.now.tree.Ascend(func(z zk.Znode) bool {
 		if z.Path != d.cache.Root {

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -60,7 +60,7 @@ import (
 // DistributedAtomicLong. Set [Encoding] to share it with Curator's SharedCount
 // or DistributedAtomicInteger, or with kazoo's Counter.
 type Counter struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session  zk.SessionSource
 	Path     string
@@ -192,7 +192,7 @@ func (c *Counter) decode(z zk.Znode) (int64, error) {
 
 // begin returns the session for a call, and checks that Initial and values fit the encoding.
 func (c *Counter) begin(ctx context.Context, op string, values ...int64) (*zk.Session, error) {
-	s, err := base.Session(ctx, c.Session, op, c.Path)
+	s, err := call.Session(ctx, c.Session, op, c.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -304,7 +304,7 @@ func (c *Counter) Watch(ctx context.Context) iter.Seq2[int64, error] {
 // Block is a range of a counter's values that [Counter.Block] has reserved for
 // one caller. It is safe for concurrent use.
 type Block struct {
-	_ base.NoCopy
+	_ noCopy
 
 	first, size int64
 	used        atomic.Int64

@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -137,7 +137,7 @@ func readCronStatus(ctx context.Context, s *zk.Session, path string) (CronStatus
 // [*DecodeError] if the job's stored data cannot be decoded. It can also return
 // the usual read errors.
 func (c *Cron) Status(ctx context.Context) (status CronStatus, err error) {
-	err = base.EachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
+	err = call.EachSession(ctx, c.Session, "cron status", c.Path, func(s *zk.Session) error {
 		r, z, _, err := readCronStatus(ctx, s, c.Path)
 		if err != nil {
 			return err

@@ -3,19 +3,17 @@
 package recipes
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -68,7 +66,7 @@ import (
 // implementations. However, LeaderLatch, LeaderSelector and kazoo do not
 // recognize each other's candidates, so use at most one of them on a path.
 type Election struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -86,8 +84,7 @@ type Election struct {
 	// times a second.
 	Rest time.Duration
 
-	once  sync.Once
-	mixed contend.LayoutMix
+	mixed layoutMix
 }
 
 // NewElection returns an Election on the given path. It does not start a
@@ -101,9 +98,9 @@ func NewElection(s zk.SessionSource, path string) *Election {
 // LeaderSelector does.
 func (e *Election) prefix() string {
 	if e.Layout == Selector {
-		return contend.Prefix(layout.Lock, Curator)
+		return contend.Prefix(layout.Lock, contend.Curator)
 	}
-	return contend.Prefix(layout.Latch, e.Layout)
+	return contend.Prefix(layout.Latch, e.Layout.core())
 }
 
 func isCandidate(name string) bool {
@@ -114,7 +111,7 @@ func isCandidate(name string) bool {
 // candidateLayout reports whether name is the name of a candidate's znode, and
 // if so, which layout it follows.
 func candidateLayout(name string) (Layout, bool) {
-	if l, ok := contend.ContenderLayout(layout.Latch, name); ok {
+	if l, ok := contenderLayout(layout.Latch, name); ok {
 		return l, true
 	}
 	return Selector, layout.Lock.Contends(name)
@@ -123,11 +120,11 @@ func candidateLayout(name string) (Layout, bool) {
 // waitQueue returns the election's waiting rule: a candidate waits for all
 // earlier candidates, whatever their layout.
 func (e *Election) waitQueue() contend.WaitQueue {
-	e.once.Do(func() { e.mixed.What, e.mixed.Path = "Election", e.Path })
-	return contend.WaitQueue{AfterScan: e.mixed.WarnIfMixed, Blocks: func(name string) bool {
+	e.mixed.describe("Election", e.Path, e.Layout)
+	return contend.WaitQueue{AfterScan: e.mixed.warnIfMixed, Blocks: func(name string) bool {
 		layout, ok := candidateLayout(name)
-		if ok && layout != cmp.Or(e.Layout, Curator) {
-			e.mixed.Found.Store(true)
+		if ok {
+			e.mixed.saw(layout)
 		}
 		return ok
 	}}
@@ -152,7 +149,7 @@ type Leadership struct{ *Held }
 //   - It returns [zk.ErrBadArguments] if the value argument is "__REVOKE__" or
 //     "unlock". These values are reserved as the markers for [Revoke].
 func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, error) {
-	s, err := base.Session(ctx, e.Session, "campaign", e.Path)
+	s, err := call.Session(ctx, e.Session, "campaign", e.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +158,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 	}
 	prefix := e.prefix()
 	own := newCandidacy(s, prefix)
-	c, err := contend.CreateContender(ctx, s,
+	c, err := contend.Create(ctx, s,
 		zk.OpCreate(zkpath.Join(e.Path, prefix), value, zk.Ephemeral|zk.Sequential|zk.Parents))
 	if err != nil {
 		own.end(fault.SessionOver(err))
@@ -178,7 +175,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 }
 
 func revokes(value []byte) bool {
-	return string(value) == contend.RevokeData || string(value) == contend.UnlockData
+	return contend.IsRevocation(value)
 }
 
 // Proclaim replaces the value that others see for this leader. It never takes
@@ -240,7 +237,7 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 	}
 	for broken := 0; ; {
 		var l *Leadership
-		err := base.RetryAtLimit(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
+		err := call.RetryAtLimit(ctx, e.Session, "no room to campaign", e.Path, func() (err error) {
 			l, err = e.Campaign(ctx, value)
 			return err
 		})
@@ -253,9 +250,9 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 		case ctx != nil && ctx.Err() != nil:
 			return wait.Cause(ctx)
 		case errors.Is(err, ErrBroken):
-			err = base.Backoff{}.Wait(ctx, broken)
+			err = call.Backoff{}.Wait(ctx, broken)
 			broken++
-		case base.SessionReplaced(ctx, e.Session, err):
+		case call.SessionReplaced(ctx, e.Session, err):
 			err = nil
 		}
 		if err != nil {
@@ -276,10 +273,10 @@ func (e *Election) runTerm(
 ) error {
 	rest := minTerm
 	began := time.Now()
-	lost, err := l.core.Serve(ctx, func(under context.Context) error { return lead(under, l) })
+	lost, err := l.serve(ctx, func(under context.Context) error { return lead(under, l) })
 	rest -= time.Since(began)
 	if e.Rest > 0 {
-		rest = e.Rest + base.Jitter(e.Rest/2+1)
+		rest = e.Rest + call.Jitter(e.Rest/2+1)
 	}
 	switch {
 	case err != nil:
@@ -337,7 +334,7 @@ func leaderOf(z zk.Znode) Leader {
 // candidates' names only if the leader's znode is deleted between those two
 // reads.
 func (e *Election) Leader(ctx context.Context) (Leader, error) {
-	s, err := base.Session(ctx, e.Session, "leader", e.Path)
+	s, err := call.Session(ctx, e.Session, "leader", e.Path)
 	if err != nil {
 		return Leader{}, err
 	}
@@ -365,7 +362,7 @@ func (e *Election) Leader(ctx context.Context) (Leader, error) {
 // but its time and memory grow with the number of candidates. It can return the
 // usual read errors.
 func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
-	s, err := base.Session(ctx, e.Session, "candidates", e.Path)
+	s, err := call.Session(ctx, e.Session, "candidates", e.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -433,7 +430,7 @@ func (o *observer) follow(ctx context.Context) error {
 	defer interrupt()
 	disarm := o.own.afterLoss(interrupt)
 	defer func() { disarm() }()
-	err := base.KeepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
+	err := call.KeepFollowing(following, e.Session, "observe", e.Path, func(s *zk.Session) error {
 		for {
 			z, changed, err := o.read(following, s)
 			if err != nil {
@@ -472,7 +469,7 @@ func (o *observer) read(ctx context.Context, s *zk.Session) (z zk.Znode, changed
 	if err = read(); fault.NoAuth(err) && o.seen != seenNothing {
 		o.seen, o.stopped = seenRefusal, !o.yield(Leader{}, err)
 		if !o.stopped {
-			err = base.RetryWhileDenied(ctx, s, read)
+			err = call.RetryWhileDenied(ctx, s, read)
 		}
 	}
 	return z, changed, err
@@ -506,7 +503,7 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden
 
 // firstVisible reads the first candidate that session s is allowed to read.
 func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
-	err = base.ForEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
+	err = call.ForEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
 		ok := isCandidate(zkpath.Base(z.Path))
 		if ok {
 			first = z

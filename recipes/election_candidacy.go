@@ -83,13 +83,7 @@ func candidacyOf(s *zk.Session, z zk.Znode) *candidacy {
 // go straight to the next leader, without seeing "no leader" in between.
 func (c *candidacy) elected(r *contend.Grant) {
 	c.grant.Store(r)
-	context.AfterFunc(r.Context, func() {
-		select {
-		case <-r.Gone:
-		case <-r.Lease.Done():
-		}
-		c.end(r.Lease.Err() != nil)
-	})
+	r.AfterEnd(c.end)
 }
 
 func (c *candidacy) end(lost bool) {

@@ -4,6 +4,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -20,21 +21,21 @@ var (
 	// context.DeadlineExceeded if the lease's time is up, ErrMismatch if
 	// someone has overwritten the lease's data, and zk.ErrNoAuth if an ACL
 	// prevents the holder from checking who holds the lease now.
-	ErrLost = fault.ErrLost
+	ErrLost = fault.ErrLost // "recipes: lock or leadership lost"
 
 	// ErrReleased means that a Held, such as a lock or a leadership, has ended
 	// because its holder released it.
-	ErrReleased = fault.ErrReleased
+	ErrReleased = fault.ErrReleased // "recipes: lock or leadership released"
 
 	// ErrNotAcquired means that a lock or lease was not acquired because
 	// another contender holds it or is waiting for it. The failed attempt
 	// leaves no znode behind. Queue methods such as Delete also return it if a
 	// consumer has claimed the job.
-	ErrNotAcquired = fault.ErrNotAcquired
+	ErrNotAcquired = fault.ErrNotAcquired // "recipes: held by another client"
 
 	// ErrBroken means that another client, such as an operator's tool, has
 	// deleted a znode that the recipe was using.
-	ErrBroken = fault.ErrBroken
+	ErrBroken = fault.ErrBroken // "recipes: znode removed by another client"
 
 	// ErrMismatch means that the znodes at the recipe's path are not what the
 	// recipe expects. The usual causes are:
@@ -47,31 +48,32 @@ var (
 	//   - The recipe is waiting behind a znode that no session owns. Such a
 	//     znode never expires, so it blocks the recipe until someone deletes
 	//     it.
-	ErrMismatch = fault.ErrMismatch
+	ErrMismatch = fault.ErrMismatch // "recipes: znode used differently by another client"
 
 	// ErrNoLeader means that the election has no leader.
-	ErrNoLeader = fault.ErrNoLeader
+	ErrNoLeader = errors.New("recipes: no leader")
 
 	// ErrNotOwner means that a request did not reach the instance that owns its
 	// key. It is safe to send the request again. See Partitioner.Route.
-	ErrNotOwner = fault.ErrNotOwner
+	ErrNotOwner = errors.New("recipes: not the owner of the key")
 
 	// ErrGiveUp tells Queue.Work not to retry a job. If a handler returns an
 	// error that wraps ErrGiveUp, the job fails immediately and permanently,
 	// and becomes a dead letter. The exception is a job that was interrupted by
 	// a shutdown, which is requeued instead.
-	ErrGiveUp = fault.ErrGiveUp
+	ErrGiveUp = fault.ErrGiveUp // "recipes: job given up"
 
 	// ErrOverflow means that a counter's new value does not fit in the
 	// counter's encoding. The counter has not been changed.
-	ErrOverflow = fault.ErrOverflow
+	ErrOverflow = errors.New("recipes: counter overflow")
 )
 
 // DecodeError reports that a recipe could not decode the data in a znode.
 // Either the codec returned an error, or the data is not in the format that the
 // recipe writes. The data is left unchanged.
 //
-// It has these fields and methods:
+// Its message includes the znode's path and the zxid, and Unwrap returns the
+// codec's error. It has these fields and methods:
 //
 //	Path string  // the path of the znode
 //	Zxid zk.Zxid // the zxid of the write that stored the data

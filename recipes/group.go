@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -60,7 +60,7 @@ import (
 // Layout is Kazoo or Shallow, it lists only the members that joined with Kazoo
 // or Shallow.
 type Group struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -170,7 +170,7 @@ func (g *Group) members(list []zk.Znode) (all []Member) {
 // Join can return the errors of [Presence.Start], and [zk.ErrBadArguments] if
 // the ID is invalid.
 func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, error) {
-	if _, err := base.Session(ctx, g.Session, "join", g.Path); err != nil {
+	if _, err := call.Session(ctx, g.Session, "join", g.Path); err != nil {
 		return nil, err
 	}
 	name, data, err := g.name(id, data)
@@ -193,11 +193,11 @@ func (g *Group) Join(ctx context.Context, id string, data []byte) (*Presence, er
 // memory grow with the size of the group. To keep track of a large group, use
 // [Group.Changes] instead. Members can return the usual read errors.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
-	s, err := base.Session(ctx, g.Session, "members", g.Path)
+	s, err := call.Session(ctx, g.Session, "members", g.Path)
 	if err != nil {
 		return nil, err
 	}
-	list, err := base.ReadChildren(ctx, s, g.Path)
+	list, err := call.ReadChildren(ctx, s, g.Path)
 	return g.members(list), err
 }
 
@@ -278,7 +278,7 @@ func (g *Group) memberChange(c Change) (MemberChange, bool) {
 // watch, and a goroutine while it waits. It corresponds to kazoo's
 // PatientChildrenWatch.
 func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, error) {
-	if _, err := base.Session(ctx, g.Session, "settled", g.Path); err != nil {
+	if _, err := call.Session(ctx, g.Session, "settled", g.Path); err != nil {
 		return nil, err
 	}
 	d, err := openDirectory(ctx, g.Session, g.Path)
@@ -318,7 +318,7 @@ func (g *Group) Settled(ctx context.Context, quiet time.Duration) ([]Member, err
 // or left since, that is the start of the earlier call's quiet period.
 // Otherwise it is the current time.
 func (g *Group) quietSince(ctx context.Context) (since time.Time, err error) {
-	err = base.EachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
+	err = call.EachSession(ctx, g.Session, "settled", g.Path, func(s *zk.Session) error {
 		st, _, err := s.Exists(ctx, g.Path)
 		if err != nil {
 			return err

@@ -4,11 +4,13 @@ package recipes
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -49,19 +51,21 @@ import (
 // Keeping a Held needs no messages and no goroutines, except with a TimedLease,
 // [Lock.Grace] or [Held.Revoked]. Releasing it takes one write.
 type Held struct {
-	_    base.NoCopy
+	_    noCopy
 	core *contend.Handle
 }
 
-// publicHeld returns the public handle for h, or nil if h is nil.
-func publicHeld(h *contend.Handle, err error) (*Held, error) {
-	if h == nil {
+// heldOrRemove returns the Held for r, the grant that c has waited for. If the
+// wait failed with err, it deletes c's znodes in the background instead.
+func heldOrRemove(c *contend.Contender, r *contend.Grant, err error) (*Held, error) {
+	if err != nil {
+		c.RemoveAsync()
 		return nil, err
 	}
-	return &Held{core: h}, err
+	return newHeld(r), nil
 }
 
-func newHeld(g *contend.Grant) *Held { return &Held{core: &contend.Handle{Grant: g}} }
+func newHeld(g *contend.Grant) *Held { return &Held{core: g.Handle()} }
 
 // Lost returns a channel that is closed when the Held ends for any reason,
 // including a release, much like a context's Done channel. This works without
@@ -102,12 +106,12 @@ func (h *Held) Path() string { return h.core.Path() }
 //
 // A Held from [LockAll] or [Semaphore.AcquireN] has several znodes, of which
 // Guard checks only the first. Use [Held.Guards] to check them all.
-func (h *Held) Guard() zk.Op { return h.core.Guard() }
+func (h *Held) Guard() zk.Op { return h.core.Grant.Guard() }
 
 // Guards is like [Held.Guard], but returns one precondition for each znode of
 // the Held. Together they make a transaction fail with [zk.ErrGuard] unless all
 // of those znodes still exist.
-func (h *Held) Guards() []zk.Op { return h.core.Guards() }
+func (h *Held) Guards() []zk.Op { return h.core.Grant.Guards() }
 
 // Fenced returns a view of the Held's session in which every write also checks
 // the Held. Create, Txn and all other writes are rejected unless you are still
@@ -130,7 +134,21 @@ func (h *Held) Guards() []zk.Op { return h.core.Guards() }
 //
 // Fencing adds one operation to each write for each znode of the Held, and
 // needs no additional message.
-func (h *Held) Fenced() *zk.Session { return h.core.Fenced() }
+func (h *Held) Fenced() *zk.Session {
+	r := h.core.Grant
+	return r.Session.Guarded(func(refused bool) error {
+		err := r.Err()
+		if err == nil && refused || fault.NoNode(err) {
+			return errDeleted
+		}
+		return err
+	}, r.Guards()...)
+}
+
+// errDeleted is the error of a fenced write after the holder's znode was
+// deleted. It deliberately does not wrap zk.ErrNoNode, because the caller would
+// conclude that the znode it was writing to is missing, and try to create it.
+var errDeleted = fmt.Errorf("%w: its znode was deleted", ErrLost)
 
 // Verify checks with the ensemble's leader that you are still the holder, which
 // takes one round trip. Unlike [Held.Valid], it detects that the holder's znode
@@ -142,7 +160,26 @@ func (h *Held) Fenced() *zk.Session { return h.core.Fenced() }
 // began. The Held can still be lost immediately afterwards. To make sure that
 // you are the holder at the moment when a write is applied, use [Held.Fenced]
 // or [Held.Guard].
-func (h *Held) Verify(ctx context.Context) error { return h.core.Verify(ctx) }
+func (h *Held) Verify(ctx context.Context) error {
+	if err := fault.CheckContext(ctx, "verify", h.Path()); err != nil {
+		return err
+	}
+	opts := []zk.ReadOption{zk.Linearizable}
+	for _, z := range h.core.Grant.Znodes() {
+		st, ok, err := z.Session.Exists(ctx, z.Path, opts...)
+		if lost := h.Err(); lost != nil {
+			return lost
+		}
+		if err != nil {
+			return err
+		}
+		if !ok || zk.Token(st.Czxid) != z.Token {
+			return fmt.Errorf("%w: %w", ErrLost, zk.ErrNoNode)
+		}
+		opts = nil // the first read has brought this member up to date
+	}
+	return nil
+}
 
 // Context returns a copy of parent that is also canceled when the Held is lost
 // or released. In that case, context.Cause returns the error of [Held.Err].
@@ -234,7 +271,80 @@ func Do[R Right](
 		return err
 	}
 	h := right.self()
-	return h.core.Do(ctx, func(ctx context.Context) error { return fn(ctx, right) }, h.Release)
+	return h.do(ctx, func(ctx context.Context) error { return fn(ctx, right) }, h.Release)
+}
+
+// do calls fn with a context that is canceled when h is lost or released. It
+// then gives up h by calling the end function, with a context that is not
+// canceled when ctx is. If fn panics, h is released with Release, and the end
+// function is not called.
+func (h *Held) do(ctx context.Context, fn func(context.Context) error, end func(context.Context) error) (err error) {
+	finish := func(end func(context.Context) error) error {
+		return call.FinishWithin(ctx, h.Session(), h.Session().Timeout(), end)
+	}
+	returned := false
+	defer func() {
+		if !returned { // fn has panicked, or called runtime.Goexit
+			finish(h.Release)
+		}
+	}()
+	under, cancel := h.Context(ctx)
+	defer cancel()
+	err = h.withLoss(ctx, fn(under))
+	returned = true
+	return errors.Join(err, finish(end))
+}
+
+// withLoss takes the error of a function that ran while h was held, and joins
+// it with h's own error if h was lost. ctx is the caller's context, not the one
+// that the function was given.
+func (h *Held) withLoss(ctx context.Context, err error) error {
+	lost := h.Err()
+	if !errors.Is(lost, ErrLost) {
+		return err
+	}
+	if err != nil && ctx.Err() == nil {
+		err = &fault.Interrupted{Err: err}
+	}
+	return errors.Join(err, lost)
+}
+
+// serve runs fn while h is held, and then releases h. If the release takes too
+// long, serve returns and the release continues in the background. The first
+// result reports whether h was lost.
+//
+// serve returns fn's error, with two exceptions. It drops an error that only
+// says that ctx is done. It also drops every error if h was lost, because the
+// loss can make fn fail in any way. For example, a subprocess that is killed
+// when its context is canceled does not return the context's error.
+func (h *Held) serve(ctx context.Context, fn func(context.Context) error) (lost bool, err error) {
+	var failure error
+	loss := h.do(ctx, func(ctx context.Context) error {
+		ctx, end := context.WithCancel(ctx)
+		defer end() // cancel fn's context before the release begins
+		failure = fn(ctx)
+		return nil
+	}, func(rest context.Context) error {
+		h.Release(rest)
+		return nil
+	})
+	if loss != nil {
+		h.logInterruption(failure, loss)
+		return true, nil
+	}
+	if ctx.Err() != nil && (errors.Is(failure, ctx.Err()) || errors.Is(failure, context.Cause(ctx))) {
+		return false, nil
+	}
+	return false, failure
+}
+
+// logInterruption logs the error of a function that was canceled, for cases in
+// which that error is not returned to any caller. It skips errors that only
+// repeat the cause of the cancellation.
+func (h *Held) logInterruption(err, cause error) {
+	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, cause) && !fault.IsRecoverable(err) {
+		h.Session().Logger().Warn("function failed after it was canceled", "path", h.Path(), "cause", cause, "err", err)
+	}
 }
 
 // Contender describes a holder or a waiter of a lock, semaphore or election. It
@@ -280,7 +390,7 @@ type Contender struct {
 // shows only what this member knows.
 func contenders(ctx context.Context, s *zk.Session, dir string, contends func(name string) bool) ([]Contender, error) {
 	var list []Contender
-	err := base.ForEachSequential(ctx, s, dir, func(z zk.Znode) bool {
+	err := call.ForEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		if name := zkpath.Base(z.Path); contends(name) {
 			seq, _ := zk.Sequence(name)
 			list = append(list, Contender{

@@ -7,7 +7,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/queue"
 )
 
@@ -17,21 +17,17 @@ import (
 // other clients that it knows.
 //
 // The zero value means Curator, except for a Queue, where it means Kazoo.
-//
-// It has this method:
-//
-//	func (Layout) String() string
-type Layout = base.Layout
+type Layout uint8
 
 const (
 	// Curator uses the znode names that Apache Curator creates in its protected
 	// mode. go-zookeeper uses similar names.
-	Curator Layout = base.Curator
+	Curator Layout = iota + 1
 	// Kazoo uses the znode names of kazoo, the Python client.
-	Kazoo Layout = base.Kazoo
+	Kazoo
 	// Selector uses the znode names of Curator's LeaderSelector. It applies
 	// only to elections.
-	Selector Layout = base.Selector
+	Selector
 )
 
 // CuratorDelay is the layout of Curator's DistributedDelayQueue. It applies
@@ -42,11 +38,26 @@ const (
 // bars, as in queue-|TEXT|SEQ. In CuratorDelay that text is the job's due time.
 // In the Curator layout it is the job's ID, as in DistributedIdQueue. Curator
 // itself also keeps delayed jobs and jobs with IDs in different queues.
-const CuratorDelay Layout = base.CuratorDelay
+const CuratorDelay Layout = 64
 
 // Shallow is the [Layout] that names znodes as kazoo's ShallowParty does. It
 // applies only to groups, including the group that a [Partitioner] uses.
-const Shallow Layout = base.Shallow
+const Shallow Layout = 65
+
+// String returns the name of the layout.
+func (l Layout) String() string { return l.core().String() }
+
+func (l Layout) core() contend.Layout { return contend.Layout(l) }
+
+// contenderLayout reports whether name is the znode name of a contender of kind
+// k, and if so, which layout the name uses.
+func contenderLayout(k layout.Kind, name string) (Layout, bool) {
+	kazoo, ok := k.Parse(name)
+	if kazoo {
+		return Kazoo, ok
+	}
+	return Curator, ok
+}
 
 // distinct returns a sorted copy of names without duplicates.
 func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }

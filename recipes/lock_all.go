@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -50,7 +50,7 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 	if len(paths) == 0 {
 		return nil, fault.BadArgument("lock all", "", "no paths")
 	}
-	s, err := base.Session(ctx, src, "lock all", paths[0])
+	s, err := call.Session(ctx, src, "lock all", paths[0])
 	if err != nil {
 		return nil, err
 	}
@@ -63,8 +63,8 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 		locks[i] = NewLock(s, path)
 		steps[i] = locks[i].createOp(s)
 	}
-	defer base.EndWait(ctx, base.BeginWait(s, paths[0]), &err)
-	c, err := contend.CreateContenderN(ctx, s, len(steps), steps...)
+	defer endWait(ctx, beginWait(s, paths[0]), &err)
+	c, err := contend.CreateN(ctx, s, len(steps), steps...)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func LockAll(ctx context.Context, src zk.SessionSource, paths ...string) (_ *Hel
 	if err = awaitAll(ctx, c, locks); err == nil {
 		r, err = c.AwaitGrant(ctx)
 	}
-	return publicHeld(c.Hold(r, err))
+	return heldOrRemove(c, r, err)
 }
 
 // awaitAll waits until each znode of c is first in its wait queue. It fails as

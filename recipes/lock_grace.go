@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -73,7 +73,7 @@ func (l *Lock) readGrace(ctx context.Context, s *zk.Session, seen grace) (grace,
 	// The latest possible end is g.Millis from now, which is when a grace
 	// period that starts now would end. A later end in the record must have
 	// been stored before the ensemble's time was set back, so replace it.
-	latest := base.CeilMillis(base.DelayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
+	latest := clock.CeilMillis(clock.DelayStart(s).Add(time.Duration(g.Millis) * time.Millisecond))
 	g.fresh = g.Holder != 0 && (g.Until == 0 || g.Until > latest)
 	if g.fresh {
 		g.Until = latest
@@ -127,8 +127,8 @@ func (l *Lock) writeGrace(ctx context.Context, c *contend.Contender, old grace) 
 		_, err = c.Session.Txn(ctx, steps...)
 	} else {
 		create := zk.OpCreate(path, l.graceOf(c).encode(), zk.Persistent|zk.Parents)
-		ttl := min(l.Grace, base.LongestTTL) + 2*c.Session.Timeout() + graceMargin
-		_, _, err = base.TxnExpiring(ctx, c.Session, append(steps, create), len(steps), ttl)
+		ttl := min(l.Grace, clock.LongestTTL) + 2*c.Session.Timeout() + graceMargin
+		_, _, err = clock.TxnExpiring(ctx, c.Session, append(steps, create), len(steps), ttl)
 	}
 	if errors.Is(err, zk.ErrGuard) {
 		return ErrBroken
@@ -140,10 +140,10 @@ func (l *Lock) writeGrace(ctx context.Context, c *contend.Contender, old grace) 
 // record's TTL does not expire while the lock is held. It returns when r ends.
 func (l *Lock) renewGrace(r *contend.Grant) {
 	renewal := zk.OpSet(l.Path+graceSuffix, l.graceOf(&r.Contender).encode(), zk.AnyVersion)
-	for wait.Sleep(r.Context, graceMargin/3) {
-		_, err := r.Session.Unguarded().Txn(r.Context, r.Guard(), renewal)
+	for wait.Sleep(r.Context(), graceMargin/3) {
+		_, err := r.Session.Unguarded().Txn(r.Context(), r.Guard(), renewal)
 		if fault.NoNode(err) {
-			err = l.writeGrace(r.Context, &r.Contender, grace{})
+			err = l.writeGrace(r.Context(), &r.Contender, grace{})
 		}
 		if err != nil && r.Err() == nil {
 			r.Session.Logger().Warn("the record of a lock's grace was not renewed", "path", l.Path, "err", err)

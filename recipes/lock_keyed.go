@@ -12,7 +12,6 @@ import (
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -54,7 +53,7 @@ import (
 // The lock of a key is the Lock at PATH/KEY.lock, where the key is escaped as
 // by url.PathEscape.
 type KeyedLock struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -101,7 +100,7 @@ func (k *KeyedLock) Lock(ctx context.Context, key string) (err error) {
 	// The caller must first wait for other callers in this process, and then
 	// for the distributed lock. Record both as a single wait in the metrics.
 	if s, noSession := l.session(ctx, "lock"); noSession == nil {
-		defer base.EndWait(ctx, base.BeginWait(s, l.Path), &err)
+		defer endWait(ctx, beginWait(s, l.Path), &err)
 	}
 	if err := gate.taken.Lock(ctx); err != nil {
 		k.leave(key, gate)

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -77,7 +77,7 @@ import (
 // path. kazoo's Semaphore keeps its leases elsewhere, so it must not share a
 // path with this Semaphore.
 type Semaphore struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -149,7 +149,7 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer base.EndWait(ctx, base.BeginWait(s, m.Path), &err)
+	defer endWait(ctx, beginWait(s, m.Path), &err)
 	for {
 		t, err := m.readState(ctx, s)
 		if err != nil {
@@ -158,12 +158,12 @@ func (m *Semaphore) AcquireN(ctx context.Context, n int) (_ *Held, err error) {
 		c, err := m.enterFree(ctx, s, t, n)
 		if err == nil && c != nil {
 			r, err := c.AwaitGrant(ctx)
-			return publicHeld(c.Hold(r, err))
+			return heldOrRemove(c, r, err)
 		}
 		if err != nil && !cas.IsConflict(err) {
 			return nil, err
 		}
-		c, err = contend.CreateContender(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
+		c, err = contend.Create(ctx, s, slices.Concat(t.steps, []zk.Op{m.waiterOp(s, n)})...)
 		if cas.IsConflict(err) {
 			continue // the stored limit has changed since it was read
 		}
@@ -196,7 +196,7 @@ func (m *Semaphore) TryAcquire(ctx context.Context) (*Held, error) {
 		switch {
 		case err == nil && c != nil:
 			r, err := c.AwaitGrant(ctx)
-			return publicHeld(c.Hold(r, err))
+			return heldOrRemove(c, r, err)
 		case cas.IsConflict(err):
 			current = true // this member has applied the rejected write, so it is up to date
 		case err != nil:
@@ -225,7 +225,7 @@ func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error)
 		lease, err := m.enterQueued(ctx, c, t, 1)
 		if err == nil && lease != nil {
 			r, err := lease.AwaitGrant(ctx)
-			return publicHeld(lease.Hold(r, err))
+			return heldOrRemove(lease, r, err)
 		}
 		if err == nil || cas.IsConflict(err) {
 			err = m.checkStrays(ctx, s, t, 1)
@@ -237,7 +237,7 @@ func (m *Semaphore) tryQueued(ctx context.Context, s *zk.Session) (*Held, error)
 
 // check returns the session for a call that takes n units, and rejects an invalid n or Limit.
 func (m *Semaphore) check(ctx context.Context, op string, n int) (*zk.Session, error) {
-	s, err := base.Session(ctx, m.Session, op, m.Path)
+	s, err := call.Session(ctx, m.Session, op, m.Path)
 	switch {
 	case err != nil:
 		return nil, err
@@ -370,7 +370,9 @@ func (m *Semaphore) enterFree(ctx context.Context, s *zk.Session, t semaphoreSta
 // wait queue or have received an invitation. One transaction deletes c's znode
 // and creates the n leases. If too few units are free, enterQueued returns nil,
 // nil.
-func (m *Semaphore) enterQueued(ctx context.Context, c *contend.Contender, t semaphoreState, n int) (*contend.Contender, error) {
+func (m *Semaphore) enterQueued(
+	ctx context.Context, c *contend.Contender, t semaphoreState, n int,
+) (*contend.Contender, error) {
 	if t.leases > t.limit-n {
 		return nil, nil
 	}
@@ -387,10 +389,10 @@ func (m *Semaphore) capacity(t semaphoreState, n int) zk.Op {
 func (m *Semaphore) enter(ctx context.Context, s *zk.Session, n int, steps []zk.Op) (*contend.Contender, error) {
 	for range n {
 		steps = append(steps,
-			zk.OpCreate(zkpath.Join(m.leases(), contend.Prefix(layout.Lease, Curator)), contend.Data(s, m.Data),
+			zk.OpCreate(zkpath.Join(m.leases(), contend.Prefix(layout.Lease, contend.Curator)), contend.Data(s, m.Data),
 				zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
-	return contend.CreateContenderN(ctx, s, n, steps...)
+	return contend.CreateN(ctx, s, n, steps...)
 }
 
 // checkStrays returns an error if n units can never become free, even after all
@@ -400,7 +402,7 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 	if t.limit < n {
 		return nil
 	}
-	return base.CheckStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
+	return call.CheckStrays(ctx, s, m.leases(), t.leases, t.limit-n, func(name string) bool {
 		st, found, err := s.Exists(ctx, zkpath.Join(m.leases(), name))
 		return err == nil && found && st.EphemeralOwner == 0
 	})
@@ -429,7 +431,7 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 // Semaphore later wrote its limit to. Such a container is still deleted when it
 // is unused, and the limit is then lost.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
-	switch _, err := base.Session(ctx, m.Session, "set limit", m.Path); {
+	switch _, err := call.Session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
 		return err
 	case !m.SharedLimit:
@@ -438,7 +440,7 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 		return fault.BadArgument("set limit", m.Path, fmt.Sprintf("a limit of %d", n))
 	}
 	text := strconv.AppendInt(nil, int64(n), 10)
-	return base.OnSession(ctx, m.Session, "set limit", m.Path, func(s *zk.Session) error {
+	return call.OnSession(ctx, m.Session, "set limit", m.Path, func(s *zk.Session) error {
 		for {
 			st, err := s.Set(ctx, m.Path, text, zk.AnyVersion)
 			if err == nil {
@@ -496,7 +498,7 @@ func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
 // memory grow with the number of units held. It can return the usual read
 // errors.
 func (m *Semaphore) Holders(ctx context.Context) ([]Contender, error) {
-	s, err := base.Session(ctx, m.Session, "holders", m.Path)
+	s, err := call.Session(ctx, m.Session, "holders", m.Path)
 	if err != nil {
 		return nil, err
 	}

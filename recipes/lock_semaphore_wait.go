@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 )
@@ -35,13 +35,13 @@ const maxInvitations = 256
 // waiterPrefix returns the name of a new waiter's znode, without the sequence
 // number. The UUID in the name ends with the number of units that the waiter
 // wants, which also marks the waiter as one that understands invitations.
-func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(contend.NumberedUUID(units)) }
+func waiterPrefix(units int) string { return layout.Lock.CuratorPrefix(numberedUUID(units)) }
 
 // unitsOf returns the number of units that waiterPrefix encoded in a waiter's
 // name. It reports false for Curator's waiters, whose names have no such number.
 func unitsOf(name string) (units int, ok bool) {
 	id, _, _ := strings.Cut(strings.TrimPrefix(name, layout.Protected), layout.Lock.CuratorMark())
-	return contend.UuidNumber(id)
+	return uuidNumber(id)
 }
 
 // semaphoreWaiter is the state of one AcquireN call that is waiting for n
@@ -71,7 +71,7 @@ func (w *semaphoreWaiter) wait(ctx context.Context) (*Held, error) {
 		}
 	}
 	r, err := w.lease.AwaitGrant(ctx)
-	return publicHeld(w.lease.Hold(r, err))
+	return heldOrRemove(w.lease, r, err)
 }
 
 // step makes one attempt to acquire the waiter's units. If they are not
@@ -201,7 +201,7 @@ func (w *semaphoreWaiter) guests(ctx context.Context, room int) (guests []zk.Op,
 	if room <= 0 {
 		return nil, 0, nil
 	}
-	err = base.ForEachSequentialAfter(ctx, w.c.Session, w.m.locks(), zkpath.Base(w.c.Path), func(z zk.Znode) bool {
+	err = call.ForEachSequentialAfter(ctx, w.c.Session, w.m.locks(), zkpath.Base(w.c.Path), func(z zk.Znode) bool {
 		if !layout.Lock.Contends(zkpath.Base(z.Path)) {
 			return true
 		}

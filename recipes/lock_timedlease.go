@@ -15,8 +15,9 @@ import (
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -97,7 +98,7 @@ import (
 // locks PATH while it examines the lease, and Try fails for as long as that
 // lock is held.
 type TimedLease struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -174,7 +175,7 @@ type slot struct {
 // If [zk.MaybeApplied] is true for the error, you may have acquired the lease.
 // Call Try again to find out.
 func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
-	s, err := base.Session(ctx, t.Session, "try lease", t.Path)
+	s, err := call.Session(ctx, t.Session, "try lease", t.Path)
 	switch {
 	case err != nil:
 		return nil, err
@@ -359,7 +360,7 @@ func (p *slot) fetchTime(ctx context.Context, s *zk.Session) (time.Time, error) 
 // slot p. If a renewal comes too late, so that the current Held has ended by
 // the time the write succeeds, get returns nil, nil.
 func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, error) {
-	end := base.DelayStart(s).Add(t.For).UTC()
+	end := clock.DelayStart(s).Add(t.For).UTC()
 	if whole := end.Truncate(time.Second); whole.Before(end) {
 		end = whole.Add(time.Second)
 	}
@@ -373,7 +374,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		results, err = s.Txn(ctx, t.renewalOps(p, data, end.Sub(s.Now()))...)
 	} else {
 		steps := p.grantOps(data)
-		results, expires, err = base.TxnExpiring(ctx, s, steps, len(steps)-1, base.TtlFor(t.For))
+		results, expires, err = clock.TxnExpiring(ctx, s, steps, len(steps)-1, clock.TTLFor(t.For))
 	}
 	if err != nil {
 		return nil, err
@@ -386,7 +387,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	//
 	// Cap the duration at about t.For. If s.Now is far ahead of st.Mtime, the
 	// stored end time is too late, and the znode's TTL expires before it.
-	const slack = time.Second + base.MaxTimeLag // the most that rounding and DelayStart can add to end
+	const slack = time.Second + clock.MaxTimeLag // the most that rounding and clock.DelayStart can add to end
 	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
@@ -394,7 +395,8 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 		}
 		return nil, nil
 	}
-	g, err := t.newTimedGrant(ctx, contend.Contender{Session: s, Path: p.path, Token: zk.Token(st.Czxid)}, st.Mzxid, end, left)
+	holder := contend.Contender{Session: s, Path: p.path, Token: zk.Token(st.Czxid)}
+	g, err := t.newTimedGrant(ctx, holder, st.Mzxid, end, left)
 	if err != nil {
 		return nil, err
 	}
@@ -426,7 +428,7 @@ func (t *TimedLease) renewalOps(p *slot, data []byte, left time.Duration) []zk.O
 		extension := zk.OpCreate(zkpath.Join(p.path, leaseExtension), nil, zk.Persistent)
 		// Let the extension expire only a second after the lease, because kazoo
 		// cannot take over a lease whose znode has a child.
-		steps = append(steps, extension.WithTTL(min(left, base.LongestTTL)+time.Second))
+		steps = append(steps, extension.WithTTL(min(left, clock.LongestTTL)+time.Second))
 	}
 	return append(steps, zk.OpSet(p.path, data, zk.AnyVersion))
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -22,7 +23,7 @@ import (
 // ends at a fixed time instead of with the session.
 type timedGrant struct {
 	held    *Held
-	timer   *base.Alarm
+	timer   *clock.Alarm
 	covered time.Duration // the value of For that the znode's TTL was chosen for; 0 if there is no TTL
 
 	mu  sync.Mutex  // guards the fields below
@@ -40,13 +41,9 @@ func (t *TimedLease) newTimedGrant(
 ) (*timedGrant, error) {
 	began := time.Now()
 	ctx, cancel := context.WithCancelCause(context.Background())
-	g := &timedGrant{timer: base.NewAlarm(c.Session, left, func() { cancel(context.DeadlineExceeded) }), end: end, s: c.Session, at: at}
-	r := &contend.Grant{Contender: c, Fence: c.Token, Lease: context.Background(), Context: ctx, Gone: make(chan struct{}), Refs: 1}
-	r.Free = func() {
-		g.timer.Stop()
-		cancel(context.Canceled)
-	}
-	r.Stale = func() error {
+	timer := clock.NewAlarm(c.Session, left, func() { cancel(context.DeadlineExceeded) })
+	g := &timedGrant{timer: timer, end: end, s: c.Session, at: at}
+	stale := func() error {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if c.Session.Now().Before(g.end) {
@@ -54,18 +51,23 @@ func (t *TimedLease) newTimedGrant(
 		}
 		return context.DeadlineExceeded
 	}
-	r.Release = func() error { // no session owns the znode, so any session may delete it
-		return base.WriteDetached(t.Session, "release", c.Path, func(ctx context.Context, s *zk.Session) error {
+	free := func() {
+		timer.Stop()
+		cancel(context.Canceled)
+	}
+	r := contend.CustomGrant(c, contend.Terms{Context: ctx, Free: free, Lease: context.Background(), Stale: stale})
+	r.SetRelease(func() error { // no session owns the znode, so any session may delete it
+		return call.WriteDetached(t.Session, "release", c.Path, func(ctx context.Context, s *zk.Session) error {
 			// Leave an expired lease alone, because kazoo may already have
 			// written the next holder into the same znode.
-			if over := r.Stale() != nil; over {
+			if over := stale() != nil; over {
 				return nil
 			}
 			return removeLease(ctx, &contend.Contender{Session: s, Path: c.Path, Token: c.Token})
 		})
-	}
+	})
 	g.held = newHeld(r)
-	context.AfterFunc(ctx, r.CleanUp)
+	r.Begin()
 	started := make(chan error, 1)
 	go g.watch(t.Session, t.Holder, cancel, started)
 	var err error
@@ -106,8 +108,8 @@ func removeLease(ctx context.Context, c *contend.Contender) error {
 // watch sends nil to started after its first successful read, or else the error
 // that prevented that read.
 func (g *timedGrant) watch(src zk.SessionSource, holder string, lose context.CancelCauseFunc, started chan<- error) {
-	ctx, c, unread := g.held.core.Grant.Context, g.held.core.Grant.Contender, false
-	err := base.EachSession(ctx, src, "timed lease", c.Path, func(s *zk.Session) error {
+	ctx, c, unread := g.held.core.Grant.Context(), g.held.core.Grant.Contender, false
+	err := call.EachSession(ctx, src, "timed lease", c.Path, func(s *zk.Session) error {
 		for {
 			data, st, changed, err := s.GetW(ctx, c.Path)
 			if fault.NoNode(err) || err == nil && zk.Token(st.Czxid) != c.Token {

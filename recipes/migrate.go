@@ -15,7 +15,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
@@ -160,7 +160,7 @@ func Migrate(ctx context.Context, src zk.SessionSource, id string, steps ...Step
 		}
 	}
 	m := &migration{id: id, steps: steps}
-	return base.OnSession(ctx, src, "migrate", id, func(s *zk.Session) error {
+	return call.OnSession(ctx, src, "migrate", id, func(s *zk.Session) error {
 		if taken, err := m.check(ctx, s); err != nil || taken == len(steps) {
 			return err
 		}
@@ -189,7 +189,7 @@ func (m *migration) failed(i int, name string, err error) error {
 // applied.
 func (m *migration) check(ctx context.Context, s *zk.Session) (taken int, err error) {
 	var list []zk.Znode
-	err = base.InView(ctx, s, func(v *zk.View) error {
+	err = call.InView(ctx, s, func(v *zk.View) error {
 		list = nil
 		return subtree.EachChild(v, m.id, func(name string) error {
 			if path := zkpath.Join(m.id, name); path == m.record(len(list)) {

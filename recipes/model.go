@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
@@ -202,11 +202,11 @@ func (m Model[T]) znodes(ctx context.Context, opt ...zk.ReadOption) (list []zk.Z
 	if err != nil {
 		return nil, err
 	}
-	s, err := base.Session(ctx, m.Session, "model", m.Template)
+	s, err := call.Session(ctx, m.Session, "model", m.Template)
 	if err != nil {
 		return nil, err
 	}
-	err = base.InView(ctx, s, func(v *zk.View) (err error) {
+	err = call.InView(ctx, s, func(v *zk.View) (err error) {
 		list, err = find(v, "/", names, nil)
 		return err
 	}, opt...)

@@ -15,7 +15,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -80,7 +80,7 @@ import (
 // Programs that use kazoo can take part if both sides assign shards in the same
 // way. To match kazoo's default, set Assign to [Deal].
 type Partitioner struct {
-	_ base.NoCopy
+	_ noCopy
 
 	// Session provides the session. With a *zk.Member, Run continues after a
 	// session has expired. With a *zk.Session, Run returns when that session
@@ -133,7 +133,7 @@ type Partitioner struct {
 	// the function has run for a minute.
 	Retry *Backoff
 
-	itemsSet base.Notifier // wakes Run after SetItems
+	itemsSet call.Notifier // wakes Run after SetItems
 	routes   routeContexts
 
 	mu       sync.Mutex // guards the fields below
@@ -280,7 +280,7 @@ var errMoved = errors.New("recipes: the item is another member's now")
 // function's stack trace and panics with the same value. If the program crashes
 // as a result, the crash output includes that stack trace too.
 func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
-	s, err := base.Session(ctx, p.Session, "partition", p.Path)
+	s, err := call.Session(ctx, p.Session, "partition", p.Path)
 	if err != nil {
 		return err
 	}
@@ -301,7 +301,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		return fault.BadArgument("partition", p.Path, "a negative Quiet")
 	}
 	var membership *Presence
-	limits := &base.LimitWaiter{Src: p.Session, Warning: "no room to own shards", About: slog.String("path", p.Path)}
+	limits := &call.LimitWaiter{Src: p.Session, Warning: "no room to own shards", About: slog.String("path", p.Path)}
 	err = limits.Retry(ctx, func() (err error) {
 		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
 		return err
@@ -310,7 +310,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 		return err
 	}
 	defer func() {
-		rest, cancel := base.FinishContext(ctx, s, s.Timeout())
+		rest, cancel := call.FinishContext(ctx, s, s.Timeout())
 		defer cancel()
 		membership.Stop(rest) // after a timeout, the removal continues in the background
 	}()
@@ -342,7 +342,7 @@ func (p *Partitioner) begin() (*itemList, error) {
 func (p *Partitioner) share(
 	ctx context.Context,
 	s *zk.Session,
-	limits *base.LimitWaiter,
+	limits *call.LimitWaiter,
 	group *Group,
 	membership *Presence,
 	items *itemList,
@@ -402,9 +402,9 @@ func (p *Partitioner) share(
 			switch err := membership.Set(ctx, []byte(p.ID+next.mark)); {
 			case err == nil:
 				b.setItems(next)
-			case base.AtLimit(err): // keep running and retry later, because the old shards still need their owners
+			case call.AtLimit(err): // keep running and retry later, because the old shards still need their owners
 				limits.Warn(ctx, err)
-				retryItems = time.After(base.RetryBackoff.Max)
+				retryItems = time.After(call.RetryBackoff.Max)
 			default:
 				return fault.PreferContextError(ctx, err)
 			}

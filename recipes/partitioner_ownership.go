@@ -99,7 +99,7 @@ func (t *shardOwnership) handOver(cancel context.CancelCauseFunc) {
 	stop := func() { cancel(context.Cause(t.ending)) }
 	defer stop()
 	defer time.AfterFunc(t.held.Session().Timeout(), stop).Stop()
-	defer context.AfterFunc(t.held.core.Grant.Context, stop)()
+	defer context.AfterFunc(t.held.core.Grant.Context(), stop)()
 	t.mu.Lock()
 	t.closed = true
 	t.mu.Unlock()

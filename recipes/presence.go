@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/publish"
 )
@@ -44,7 +44,7 @@ import (
 // number. If Curator's PersistentNode uses the same path, it and the Presence
 // take turns owning the znode.
 type Presence struct {
-	_ base.NoCopy
+	_ noCopy
 
 	// Session provides the presence's sessions. With a *zk.Member, the presence
 	// survives the expiry of a session. With a *zk.Session, it ends when that
@@ -103,15 +103,15 @@ func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
 // [zk.Session.Create]. If Start fails after creating the znode, the znode has
 // been deleted, or is being deleted in the background.
 func (p *Presence) Start(ctx context.Context) error {
-	if _, err := base.Session(ctx, p.Session, "start presence", p.Path); err != nil {
+	if _, err := call.Session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
 	}
-	return p.publisher.Start(ctx, func() *publish.Publication {
+	return p.publisher.Start(ctx, func() publish.Znode {
 		mode := p.Mode
 		if mode == 0 && !p.made {
 			mode = zk.Ephemeral
 		}
-		return &publish.Publication{Src: p.Session, Op: "presence", Path: p.Path, Mode: mode, Data: p.Data, Replace: p.Replace}
+		return publish.Znode{Src: p.Session, Op: "presence", Path: p.Path, Mode: mode, Data: p.Data, Replace: p.Replace}
 	})
 }
 
@@ -142,10 +142,7 @@ func (p *Presence) ActualPath() string { return p.publisher.ActualPath() }
 // All calls between Start and Stop return the same channel, which is closed
 // when the Presence ends. Before Start, Published returns nil.
 func (p *Presence) Published() <-chan bool {
-	if now := p.publisher.Current(); now != nil {
-		return now.States
-	}
-	return nil
+	return p.publisher.Published()
 }
 
 // Err returns nil while the znode exists, and while the Presence is waiting for
@@ -180,7 +177,7 @@ func (p *Presence) Stop(ctx context.Context) error {
 // whose context is already done. It waits for at most 10 s, after which the
 // removal continues in the background.
 func (p *Presence) Close() error {
-	return base.CloseWithin(p.publisher.LastSession(), base.CloseTimeout, p.Stop)
+	return call.CloseWithin(p.publisher.LastSession(), call.CloseTimeout, p.Stop)
 }
 
 // TTLPresence keeps a znode in the tree by renewing its time to live (TTL).
@@ -228,7 +225,7 @@ func (p *Presence) Close() error {
 // container with a child PATH/touch that has the TTL. PATH is not deleted as
 // long as that child exists.
 type TTLPresence struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource // normally a *zk.Member
 	Path    string
@@ -249,14 +246,16 @@ const minTTL = 100 * time.Millisecond
 // Start creates the znode as [Presence.Start] does, and then keeps renewing it
 // in the background until Stop is called.
 func (p *TTLPresence) Start(ctx context.Context) error {
-	if _, err := base.Session(ctx, p.Session, "start presence", p.Path); err != nil {
+	if _, err := call.Session(ctx, p.Session, "start presence", p.Path); err != nil {
 		return err
 	}
 	if p.TTL < minTTL {
 		return fault.BadArgument("start presence", p.Path, "the TTL is less than 100 ms")
 	}
-	return p.publisher.Start(ctx, func() *publish.Publication {
-		return &publish.Publication{Src: p.Session, Op: "presence", Path: p.Path, Mode: zk.Persistent, Ttl: p.TTL, Data: p.Data}
+	return p.publisher.Start(ctx, func() publish.Znode {
+		return publish.Znode{
+			Src: p.Session, Op: "presence", Path: p.Path, Mode: zk.Persistent, TTL: p.TTL, Data: p.Data,
+		}
 	})
 }
 
@@ -284,5 +283,5 @@ func (p *TTLPresence) Stop(ctx context.Context) error {
 // whose context is already done. It waits for at most 10 s, after which a write
 // that is still in progress continues in the background.
 func (p *TTLPresence) Close() error {
-	return base.CloseWithin(p.publisher.LastSession(), base.CloseTimeout, p.Stop)
+	return call.CloseWithin(p.publisher.LastSession(), call.CloseTimeout, p.Stop)
 }

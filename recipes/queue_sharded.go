@@ -6,7 +6,6 @@ import (
 	"context"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/queue"
 )
 
@@ -60,7 +59,7 @@ import (
 // every child of PATH as a shard. QueueSharder's QueueAllocator must use that
 // path as the shard's lockPath.
 type ShardedQueue[T any] struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session   zk.SessionSource
 	Path      string

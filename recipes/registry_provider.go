@@ -16,7 +16,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/logging"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
@@ -81,7 +81,7 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // If an ACL denies read access only to the znode of one instance, the Provider
 // may keep that instance in its list.
 type Provider[T any] struct {
-	_ base.NoCopy
+	_ noCopy
 
 	// Threshold and Window control when Pick skips an instance. Pick skips an
 	// instance while it has had at least Threshold errors within the last
@@ -243,7 +243,7 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 	if p.next.pending(ctx, p.registry.Session) {
 		return fault.CheckContext(ctx, "pick", p.registry.Base)
 	}
-	return base.OnSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
+	return call.OnSession(ctx, p.registry.Session, "pick", p.registry.Base, func(s *zk.Session) error {
 		dir, err := p.registry.serviceDir(p.service)
 		switch {
 		case err != nil:
@@ -255,10 +255,10 @@ func (p *Provider[T]) catchUp(ctx context.Context) error {
 		}
 		publish := func(tree *subtree.Tree, refused error) {
 			if lockedOut := p.setTree(tree, refused, s.Logger()); lockedOut {
-				s.Logger().Warn(base.RefusedToFollow, "path", dir, "err", refused)
+				s.Logger().Warn(call.RefusedToFollow, "path", dir, "err", refused)
 			}
 		}
-		src := subtree.Source{Session: s, Dir: dir, Publish: publish, AwaitNextView: base.AwaitNextView}
+		src := subtree.Source{Session: s, Dir: dir, Publish: publish, AwaitNextView: call.AwaitNextView}
 		err = p.mirror.CatchUp(ctx, src)
 		if err == nil {
 			p.next.used(s)

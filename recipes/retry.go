@@ -6,7 +6,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 )
 
 // Again calls fn, and calls it again whenever fn fails because of a loss that a
@@ -31,7 +31,7 @@ import (
 // that they can open a new session after theirs has expired. A recipe that was
 // created with a [*zk.Session] cannot do so. Once that session has expired,
 // every attempt fails, so Again soon gives up and returns the session's error.
-func Again(ctx context.Context, fn func(ctx context.Context) error) error { return base.Again(ctx, fn) }
+func Again(ctx context.Context, fn func(ctx context.Context) error) error { return call.Again(ctx, fn) }
 
 // Backoff computes the delays between attempts in your own retry loops, using
 // exponential backoff with full jitter. You do not need it to wait for a
@@ -61,5 +61,5 @@ type Backoff struct {
 // If ctx is done first, Wait returns early with the context's error or its
 // cause.
 func (b Backoff) Wait(ctx context.Context, attempt int) error {
-	return base.Backoff(b).Wait(ctx, attempt)
+	return call.Backoff(b).Wait(ctx, attempt)
 }

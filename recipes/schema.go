@@ -11,7 +11,6 @@ import (
 	"sync"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -47,7 +46,7 @@ import (
 // codec [SchemaJSON]. Curator's SchemaSetLoader reads that format, and
 // SchemaJSON reads Curator's schemas.
 type Schema struct {
-	_ base.NoCopy
+	_ noCopy
 
 	// Rules lists the rules, and must not be changed after the Schema is first
 	// used. Only one rule applies to a path: the rule for that exact path if

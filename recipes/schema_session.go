@@ -7,7 +7,7 @@ import (
 	"iter"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -91,7 +91,7 @@ func (s *SchemaSession) DeleteTree(ctx context.Context, path string) error {
 	if err := fault.CheckContext(ctx, "delete tree", path); err != nil {
 		return err
 	}
-	paths, err := base.SubtreePaths(ctx, s.Session, path)
+	paths, err := call.SubtreePaths(ctx, s.Session, path)
 	if err != nil {
 		return err
 	}

@@ -3,10 +3,13 @@
 package recipes
 
 import (
+	"context"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/timings"
+	"github.com/zk/zk/internal/util/zkpath"
+	"github.com/zk/zk/recipes/internal/jobrun"
 )
 
 // Timing summarizes the durations of the lock waits or job runs that have the
@@ -63,4 +66,19 @@ func StuckJobs(m *zk.Member) map[string]int {
 		stuck[q.InSession] += n
 	}
 	return stuck
+}
+
+// beginWait starts timing a wait for the lock at the given path. The metric's
+// label is the lock's parent directory as the session sees it, not the full
+// path. With full paths, a program that has one Tree per user would exhaust the
+// limited number of labels.
+func beginWait(s *zk.Session, lock string) *timings.Run {
+	dir := zkpath.Parent(lock)
+	return timings.Of(s.Member()).Begin(timings.Lock, dir, dir, "")
+}
+
+// endWait records the duration and the outcome of a wait that beginWait
+// started. Call it with defer.
+func endWait(ctx context.Context, wait *timings.Run, err *error) {
+	wait.End(jobrun.OutcomeOfCall(ctx, *err))
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -36,7 +36,7 @@ import (
 // Each call costs the same as the corresponding call on a session. All methods
 // are safe for concurrent use.
 type Tree struct {
-	_ base.NoCopy
+	_ noCopy
 
 	src  zk.SessionSource
 	path string
@@ -73,9 +73,9 @@ func (t *Tree) Session(ctx context.Context) (*zk.Session, error) {
 		return nil, fault.BadArgument("session", "", "nil session source")
 	}
 	var below *zk.Session
-	err := base.OnSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
+	err := call.OnSession(ctx, t.src, "session", t.path, func(s *zk.Session) (err error) {
 		below, err = t.derive(ctx, s)
-		return base.Repeatable(err)
+		return call.Repeatable(err)
 	})
 	return below, err
 }
@@ -132,7 +132,7 @@ func (t *Tree) createRoot(ctx context.Context, s *zk.Session) error {
 
 // Get returns a znode's data and its Stat, as [zk.Session.Get] does.
 func (t *Tree) Get(ctx context.Context, path string, opt ...zk.ReadOption) (data []byte, st zk.Stat, err error) {
-	err = base.EachSession(ctx, t, "get", path, func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "get", path, func(s *zk.Session) (err error) {
 		data, st, err = s.Get(ctx, path, opt...)
 		return err
 	})
@@ -141,7 +141,7 @@ func (t *Tree) Get(ctx context.Context, path string, opt ...zk.ReadOption) (data
 
 // Exists returns a znode's Stat. ok is false if the znode does not exist.
 func (t *Tree) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (st zk.Stat, ok bool, err error) {
-	err = base.EachSession(ctx, t, "exists", path, func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "exists", path, func(s *zk.Session) (err error) {
 		st, ok, err = s.Exists(ctx, path, opt...)
 		return err
 	})
@@ -150,7 +150,7 @@ func (t *Tree) Exists(ctx context.Context, path string, opt ...zk.ReadOption) (s
 
 // Children returns the names of a znode's children in byte order.
 func (t *Tree) Children(ctx context.Context, path string, opt ...zk.ReadOption) (names []string, err error) {
-	err = base.EachSession(ctx, t, "children", path, func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "children", path, func(s *zk.Session) (err error) {
 		names, _, err = s.Children(ctx, path, opt...)
 		return err
 	})
@@ -165,7 +165,7 @@ func (t *Tree) Put(ctx context.Context, path string, data []byte) error {
 
 // Create creates a znode, as [zk.Session.Create] does.
 func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.CreateMode) (z zk.Znode, err error) {
-	err = base.EachSession(ctx, t, "create", "/", func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "create", "/", func(s *zk.Session) (err error) {
 		z, err = s.Create(ctx, path, data, mode)
 		return err
 	})
@@ -175,7 +175,7 @@ func (t *Tree) Create(ctx context.Context, path string, data []byte, mode zk.Cre
 // Set replaces a znode's data if the znode has the given version, as
 // [zk.Session.Set] does. Pass [zk.AnyVersion] to skip the version check.
 func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32) (st zk.Stat, err error) {
-	err = base.EachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "set", path, func(s *zk.Session) (err error) {
 		st, err = s.Set(ctx, path, data, version)
 		return err
 	})
@@ -184,13 +184,13 @@ func (t *Tree) Set(ctx context.Context, path string, data []byte, version int32)
 
 // Delete deletes a znode, as [zk.Session.Delete] does.
 func (t *Tree) Delete(ctx context.Context, path string, version int32) error {
-	return base.EachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
+	return call.EachSession(ctx, t, "delete", path, func(s *zk.Session) error { return s.Delete(ctx, path, version) })
 }
 
 // Txn applies either all of the operations or none of them, as [zk.Session.Txn]
 // does.
 func (t *Tree) Txn(ctx context.Context, ops ...zk.Op) (results []zk.Result, err error) {
-	err = base.EachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
+	err = call.EachSession(ctx, t, "txn", "/", func(s *zk.Session) (err error) {
 		results, err = s.Txn(ctx, ops...)
 		return err
 	})

@@ -16,8 +16,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
@@ -93,7 +94,7 @@ import (
 // Any program that speaks ZooKeeper's protocol can vote, by setting the data of
 // its site's znode with an expected version of 0.
 type TwoPhase struct {
-	_ base.NoCopy
+	_ noCopy
 
 	Session zk.SessionSource
 	Path    string
@@ -142,7 +143,7 @@ var errVote = errors.New("neither commit nor abort")
 // are safe for concurrent use, and do not depend on the session through which
 // the Proposal was obtained.
 type Proposal struct {
-	_ base.NoCopy
+	_ noCopy
 
 	of      *TwoPhase
 	id      string
@@ -164,7 +165,7 @@ type Site struct {
 
 // find returns the session for a call, and checks Timeout.
 func (t *TwoPhase) find(ctx context.Context, op string) (*zk.Session, error) {
-	s, err := base.Session(ctx, t.Session, op, t.Path)
+	s, err := call.Session(ctx, t.Session, op, t.Path)
 	if err == nil && t.Timeout < 0 {
 		err = fault.BadArgument(op, t.Path, "the timeout is negative")
 	}
@@ -219,7 +220,7 @@ func (t *TwoPhase) Propose(ctx context.Context, id string, request []byte, sites
 		steps = append(steps, zk.OpCreate(vote, []byte{}, zk.Persistent), zk.OpCheck(vote, 0))
 	}
 	z := zk.Znode{Path: path, Data: string(request)}
-	err := base.OnSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
+	err := call.OnSession(ctx, t.Session, "propose", path, func(s *zk.Session) error {
 		results, err := s.Txn(ctx, steps...)
 		if err == nil {
 			z.Stat = results[0].Stat
@@ -295,9 +296,9 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 			return
 		}
 		yielded, stopped := map[string]zk.Token{}, false
-		err = base.KeepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
+		err = call.KeepFollowing(ctx, t.Session, "proposals", t.Path, func(s *zk.Session) error {
 			known := map[string]zk.Token{} // the proposals that this session has seen
-			for _, err := range base.LogLockouts(s, t.Path, s.WatchChildren(ctx, t.Path)) {
+			for _, err := range call.LogLockouts(s, t.Path, s.WatchChildren(ctx, t.Path)) {
 				if err != nil {
 					return err
 				}
@@ -307,7 +308,7 @@ func (t *TwoPhase) Proposals(ctx context.Context, site string) iter.Seq2[*Propos
 				}
 				for _, p := range list {
 					if err := p.markAlive(ctx, s); err != nil {
-						return base.Repeatable(err)
+						return call.Repeatable(err)
 					}
 					known[p.id] = p.token
 					if yielded[p.id] == p.token {
@@ -339,7 +340,7 @@ func (t *TwoPhase) list(
 	ctx context.Context, s *zk.Session, site string, known map[string]zk.Token,
 ) (list []*Proposal, err error) {
 	there := map[string]bool{}
-	err = base.InView(ctx, s, func(v *zk.View) error {
+	err = call.InView(ctx, s, func(v *zk.View) error {
 		list = nil
 		clear(there)
 		return subtree.EachChild(v, t.Path, func(id string) error {
@@ -427,7 +428,7 @@ type poll struct {
 // read returns the proposal's votes and decision. It returns ErrBroken if the
 // decision's znode is gone, which means that the proposal was deleted.
 func (p *Proposal) read(ctx context.Context, s *zk.Session, opt ...zk.ReadOption) (l poll, err error) {
-	err = base.InView(ctx, s, func(v *zk.View) error {
+	err = call.InView(ctx, s, func(v *zk.View) error {
 		l = poll{}
 		l.decision, err = v.Get(p.at(decisionName))
 		if fault.NoNode(err) || err == nil && zk.Token(l.decision.Stat.Czxid) != p.token {
@@ -539,7 +540,9 @@ func (p *Proposal) Vote(ctx context.Context, commit bool) error {
 	if err != nil {
 		return err
 	}
-	return base.OnSession(ctx, p.of.Session, "vote", p.path, func(s *zk.Session) error { return p.vote(ctx, s, commit) })
+	return call.OnSession(ctx, p.of.Session, "vote", p.path, func(s *zk.Session) error {
+		return p.vote(ctx, s, commit)
+	})
 }
 
 func (p *Proposal) vote(ctx context.Context, s *zk.Session, commit bool) error {
@@ -629,13 +632,13 @@ func (p *Proposal) Decision(ctx context.Context) (committed bool, err error) {
 	if _, err := p.of.find(ctx, "decision"); err != nil {
 		return false, err
 	}
-	after := base.Jitter(decideJitter)
-	err = base.EachSession(ctx, p.of.Session, "decision", p.path, func(s *zk.Session) error {
+	after := call.Jitter(decideJitter)
+	err = call.EachSession(ctx, p.of.Session, "decision", p.path, func(s *zk.Session) error {
 		for first := true; ; first = false {
 			left := p.Deadline().Add(after).Sub(s.Now())
 			if first || left <= 0 {
 				if err := p.decide(ctx, s, left <= 0); err != nil {
-					return base.Repeatable(err)
+					return call.Repeatable(err)
 				}
 			}
 			decided, err := p.awaitDecision(ctx, s, left, &committed)
@@ -667,7 +670,7 @@ func (p *Proposal) awaitDecision(
 	if decided || err != nil {
 		return decided, err
 	}
-	due, stop := base.AlarmAfter(s, left)
+	due, stop := clock.AlarmAfter(s, left)
 	defer stop()
 	select {
 	case <-changed:
@@ -703,7 +706,7 @@ func (p *Proposal) Forget(ctx context.Context) error {
 	if _, err := p.of.find(ctx, "forget proposal"); err != nil {
 		return err
 	}
-	return base.OnSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error {
+	return call.OnSession(ctx, p.of.Session, "forget proposal", p.path, func(s *zk.Session) error {
 		return p.forget(ctx, s)
 	})
 }
@@ -723,7 +726,7 @@ func (p *Proposal) forget(ctx context.Context, s *zk.Session) error {
 		case l.decision.Stat.Version == 0:
 			return ErrUndecided
 		}
-		paths, err := base.SubtreePaths(ctx, s, p.path)
+		paths, err := call.SubtreePaths(ctx, s, p.path)
 		if fault.NoNode(err) {
 			return nil
 		}

@@ -8,16 +8,17 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/subtree"
 )
 
 // valueWatch watches the znode of a Value. It implements both Value.Watch and
 // Value.Live.
 type valueWatch[T any] struct {
 	value  *Value[T]
-	fresh  base.Freshness
+	fresh  subtree.Freshness
 	stored bool // whether the last valid value came from the znode rather than from Default
 }
 
@@ -53,7 +54,8 @@ func watchDecoded[T any](
 	ctx context.Context, src zk.SessionSource, op, path string, decode func(zk.Znode) (T, error),
 ) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
-		err := watchZnode(ctx, src, op, path, new(base.Freshness), func(_ *zk.Session, z zk.Znode, refusal error) bool {
+		var fresh subtree.Freshness
+		err := watchZnode(ctx, src, op, path, &fresh, func(_ *zk.Session, z zk.Znode, refusal error) bool {
 			if refusal != nil {
 				return yield(*new(T), refusal)
 			}
@@ -73,12 +75,12 @@ func watchDecoded[T any](
 // first read. Unlike zk.Session.WatchValue, it tracks how long a change has
 // been waiting to be read, and records that in the given freshness.
 func watchZnode(
-	ctx context.Context, src zk.SessionSource, op, path string, fresh *base.Freshness,
+	ctx context.Context, src zk.SessionSource, op, path string, fresh *subtree.Freshness,
 	fn func(s *zk.Session, z zk.Znode, refusal error) bool,
 ) error {
 	var last zk.Znode
 	began := false
-	return base.KeepFollowing(ctx, src, op, path, func(s *zk.Session) error {
+	return call.KeepFollowing(ctx, src, op, path, func(s *zk.Session) error {
 		w, err := s.Watch(ctx, path, zk.WatchNode|zk.WatchAccess)
 		if err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -34,16 +34,16 @@ func Peek(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption)
 // Change atomically updates a znode with a compare-and-set loop. It reads the
 // znode, passes it to the next callback, and writes the data that the callback
 // returns, creating the znode if it is missing. The callback runs on the
-// caller's goroutine, and may be called several times. change returns the error
+// caller's goroutine, and may be called several times. Change returns the error
 // from the callback or from the write.
 //
 // The first read is local, so the callback may get a stale value. That is
 // harmless if the callback asks for a write, because the write then fails with
 // a conflict. If the callback returns an error or declines to write, there is
-// no such check. In that case, change does not return until the callback has
+// no such check. In that case, Change does not return until the callback has
 // seen a current value.
 //
-// Without contention, a call to change costs one write. If the callback
+// Without contention, a call to Change costs one write. If the callback
 // declines to write, it costs one round trip instead. After conflicts, or if
 // other writers are already queued, the call joins the wait queue at
 // path+LockSuffix, which costs one more write.
@@ -54,12 +54,12 @@ func Change(
 }
 
 // replacer is the function that performs the conditional write of a
-// compare-and-set. It is normally replace, but a recipe can supply its own
+// compare-and-set. It is normally Replace, but a recipe can supply its own
 // function to create a missing znode differently.
 type replacer func(ctx context.Context, s *zk.Session, z zk.Znode, data []byte, extra ...zk.Op) (zk.Stat, error)
 
-// changeWith is like change, but writes the znode by calling store. If store is
-// nil, it uses replace.
+// changeWith is like Change, but writes the znode by calling store. If store is
+// nil, it uses Replace.
 func changeWith(
 	ctx context.Context, s *zk.Session, path string, store replacer,
 	next func(z zk.Znode) (data []byte, write bool, err error),
@@ -103,29 +103,29 @@ func changeWith(
 	}
 }
 
-// ChangeOn calls change with a session of src. If that session ends, it retries
-// on the next session, as onSession describes.
+// ChangeOn calls Change with a session of src. If that session ends, it retries
+// on the next session, as call.OnSession describes.
 func ChangeOn(
 	ctx context.Context,
 	src zk.SessionSource,
 	op, path string,
 	next func(z zk.Znode) (data []byte, write bool, err error),
 ) error {
-	return base.OnSession(ctx, src, op, path, func(s *zk.Session) error {
+	return call.OnSession(ctx, src, op, path, func(s *zk.Session) error {
 		_, err := Change(ctx, s, path, next)
 		return err
 	})
 }
 
 // Replace writes data to the znode z, provided that the znode has not been
-// modified or recreated since z was read. If z did not exist, replace creates
+// modified or recreated since z was read. If z did not exist, Replace creates
 // it. The operations in extra run in the same transaction.
 //
 // In two cases a new znode is also set once after being created, which raises
 // its version to 1:
 //
 //   - The new znode's data is empty. If it stayed at version 0, the znode would
-//     be mistaken for one that was only created as a parent (see unwritten).
+//     be mistaken for one that was only created as a parent (see Unwritten).
 //   - The new znode's data begins with "+", as a Latch's data does. A Latch
 //     uses the znode's version as the number of count-downs, so even the write
 //     that creates the znode must raise the version.
@@ -201,9 +201,9 @@ func put(ctx context.Context, s *zk.Session, path string, data []byte) error {
 }
 
 // PutOn calls put with a session of src. If that session ends, it retries on
-// the next session, as onSession describes.
+// the next session, as call.OnSession describes.
 func PutOn(ctx context.Context, src zk.SessionSource, op, path string, data []byte) error {
-	return base.OnSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
+	return call.OnSession(ctx, src, op, path, func(s *zk.Session) error { return put(ctx, s, path, data) })
 }
 
 // EnsurePath creates a znode if it does not exist. If the znode exists,

@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -29,14 +29,15 @@ type Combiner struct {
 	cancel   context.CancelFunc // cancels the current write; called when no caller is waiting any more
 }
 
-// LazyCombiner holds a combiner that is allocated on first use. Unlike a
-// combiner, it can be a field of a struct without making that struct
+// LazyCombiner holds a Combiner that is allocated on first use. Unlike a
+// Combiner, it can be a field of a struct without making that struct
 // incomparable.
 type LazyCombiner struct{ p atomic.Pointer[Combiner] }
 
+// Get returns the Combiner, and creates it on first use.
 func (l *LazyCombiner) Get() *Combiner { return l.With(nil) }
 
-// With returns the combiner, like get. If the combiner does not exist yet, with
+// With returns the Combiner, like Get. If the Combiner does not exist yet, With
 // creates one that writes the znode by calling store.
 func (l *LazyCombiner) With(store replacer) *Combiner {
 	if l.p.Load() == nil {
@@ -53,7 +54,7 @@ type combinedCall struct {
 	canceled    <-chan struct{}
 	cancelError func() error // returns the error to report after canceled is closed
 	err         error        // the error from the most recent run of the function
-	abandoned   bool         // the caller has stopped waiting; guarded by combiner.mu
+	abandoned   bool         // the caller has stopped waiting; guarded by Combiner.mu
 }
 
 type changeResult struct {
@@ -67,7 +68,7 @@ var (
 	errNoChange = errors.New("recipes: no change needed") // no call of the batch has changed the value
 )
 
-// Change updates the znode at path like the package-level function change, but
+// Change updates the znode at path like the package-level function Change, but
 // shares one write with concurrent calls. op is the operation's name in errors.
 func (c *Combiner) Change(
 	ctx context.Context,
@@ -167,7 +168,7 @@ func (c *Combiner) writeBatch(ctx context.Context, src zk.SessionSource, path st
 		calls, c.inflight, c.waiting = append(calls, c.waiting...), c.inflight+len(c.waiting), nil
 	}
 	var s *zk.Session
-	err := base.OnSession(ctx, src, "change", path, func(on *zk.Session) error {
+	err := call.OnSession(ctx, src, "change", path, func(on *zk.Session) error {
 		s = on
 		_, err := changeWith(ctx, s, path, c.store, func(z zk.Znode) ([]byte, bool, error) {
 			early = len(calls)

@@ -9,7 +9,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 )
 
@@ -37,18 +37,18 @@ const (
 
 // largePause returns how long a writer of a large value should pause after a
 // conflict. It returns 0 if no special pause is needed, because the retries of
-// all queued writers carry so little data that the ordinary ConflictBackoff is
-// enough.
+// all queued writers carry so little data that the ordinary
+// call.ConflictBackoff is enough.
 func (t *Ticket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
 	if t.ContendedBytes < largeWrite {
 		return 0
 	}
 	queue, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
 	bound := time.Duration(queue.NumChildren) * time.Duration(t.ContendedBytes) * pausePerByte
-	if bound <= base.ConflictBackoff.Max {
+	if bound <= call.ConflictBackoff.Max {
 		return 0
 	}
-	return base.Jitter(bound)
+	return call.Jitter(bound)
 }
 
 // awaitFront waits until the group is first in the wait queue. It waits no

@@ -10,7 +10,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -26,7 +26,7 @@ import (
 // were enforced, callers that have short deadlines would each give up just
 // before their turn.
 type Ticket struct {
-	Group    *writerGroup // the group whose writeMu this call holds; nil without contention
+	group    *writerGroup // the group whose writeMu this call holds; nil without contention
 	ReadAt   time.Time    // when the call last read the data
 	leaves   bool         // the next write also removes the group from the wait queue
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
@@ -93,7 +93,7 @@ const (
 )
 
 // Await blocks until it is this call's turn to write. dir is the directory of
-// the wait queue. await returns immediately if the call already has its turn,
+// the wait queue. Await returns immediately if the call already has its turn,
 // or if there is no contention.
 //
 // conflicts is the number of conflicts that the call has had so far. A negative
@@ -101,23 +101,23 @@ const (
 //
 // If waited is true, other writers may have changed the data in the meantime.
 func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
-	if t.Group == nil || t.Group.dir != dir {
+	if t.group == nil || t.group.dir != dir {
 		t.End() // holding one group's mutex while waiting for another's could deadlock
 		if !t.unqueued {
 			contended := conflicts > 0 || conflicts == 0 && HasWaiters(ctx, s, dir)
 			waited, err = t.join(ctx, writerGroupKey{s, dir}, contended)
 		}
-		if t.Group == nil {
+		if t.group == nil {
 			if conflicts > 0 && err == nil {
 				if pause := t.largePause(ctx, s, dir); pause > 0 && !wait.Sleep(ctx, pause) {
 					return waited, wait.Cause(ctx)
 				}
-				err = base.ConflictBackoff.Wait(ctx, conflicts-1)
+				err = call.ConflictBackoff.Wait(ctx, conflicts-1)
 			}
 			return waited, err
 		}
 	}
-	m := t.Group
+	m := t.group
 	if m.place != nil {
 		if m.cutIn && conflicts > 0 {
 			if pause := t.largePause(ctx, s, dir); pause > 0 {
@@ -129,7 +129,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		// if the call keeps having conflicts. Otherwise each successful write
 		// would make the attempts of all the other writers fail.
 		if m.cutIn && conflicts > maxConflicts {
-			err = base.ConflictBackoff.Wait(ctx, conflicts)
+			err = call.ConflictBackoff.Wait(ctx, conflicts)
 		}
 		return waited, err
 	}
@@ -137,9 +137,9 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		return waited, nil
 	}
 	if t.unqueued {
-		return waited, base.ConflictBackoff.Wait(ctx, conflicts)
+		return waited, call.ConflictBackoff.Wait(ctx, conflicts)
 	}
-	c, err := contend.CreateContender(ctx, s, contend.LockOp(s, dir, base.Curator, nil))
+	c, err := contend.Create(ctx, s, contend.LockOp(s, dir, contend.Curator, nil))
 	if err == nil {
 		others := contend.WaitQueue{Blocks: layout.Lock.Contends, Timeout: writerTimeout}
 		if err = c.AwaitCondition(ctx, func(watching context.Context) (bool, contend.Wakeup, error) {
@@ -161,6 +161,9 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 	t.unqueued = true // the queue is only for fairness, so continue without it
 	return waited, nil
 }
+
+// Joined reports whether the call has its turn in a writer group.
+func (t *Ticket) Joined() bool { return t.group != nil }
 
 // AnyWriterGroup reports whether this process has a writer group.
 func AnyWriterGroup() bool {
@@ -207,7 +210,7 @@ func (t *Ticket) join(ctx context.Context, key writerGroupKey, met bool) (waited
 		err = m.writeMu.Lock(some)
 		cancel()
 		if err == nil {
-			t.Group = m
+			t.group = m
 			return m.changed.After(t.ReadAt), nil
 		}
 		writerGroups.Lock()
@@ -252,7 +255,7 @@ func (m *writerGroup) dissolve() {
 // The group leaves the queue after maxStreak. It also leaves with its very
 // first change, so that occasional calls do not hold on to a place.
 func (t *Ticket) DequeueOps() []zk.Op {
-	m := t.Group
+	m := t.group
 	t.leaves = m != nil && m.place != nil && (m.changed.IsZero() || time.Since(m.first) > maxStreak)
 	if !t.leaves {
 		return nil
@@ -266,22 +269,22 @@ func (t *Ticket) DequeueOps() []zk.Op {
 // is also called if the write failed because someone else had already deleted
 // that znode.
 func (t *Ticket) RecordWrite() {
-	if t.Group == nil {
+	if t.group == nil {
 		return
 	}
-	t.Group.changed = time.Now()
+	t.group.changed = time.Now()
 	if t.leaves {
-		t.Group.place = nil
+		t.group.place = nil
 	}
 }
 
 // End finishes this call's turn, so that the next call in its group may write.
 func (t *Ticket) End() {
-	m := t.Group
+	m := t.group
 	if m == nil {
 		return
 	}
-	t.Group = nil
+	t.group = nil
 	m.writeMu.Unlock()
 	writerGroups.Lock()
 	defer writerGroups.Unlock()

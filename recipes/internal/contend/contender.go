@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -24,24 +24,24 @@ type Contender struct {
 	more    []string // the paths of any other znodes created in the same transaction
 }
 
-// CreateContender runs a transaction whose last operation creates the
-// contender's znode. If it returns an error, no znode is left behind. In
-// particular, if ctx is done before the outcome is known and the transaction
-// succeeds later, the znode is deleted as soon as that result arrives (E10).
-func CreateContender(ctx context.Context, s *zk.Session, steps ...zk.Op) (*Contender, error) {
-	return CreateContenderN(ctx, s, 1, steps...)
+// Create runs a transaction whose last operation creates the contender's znode.
+// If it returns an error, no znode is left behind. In particular, if ctx is
+// done before the outcome is known and the transaction succeeds later, the
+// znode is deleted as soon as that result arrives (E10).
+func Create(ctx context.Context, s *zk.Session, steps ...zk.Op) (*Contender, error) {
+	return CreateN(ctx, s, 1, steps...)
 }
 
-// CreateContenderN is like CreateContender for a contender with n znodes, which
-// the last n operations create.
-func CreateContenderN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*Contender, error) {
-	return CreateContenderUndo(ctx, s, n, nil, steps...)
+// CreateN is like Create for a contender with n znodes, which the last n
+// operations create.
+func CreateN(ctx context.Context, s *zk.Session, n int, steps ...zk.Op) (*Contender, error) {
+	return CreateWithUndo(ctx, s, n, nil, steps...)
 }
 
-// CreateContenderUndo is like CreateContenderN. If the transaction succeeds
-// after the caller has stopped waiting, the cleanup that deletes the znodes
-// also applies the operations in undo.
-func CreateContenderUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op, steps ...zk.Op) (*Contender, error) {
+// CreateWithUndo is like CreateN. If the transaction succeeds after the caller
+// has stopped waiting, the cleanup that deletes the znodes also applies the
+// operations in undo.
+func CreateWithUndo(ctx context.Context, s *zk.Session, n int, undo []zk.Op, steps ...zk.Op) (*Contender, error) {
 	made := func(results []zk.Result) *Contender {
 		results = results[len(results)-n:]
 		c := &Contender{Session: s, Path: results[0].Path, Token: zk.Token(results[0].Stat.Czxid)}
@@ -75,6 +75,7 @@ func (c *Contender) Znodes() []Contender {
 	return list
 }
 
+// Guard returns the precondition that c's first znode still exists.
 func (c *Contender) Guard() zk.Op { return zk.OpCheckCreated(c.Path, c.Token) }
 
 // Guards returns the preconditions that make a transaction fail unless all of
@@ -100,9 +101,9 @@ func (c *Contender) DeleteOps() []zk.Op {
 // possible, it applies the operations in extra in the same transaction. It
 // returns nil if the znodes are already gone.
 //
-// remove needs several transactions if one of c's znodes is already gone, or if
+// Remove needs several transactions if one of c's znodes is already gone, or if
 // their paths are too long for one transaction. It then deletes the znode at
-// c.path first, because that is the only znode that Held.Guard checks. The
+// c.Path first, because that is the only znode that Held.Guard checks. The
 // order matters if the znodes hold different locks: Held.Guard must fail as
 // soon as any of those locks is free.
 func (c *Contender) Remove(ctx context.Context, extra ...zk.Op) error {
@@ -113,7 +114,7 @@ func (c *Contender) Remove(ctx context.Context, extra ...zk.Op) error {
 	}
 	s := c.Session.Unguarded()
 	split := func(err error) bool { return guardFailed(err) || fault.TooLarge(err) }
-	return base.WriteInHalves(c.Znodes(), split, func(znodes []Contender) error {
+	return call.WriteInHalves(c.Znodes(), split, func(znodes []Contender) error {
 		err := deleteTogether(ctx, s, znodes)
 		if len(znodes) == 1 && guardFailed(err) {
 			return nil
@@ -164,7 +165,7 @@ func guardFailed(err error) bool {
 	return errors.Is(err, zk.ErrGuard) || errors.Is(err, zk.ErrRolledBack)
 }
 
-// RemoveDetached is like remove, but has no deadline. It returns at the latest
+// RemoveDetached is like Remove, but has no deadline. It returns at the latest
 // when the session ends, which also deletes the znodes. If an ACL denies the
 // deletion, RemoveDetached returns that error, and keeps retrying in the
 // background.
@@ -172,8 +173,8 @@ func (c *Contender) RemoveDetached(extra ...zk.Op) error {
 	err := c.awaitRemoval(extra)
 	if fault.NoAuth(err) {
 		own := *c // make a copy, because the caller may reuse c
-		own.Session.Logger().Warn(base.RefusedRemoval, "path", own.Path, "err", err)
-		go base.RetryWhileDenied(context.Background(), own.Session, func() error { return own.awaitRemoval(extra) })
+		own.Session.Logger().Warn(call.RefusedRemoval, "path", own.Path, "err", err)
+		go call.RetryWhileDenied(context.Background(), own.Session, func() error { return own.awaitRemoval(extra) })
 	}
 	return err
 }
@@ -211,10 +212,10 @@ func (c *Contender) Check(st zk.Stat) error {
 type Wakeup struct {
 	Changed [2]<-chan zk.Event // watches to wait on; unused entries are nil
 	After   time.Duration      // check again after this long; 0 means no timer
-	Deleted func()             // called if changed[0] reports a deletion; may be nil
+	Deleted func()             // called if Changed[0] reports a deletion; may be nil
 
 	// Overdue means that there are still contenders ahead, which no longer
-	// block only because they are older than waitQueue.timeout.
+	// block only because they are older than WaitQueue.Timeout.
 	Overdue bool
 }
 
@@ -306,7 +307,7 @@ func (c *Contender) AwaitAndGrant(
 	// done is kept while the session is suspended, because c keeps its place in
 	// the wait queue.
 	for done := false; ; {
-		r, err := WatchContender(ctx, *c)
+		r, err := WatchedGrant(ctx, *c)
 		if errors.Is(err, zk.ErrSuspended) {
 			if err = AwaitActive(ctx, c.Session); err == nil {
 				continue
@@ -315,20 +316,20 @@ func (c *Contender) AwaitAndGrant(
 		if err != nil {
 			return nil, c.NotAcquired(ctx, err)
 		}
-		for !done && err == nil && r.Context.Err() == nil {
+		for !done && err == nil && r.ctx.Err() == nil {
 			watching, cancel := context.WithCancel(ctx)
 			var w Wakeup
 			if done, w, err = check(watching); !done && err == nil {
-				err = AwaitWakeup(ctx, w, r.Context.Done())
+				err = AwaitWakeup(ctx, w, r.ctx.Done())
 			}
 			cancel()
 		}
 		// Check the session's lease last, for the reason given at AwaitGrant.
-		if done && err == nil && c.Session.State() == zk.StateActive && r.Context.Err() == nil {
+		if done && err == nil && c.Session.State() == zk.StateActive && r.ctx.Err() == nil {
 			r.Begin()
 			return r, nil
 		}
-		r.Free()
+		r.free()
 		if err != nil {
 			return nil, c.NotAcquired(ctx, err)
 		}
@@ -375,16 +376,6 @@ func (c *Contender) AwaitGrant(ctx context.Context) (*Grant, error) {
 	}
 }
 
-// Hold returns a Held for grant r if err is nil. Otherwise it deletes c's
-// znodes in the background and returns err.
-func (c *Contender) Hold(r *Grant, err error) (*Handle, error) {
-	if err != nil {
-		c.RemoveAsync()
-		return nil, err
-	}
-	return &Handle{Grant: r}, nil
-}
-
 // WaitError converts the error that ended a wait into the error to return to
 // the caller. If the wait ended because c's znode is gone, the result depends
 // on the session: WaitError returns the session's error if the session has
@@ -417,8 +408,11 @@ func AwaitActive(ctx context.Context, s *zk.Session) error {
 
 const (
 	RevokeData = "__REVOKE__" // the revocation marker that Curator writes
-	UnlockData = "unlock"     // the revocation marker that ZooKeeper's recipes page describes
+	unlockData = "unlock"     // the revocation marker that ZooKeeper's recipes page describes
 )
+
+// IsRevocation reports whether a znode's data is a revocation marker.
+func IsRevocation(data []byte) bool { return string(data) == RevokeData || string(data) == unlockData }
 
 // watchRevocation calls onRevoke when the data of c's znode is set to a
 // revocation marker.
@@ -429,22 +423,24 @@ func (c *Contender) watchRevocation(ctx context.Context, onRevoke func()) {
 			if err != nil {
 				return err
 			}
-			if string(data) == RevokeData || string(data) == UnlockData {
+			if IsRevocation(data) {
 				onRevoke()
 				return nil
 			}
 			<-changed // the channel is closed when ctx is done, so this cannot hang
 		}
 	}
-	base.RetryAtLimit(ctx, c.Session, base.NoRoomToFollow, c.Path, func() error { return base.RetryWhileDenied(ctx, c.Session, watch) })
+	call.RetryAtLimit(ctx, c.Session, call.NoRoomToFollow, c.Path, func() error {
+		return call.RetryWhileDenied(ctx, c.Session, watch)
+	})
 }
 
 // GiveUp deletes the znode of a contender whose attempt to acquire without
 // waiting has failed.
 //
-// If the err argument is nil, giveUp waits until the contender's znode is
+// If the err argument is nil, GiveUp waits until the contender's znode is
 // deleted, and returns ErrNotAcquired. If err is not nil, or the deletion
-// fails, giveUp returns that error and deletes the znode in the background.
+// fails, GiveUp returns that error and deletes the znode in the background.
 func (c *Contender) GiveUp(ctx context.Context, err error, extra ...zk.Op) error {
 	if err == nil {
 		if err = c.Remove(ctx, extra...); err == nil {
@@ -455,12 +451,12 @@ func (c *Contender) GiveUp(ctx context.Context, err error, extra ...zk.Op) error
 	return c.WaitError(ctx, err)
 }
 
-// Data returns the data for a contender's znode. That is the user's
-// data if it is not nil, and otherwise the default from LabelOf, which
-// identifies the session.
+// Data returns the data for a contender's znode. That is the user's data if it
+// is not nil, and otherwise the default from call.LabelOf, which identifies the
+// session.
 func Data(s *zk.Session, data []byte) []byte {
 	if data != nil {
 		return data
 	}
-	return base.LabelOf(s)
+	return call.LabelOf(s)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -32,9 +31,9 @@ const nearbySiblings = 4
 
 // ReaderPrefix returns the name of a new reader's znode, without the sequence
 // number. The name starts with curatorReaders or kazooReaders.
-func ReaderPrefix(l base.Layout) string {
+func ReaderPrefix(l Layout) string {
 	common := curatorReaders
-	if l == base.Kazoo {
+	if l == Kazoo {
 		common = kazooReaders
 	}
 	return common + Prefix(layout.Read, l)[len(common):]

@@ -6,19 +6,17 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-var MixedLocks base.Mistake[string] // by path
+// MixedLocks remembers the paths for which this process has warned that a Lock
+// and an RWLock share one wait queue.
+var MixedLocks fault.Mistake[string]
 
 // WaitQueue is a recipe's rule for which earlier znodes a contender must wait
 // for. It holds no state: the queue itself is a directory of sequential znodes,
@@ -30,7 +28,7 @@ type WaitQueue struct {
 	Blocks    func(name string) bool
 	AfterScan func(*slog.Logger) // optional; called after every search for a predecessor
 
-	// timeout, if not 0, is the age after which a predecessor no longer blocks.
+	// Timeout, if not 0, is the age after which a predecessor no longer blocks.
 	Timeout time.Duration
 
 	// Reader is true if the contender is a reader of an RWLock, which does not
@@ -104,7 +102,7 @@ func (l WaitQueue) TryJoin(ctx context.Context, s *zk.Session, dir string, join 
 		if others {
 			return l.tryJoinAmong(ctx, s, join)
 		}
-		c, err := CreateContender(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
+		c, err := Create(ctx, s, zk.OpCheckChildren(dir, zk.Less, 1), join)
 		if errors.Is(err, zk.ErrGuard) {
 			current = true // this member has applied the rejected write, so it is up to date
 			continue
@@ -140,7 +138,7 @@ func (l WaitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 		return busy, busy, err
 	}
 	var failed error
-	err = base.ForEachSequential(ctx, s, dir, func(z zk.Znode) bool {
+	err = call.ForEachSequential(ctx, s, dir, func(z zk.Znode) bool {
 		seen = true
 		busy = l.Blocks(zkpath.Base(z.Path))
 		if busy && z.Stat.EphemeralOwner == 0 {
@@ -160,7 +158,7 @@ func (l WaitQueue) scanContenders(ctx context.Context, s *zk.Session, dir string
 // Instead, tryJoinAmong creates the znode unconditionally, and deletes it again
 // if an earlier znode turns out to block it.
 func (l WaitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) (*Contender, error) {
-	c, err := CreateContender(ctx, s, join)
+	c, err := Create(ctx, s, join)
 	if err != nil {
 		return nil, err
 	}
@@ -169,76 +167,4 @@ func (l WaitQueue) tryJoinAmong(ctx context.Context, s *zk.Session, join zk.Op) 
 		return c, nil
 	}
 	return nil, c.GiveUp(ctx, err)
-}
-
-// LayoutMix detects two likely configuration mistakes, and logs a warning about
-// each only once. One is a wait queue that has contenders in both Curator's and
-// kazoo's layout. The other is a path that is used by both a Lock and an
-// RWLock, because a caller that takes both of them waits for itself.
-//
-// When a scan of the wait queue finds a configuration mistake, it only sets a
-// flag. The warning is logged after the scan, because the scan sometimes runs
-// while the mutex of the member's state is held.
-type LayoutMix struct {
-	What   string
-	Path   string
-	Layout base.Layout
-	Found  atomic.Bool
-	once   sync.Once
-
-	otherLock atomic.Bool // a contender of an RWLock blocks a Lock, or the reverse
-}
-
-// Blocks reports whether the contender with the given name blocks a later
-// contender of kind k. A Lock counts as a writer, so only readers do not block
-// each other. As a side effect, blocks records two configuration mistakes:
-//
-//   - It sets m.found if the contender uses a different layout than m.layout.
-//   - It sets m.otherLock if the name shows that a Lock and an RWLock use the
-//     same path.
-func (m *LayoutMix) Blocks(name string, k layout.Kind) bool {
-	// In kazoo's layout, a Lock and a writer have the same names. Try the kinds
-	// of the caller's own recipe first, so that such a name is not reported as
-	// belonging to the other recipe.
-	kinds := [...]layout.Kind{layout.Write, layout.Read, layout.Lock}
-	if k == layout.Lock {
-		slices.Reverse(kinds[:])
-	}
-	for _, other := range kinds {
-		l, ok := ContenderLayout(other, name)
-		if !ok || k == layout.Read && other == layout.Read {
-			continue
-		}
-		if l != m.Layout {
-			m.Found.Store(true)
-		}
-		if (k == layout.Lock) != (other == layout.Lock) {
-			m.otherLock.Store(true)
-		}
-		return true
-	}
-	return false
-}
-
-// ForLock reports whether name is a contender of a Lock or an RWLock.
-// The two recipes share one wait queue if they have the same path.
-func ForLock(name string) bool {
-	return layout.Lock.Contends(name) || layout.Read.Contends(name) || layout.Write.Contends(name)
-}
-
-func (m *LayoutMix) WarnIfOtherLock(log *slog.Logger) {
-	if m.otherLock.Load() && MixedLocks.First(m.Path) {
-		log.Warn("a Lock and an RWLock use the same path, and wait for each other", "path", m.Path,
-			"advice", "if one caller needs both at the same time, give one of them a new path")
-	}
-}
-
-func (m *LayoutMix) WarnIfMixed(log *slog.Logger) {
-	m.WarnIfOtherLock(log)
-	if m.Found.Load() {
-		m.once.Do(func() {
-			log.Warn("contenders use different layouts, "+
-				"which do not exclude each other in other clients: see recipes."+m.What, "path", m.Path)
-		})
-	}
 }

@@ -12,70 +12,21 @@ import (
 	"github.com/zk/zk/internal/util/wait"
 )
 
+// Package recipes exports these errors, and documents them.
 var (
-	// ErrLost means that a Held, such as a lock or a leadership, has ended
-	// without its holder releasing it.
-	//
-	// An error that matches ErrLost also wraps the cause of the loss. If
-	// another client has deleted the holder's znode, the cause is zk.ErrNoNode.
-	// Otherwise it is zk.ErrSuspended, zk.ErrSessionExpired or zk.ErrClosed.
-	//
-	// A TimedLease can also be lost with other causes. The cause is
-	// context.DeadlineExceeded if the lease's time is up, ErrMismatch if
-	// someone has overwritten the lease's data, and zk.ErrNoAuth if an ACL
-	// prevents the holder from checking who holds the lease now.
-	ErrLost = errors.New("recipes: lock or leadership lost")
-
-	// ErrReleased means that a Held, such as a lock or a leadership, has ended
-	// because its holder released it.
-	ErrReleased = errors.New("recipes: lock or leadership released")
-
-	// ErrNotAcquired means that a lock or lease was not acquired because
-	// another contender holds it or is waiting for it. The failed attempt
-	// leaves no znode behind. Queue methods such as Delete also return it if a
-	// consumer has claimed the job.
+	ErrLost        = errors.New("recipes: lock or leadership lost")
+	ErrReleased    = errors.New("recipes: lock or leadership released")
 	ErrNotAcquired = errors.New("recipes: held by another client")
-
-	// ErrBroken means that another client, such as an operator's tool, has
-	// deleted a znode that the recipe was using.
-	ErrBroken = errors.New("recipes: znode removed by another client")
-
-	// ErrMismatch means that the znodes at the recipe's path are not what the
-	// recipe expects. The usual causes are:
-	//
-	//   - Another client uses the same path in a different way. For example, it
-	//     uses another Layout for a queue or another count for a Latch, or it
-	//     has applied a different migration step.
-	//   - A job has an ID that a job of another tenant is using, or, in a pool
-	//     from package jobs, a job of another kind.
-	//   - The recipe is waiting behind a znode that no session owns. Such a
-	//     znode never expires, so it blocks the recipe until someone deletes
-	//     it.
-	ErrMismatch = errors.New("recipes: znode used differently by another client")
-
-	// ErrNoLeader means that the election has no leader.
-	ErrNoLeader = errors.New("recipes: no leader")
-
-	// ErrNotOwner means that a request did not reach the instance that owns its
-	// key. It is safe to send the request again. See Partitioner.Route.
-	ErrNotOwner = errors.New("recipes: not the owner of the key")
-
-	// ErrGiveUp tells Queue.Work not to retry a job. If a handler returns an
-	// error that wraps ErrGiveUp, the job fails immediately and permanently,
-	// and becomes a dead letter. The exception is a job that was interrupted by
-	// a shutdown, which is requeued instead.
-	ErrGiveUp = errors.New("recipes: job given up")
-
-	// ErrOverflow means that a counter's new value does not fit in the
-	// counter's encoding. The counter has not been changed.
-	ErrOverflow = errors.New("recipes: counter overflow")
+	ErrBroken      = errors.New("recipes: znode removed by another client")
+	ErrMismatch    = errors.New("recipes: znode used differently by another client")
+	ErrGiveUp      = errors.New("recipes: job given up")
 )
 
 // DecodeError implements recipes.DecodeError.
 type DecodeError struct {
-	Path string  // the path of the znode
-	Zxid zk.Zxid // the zxid of the write that stored the data
-	Err  error   // the codec's error, which may wrap ErrMismatch
+	Path string
+	Zxid zk.Zxid
+	Err  error
 }
 
 // Error returns a message that includes the znode's path and the zxid.

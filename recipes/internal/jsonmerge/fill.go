@@ -6,13 +6,14 @@ import (
 	"encoding/json"
 	"reflect"
 
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/payload"
 )
 
 // Warned remembers the missing fields that this process has logged.
-var Warned base.Mistake[MissingFields]
+var Warned fault.Mistake[MissingFields]
 
+// MissingFields identifies the fields of a type that a stored value lacks.
 type MissingFields struct {
 	Of    reflect.Type
 	Names string
@@ -61,7 +62,7 @@ func fillStruct(x, defaults reflect.Value, stored payload.Object) (names []strin
 	return names
 }
 
-// fillMap calls fill for each map element whose key is in both x and defaults.
+// fillMap calls Fill for each map element whose key is in both x and defaults.
 // In the names that it returns, * stands for the key.
 func fillMap(x, defaults reflect.Value, stored json.RawMessage) (names []string) {
 	t := x.Type()

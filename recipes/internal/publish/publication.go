@@ -11,36 +11,42 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// Publication keeps a znode in the tree until it is stopped, and recreates the
+// Znode describes the znode that a Publisher keeps in the tree.
+type Znode struct {
+	Src     zk.SessionSource
+	Op      string
+	Path    string
+	Mode    zk.CreateMode
+	Data    []byte        // the initial data
+	TTL     time.Duration // the znode's TTL, or 0; a znode with a TTL is shared with other processes
+	Replace bool          // whether to replace a znode that already exists at the start
+
+	// TimeFrom is the session whose Now method supplied a timestamp in the
+	// initial data, or nil if there is no such timestamp.
+	TimeFrom *zk.Session
+}
+
+// publication keeps a znode in the tree until it is stopped, and recreates the
 // znode after a session expires or someone deletes it. It implements Presence,
 // TTLPresence and Registration.
 //
 // A single goroutine, run, makes all the writes in order. This ensures that a
 // recreated znode always has the latest data, and that nothing is written after
 // that goroutine has ended.
-type Publication struct {
-	Src     zk.SessionSource
-	Op      string
-	Path    string
-	Mode    zk.CreateMode
-	Ttl     time.Duration // the znode's TTL, or 0; a znode with a TTL is shared with other processes
-	Replace bool          // whether to replace a znode that already exists at the start
-
-	// TimeFrom is the session whose Now method supplied a timestamp in the
-	// initial data, or nil if there is no such timestamp.
-	TimeFrom *zk.Session
+type publication struct {
+	Znode
 
 	stop  context.Context // canceled when the znode is to be removed
 	halt  context.CancelFunc
 	done  chan struct{} // closed when run has returned
 	setMu wait.Mutex    // serializes set
-	wake  base.Notifier // signals that there is something to write
+	wake  call.Notifier // signals that there is something to write
 
 	// Only the run goroutine uses the fields in this group.
 	created      bool      // this publication created the znode, rather than adopting it
@@ -51,13 +57,13 @@ type Publication struct {
 	warned       bool      // a warning about the other session's znode has been logged
 
 	mu            sync.Mutex         // guards the fields below
-	Data          []byte             // the data that the znode has, or will be created with
+	data          []byte             // the data that the znode has, or will be created with
 	pending       *setRequest        // nil if no set is pending
 	own           *contend.Contender // the znode that we last created or adopted; nil before the first
 	published     bool               // whether our znode currently exists
 	everPublished bool               // whether it has ever existed, in which case first is closed
 	first         chan struct{}
-	States        chan bool // holds the newest value of published, for Presence.Published
+	states        chan bool // holds the newest value of published, for Presence.Published
 	ended         bool
 	err           error // why the znode is not published, or why the publication has ended
 	removeErr     error // the error from deleting the znode at the end
@@ -73,9 +79,9 @@ type setRequest struct {
 
 // run is the publication's goroutine. It keeps the znode published until the
 // publication is stopped or cannot continue, and then cleans up with retire.
-func (p *Publication) run() {
+func (p *publication) run() {
 	defer close(p.done)
-	err := base.EachSession(p.stop, p.Src, p.Op, p.Path, p.runSession)
+	err := call.EachSession(p.stop, p.Src, p.Op, p.Path, p.runSession)
 	if p.stop.Err() != nil {
 		err = fault.OpError(p.Op, p.Path, zk.ErrClosed)
 	}
@@ -87,7 +93,7 @@ func (p *Publication) run() {
 	if !p.everPublished {
 		close(p.first)
 	}
-	close(p.States)
+	close(p.states)
 	if a := p.pending; a != nil {
 		p.pending, a.err = nil, err
 		close(a.done)
@@ -97,19 +103,19 @@ func (p *Publication) run() {
 // retire deletes the znode when the publication ends. A znode with a TTL is
 // normally left to expire instead. It is deleted only if this publication
 // created it, and Start never reported success.
-func (p *Publication) retire() error {
-	if p.own == nil || p.Ttl > 0 && (p.everPublished || !p.created) {
+func (p *publication) retire() error {
+	if p.own == nil || p.TTL > 0 && (p.everPublished || !p.created) {
 		return nil
 	}
 	if p.Mode&zk.Ephemeral != 0 {
 		return p.own.RemoveDetached()
 	}
-	return base.WriteDetached(p.Src, p.Op, p.Path, func(ctx context.Context, s *zk.Session) error {
+	return call.WriteDetached(p.Src, p.Op, p.Path, func(ctx context.Context, s *zk.Session) error {
 		return (&contend.Contender{Session: s, Path: p.own.Path, Token: p.own.Token}).Remove(ctx)
 	})
 }
 
-// ErrOldTime ends a publication if the session in timeFrom has ended before the
+// ErrOldTime ends a publication if the session in TimeFrom has ended before the
 // znode was first written. The timestamp in the data may then be far too early,
 // for example after the machine has slept, so the caller must start again with
 // a new timestamp.
@@ -118,7 +124,7 @@ var ErrOldTime = errors.New("the data contains the time of a session that has en
 // runSession keeps the znode published on the session s. It returns the
 // session's error when the session ends, or the error that prevented the znode
 // from being published for the first time.
-func (p *Publication) runSession(s *zk.Session) error {
+func (p *publication) runSession(s *zk.Session) error {
 	if old := p.TimeFrom; old != nil && old.ID() != s.ID() && old.Err() != nil && p.own == nil && !p.maybeCreated {
 		return ErrOldTime
 	}
@@ -140,7 +146,7 @@ func (p *Publication) runSession(s *zk.Session) error {
 //
 // The first result is true if reconcile has failed and should be retried. In
 // that case the timer is a backoff, which grows with the attempt argument.
-func (p *Publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
+func (p *publication) refresh(s *zk.Session, attempt int) (refused bool, err error) {
 	watching, cancel := context.WithCancel(p.stop)
 	defer cancel()
 	again, w, err := p.reconcile(watching, s)
@@ -158,7 +164,7 @@ func (p *Publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 		if !p.recordFailure(s, err) {
 			return false, err
 		}
-		refused, w.After = true, base.RetryBackoff.Bound(attempt)/2+base.Jitter(base.RetryBackoff.Bound(attempt))
+		refused, w.After = true, call.RetryBackoff.Bound(attempt)/2+call.Jitter(call.RetryBackoff.Bound(attempt))
 	case again:
 		return false, nil
 	}
@@ -182,7 +188,7 @@ func (p *Publication) refresh(s *zk.Session, attempt int) (refused bool, err err
 // necessary. again is true if reconcile has attempted a write, in which case
 // the caller must call it again to see the result. Otherwise w tells the caller
 // what to wait for.
-func (p *Publication) reconcile(watching context.Context, s *zk.Session) (again bool, w contend.Wakeup, err error) {
+func (p *publication) reconcile(watching context.Context, s *zk.Session) (again bool, w contend.Wakeup, err error) {
 	numbered := p.Mode&zk.Sequential != 0
 	if numbered && p.own == nil {
 		return true, w, p.create(s)
@@ -200,7 +206,7 @@ func (p *Publication) reconcile(watching context.Context, s *zk.Session) (again 
 		(p.Mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
 	left := p.maybeCreated || p.Mode&zk.Ephemeral == 0 && p.own == nil && !p.Replace
 	switch {
-	case ours, there && st.EphemeralOwner == 0 && (p.Ttl > 0 || left):
+	case ours, there && st.EphemeralOwner == 0 && (p.TTL > 0 || left):
 		// Maintain the znode if this publication already owns it, or can adopt
 		// it. Two kinds of znode can be adopted. One is a znode with a TTL,
 		// which is shared by all processes that keep it alive. The other is a
@@ -210,7 +216,7 @@ func (p *Publication) reconcile(watching context.Context, s *zk.Session) (again 
 	case !there:
 		p.setPublished(false)
 		return true, w, p.create(s)
-	// Replace the existing znode in two cases. In the first, p.replace is set
+	// Replace the existing znode in two cases. In the first, p.Replace is set
 	// and this publication has not had a znode yet. In the second, the existing
 	// znode is no newer than the last znode that this publication had, which
 	// happens after a backup is restored.
@@ -247,7 +253,9 @@ var errStays = errors.New("it is not ephemeral: delete it, or set Replace")
 //     when the publication adopts the znode, or when a restored backup has
 //     brought back older data.
 //   - The znode's TTL must be renewed, which takes a write.
-func (p *Publication) maintain(s *zk.Session, path string, st zk.Stat, w contend.Wakeup) (again bool, _ contend.Wakeup, err error) {
+func (p *publication) maintain(
+	s *zk.Session, path string, st zk.Stat, w contend.Wakeup,
+) (again bool, _ contend.Wakeup, err error) {
 	own := &contend.Contender{Session: s, Path: path, Token: zk.Token(st.Czxid)}
 	stale := false
 	if p.own == nil || p.own.Token != own.Token {
@@ -255,7 +263,7 @@ func (p *Publication) maintain(s *zk.Session, path string, st zk.Stat, w contend
 	} else if p.own.Session != s {
 		stale = st.Mzxid != p.written
 	}
-	if p.Ttl > 0 {
+	if p.TTL > 0 {
 		// Estimate how long ago the znode was last written. That write is no
 		// older than our own last write, so the local time since our write is
 		// an upper bound. Comparing s.Now with the znode's Mtime is not enough,
@@ -263,9 +271,9 @@ func (p *Publication) maintain(s *zk.Session, path string, st zk.Stat, w contend
 		// leader's timestamps may then be behind s.Now, which would make a
 		// fresh write look old immediately.
 		age := min(s.Now().Sub(st.Mtime), time.Since(p.began))
-		w.After = p.Ttl/3 - max(age, 0)
+		w.After = p.TTL/3 - max(age, 0)
 		if st.Mzxid != p.written { // another process wrote last, so let it renew first
-			w.After += base.Jitter(p.Ttl / 6)
+			w.After += call.Jitter(p.TTL / 6)
 		}
 		stale = stale || w.After <= 0
 	}
@@ -282,24 +290,24 @@ func (p *Publication) maintain(s *zk.Session, path string, st zk.Stat, w contend
 
 // create creates the znode with the latest data. The operations in before are
 // applied first, in the same transaction.
-func (p *Publication) create(s *zk.Session, before ...zk.Op) error {
+func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	data, req := p.latest()
 	op := zk.OpCreate(p.Path, data, p.Mode|zk.Parents)
-	if p.Ttl > 0 {
-		op = op.WithTTL(p.Ttl)
+	if p.TTL > 0 {
+		op = op.WithTTL(p.TTL)
 	}
 	return p.write(req, &contend.Contender{Session: s}, op, before...)
 }
 
 // latest returns the data that the znode should have. If that data comes from a
 // pending call to set, it also returns that call's request.
-func (p *Publication) latest() ([]byte, *setRequest) {
+func (p *publication) latest() ([]byte, *setRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.pending != nil {
 		return p.pending.data, p.pending
 	}
-	return p.Data, nil
+	return p.data, nil
 }
 
 // write submits a transaction that consists of the operations in before,
@@ -309,7 +317,7 @@ func (p *Publication) latest() ([]byte, *setRequest) {
 // The write cannot be canceled, so that the publication always learns whether
 // its znode exists (E1). A conflict with another writer is not an error,
 // because the caller runs reconcile again.
-func (p *Publication) write(req *setRequest, own *contend.Contender, op zk.Op, before ...zk.Op) error {
+func (p *publication) write(req *setRequest, own *contend.Contender, op zk.Op, before ...zk.Op) error {
 	// If too many writes are pending, the write should wait rather than fail.
 	// The session lets a write wait only if its context is cancelable, so use
 	// such a context, although it is never canceled during the write.
@@ -327,7 +335,7 @@ func (p *Publication) write(req *setRequest, own *contend.Contender, op zk.Op, b
 			}
 			p.maybeCreated = true
 		}
-		return base.Repeatable(err)
+		return call.Repeatable(err)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -345,7 +353,7 @@ func (p *Publication) write(req *setRequest, own *contend.Contender, op zk.Op, b
 	}
 	req.err = err
 	if err == nil {
-		p.Data = req.data
+		p.data = req.data
 	}
 	close(req.done)
 	return nil // only the caller of set gets the error, because the previous data can still be published
@@ -354,7 +362,7 @@ func (p *Publication) write(req *setRequest, own *contend.Contender, op zk.Op, b
 // setPublished records whether the znode exists. If that has changed, it wakes
 // a waiting Start, and sends the new state on the channel that
 // Presence.Published returns.
-func (p *Publication) setPublished(there bool) {
+func (p *publication) setPublished(there bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if there {
@@ -369,15 +377,15 @@ func (p *Publication) setPublished(there bool) {
 		close(p.first)
 	}
 	select {
-	case <-p.States: // drop the previous state if nobody has received it
+	case <-p.states: // drop the previous state if nobody has received it
 	default:
 	}
-	p.States <- there
+	p.states <- there
 }
 
 // setUnpublished records that our znode does not exist, and the error that Err
 // returns for that.
-func (p *Publication) setUnpublished(why error) {
+func (p *publication) setUnpublished(why error) {
 	p.mu.Lock()
 	p.err = why
 	p.mu.Unlock()
@@ -387,7 +395,7 @@ func (p *Publication) setUnpublished(why error) {
 // recordFailure records the error that keeps the znode from being published,
 // and reports whether to retry. It returns false if the znode has never been
 // published, so that Start returns the error.
-func (p *Publication) recordFailure(s *zk.Session, err error) bool {
+func (p *publication) recordFailure(s *zk.Session, err error) bool {
 	p.setPublished(false)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -401,7 +409,7 @@ func (p *Publication) recordFailure(s *zk.Session, err error) bool {
 // set asks the run goroutine to write data to the znode, and waits for the
 // result. If the znode does not exist at the moment, that includes waiting for
 // it to be recreated.
-func (p *Publication) set(ctx context.Context, data []byte) error {
+func (p *publication) set(ctx context.Context, data []byte) error {
 	if err := p.setMu.Lock(ctx); err != nil {
 		return err
 	}
@@ -427,21 +435,21 @@ func (p *Publication) set(ctx context.Context, data []byte) error {
 // a time. The zero value is ready for use.
 type Publisher struct {
 	mu   sync.Mutex // guards the field below
-	last *Publication
+	last *publication
 }
 
-// Start calls fresh to get a new publication and runs it, unless a publication
-// is already running. It then waits until the znode exists. If ctx is done
-// first, start stops the publication, but only if this call has started it.
-func (k *Publisher) Start(ctx context.Context, fresh func() *Publication) error {
+// Start publishes the znode that describe returns, unless a publication is
+// already running. It then waits until the znode exists. If ctx is done
+// first, Start stops the publication, but only if this call has started it.
+func (k *Publisher) Start(ctx context.Context, describe func() Znode) error {
 	for {
 		k.mu.Lock()
 		p, mine := k.last, false
 		if p == nil || p.finished() {
-			p, mine = fresh(), true
+			p, mine = &publication{Znode: describe()}, true
 			p.stop, p.halt = context.WithCancel(context.Background())
-			p.done, p.first, p.States = make(chan struct{}), make(chan struct{}), make(chan bool, 1)
-			p.Data = bytes.Clone(p.Data)
+			p.done, p.first, p.states = make(chan struct{}), make(chan struct{}), make(chan bool, 1)
+			p.data, p.Data = bytes.Clone(p.Data), nil // keep no reference to the caller's slice
 			k.last = p
 			go p.run()
 		}
@@ -480,7 +488,7 @@ func (k *Publisher) Start(ctx context.Context, fresh func() *Publication) error 
 // cleaned up its znode. If ctx is done first, the cleanup continues in the
 // background.
 func (k *Publisher) Finish(ctx context.Context, op string) error {
-	p := k.Current()
+	p := k.current()
 	if p == nil {
 		return nil
 	}
@@ -496,7 +504,7 @@ func (k *Publisher) Finish(ctx context.Context, op string) error {
 // LastSession returns the session on which the znode was last published, or nil
 // if it has not been published yet.
 func (k *Publisher) LastSession() *zk.Session {
-	p := k.Current()
+	p := k.current()
 	if p == nil {
 		return nil
 	}
@@ -508,12 +516,20 @@ func (k *Publisher) LastSession() *zk.Session {
 	return p.own.Session
 }
 
-// Current returns the most recently started publication, or nil if none has
+// current returns the most recently started publication, or nil if none has
 // been started.
-func (k *Publisher) Current() *Publication {
+func (k *Publisher) current() *publication {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.last
+}
+
+// Published implements recipes.Presence.Published.
+func (k *Publisher) Published() <-chan bool {
+	if p := k.current(); p != nil {
+		return p.states
+	}
+	return nil
 }
 
 // Set changes the data of the running publication.
@@ -521,7 +537,7 @@ func (k *Publisher) Set(ctx context.Context, op, path string, data []byte) error
 	if err := fault.CheckContext(ctx, op, path); err != nil {
 		return err
 	}
-	p := k.Current()
+	p := k.current()
 	if p == nil {
 		return fault.BadArgument(op, path, "it was not started")
 	}
@@ -529,9 +545,9 @@ func (k *Publisher) Set(ctx context.Context, op, path string, data []byte) error
 }
 
 // LastError returns the error that the current publication has recorded. It
-// returns nil while the znode exists, and before the first call to start.
+// returns nil while the znode exists, and before the first call to Start.
 func (k *Publisher) LastError() error {
-	if p := k.Current(); p != nil {
+	if p := k.current(); p != nil {
 		return p.lastError()
 	}
 	return nil
@@ -540,7 +556,7 @@ func (k *Publisher) LastError() error {
 // ActualPath returns the path at which the znode was last published, or "" if
 // it has not been published yet.
 func (k *Publisher) ActualPath() string {
-	p := k.Current()
+	p := k.current()
 	if p == nil {
 		return ""
 	}
@@ -553,7 +569,7 @@ func (k *Publisher) ActualPath() string {
 }
 
 // finished reports whether run has returned.
-func (p *Publication) finished() bool {
+func (p *publication) finished() bool {
 	select {
 	case <-p.done:
 		return true
@@ -562,13 +578,13 @@ func (p *Publication) finished() bool {
 	}
 }
 
-func (p *Publication) wasPublished() bool {
+func (p *publication) wasPublished() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.everPublished
 }
 
-func (p *Publication) lastError() error {
+func (p *publication) lastError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err

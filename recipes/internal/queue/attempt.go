@@ -13,8 +13,10 @@ import (
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/bridge/timings"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/jobrun"
 	"github.com/zk/zk/recipes/internal/throttle"
 )
 
@@ -162,8 +164,8 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	// returning ErrGiveUp, and without Failed, only the newest given-up jobs
 	// are kept.
 	if left == 0 || retry.Timeout > 0 && retry.Failed == nil {
-		a.throttle.LastAttempts.Add(1)
-		defer a.throttle.LastAttempts.Add(-1)
+		a.throttle.AddLastAttempts(1)
+		defer a.throttle.AddLastAttempts(-1)
 	}
 	began := time.Now()
 	failure, canceled := a.call(retry.Timeout)
@@ -173,13 +175,13 @@ func (a *attempt[T]) decide(ctx context.Context) error {
 	}
 	a.noteFailure(failure)
 	switch {
-	case m.Released.Load():
+	case m.Released():
 		return nil
 	case failure == nil:
 		return a.acknowledge(ctx)
 	}
 	m.failure = errorText(failure)
-	if base.FailedByShutdown(a.running, failure) {
+	if jobrun.FailedByShutdown(a.running, failure) {
 		return a.release(0, true)
 	}
 	switch forgiven := a.forgives(failure, began, retry.Timeout); {
@@ -243,9 +245,8 @@ func (a *attempt[T]) decode(retry *Retry[T]) (err error) {
 // true if the job was canceled before or while the handler ran. If the job was
 // canceled beforehand, the handler is not called at all.
 func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) {
-	calls := a.throttle.Scheduler.Jobs()
-	calls.Add(1)
-	defer calls.Add(-1)
+	a.throttle.AddHandlers(1)
+	defer a.throttle.AddHandlers(-1)
 	m := a.m
 	ctx, cancel := m.Context(a.running)
 	defer cancel()
@@ -270,7 +271,7 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 		defer context.AfterFunc(exists, func() {
 			switch {
 			case !deleted():
-			case m.Grant.Acking.Load(): // the handler's own Ack has deleted the entry
+			case m.Grant.Acking(): // the handler's own Ack has deleted the entry
 				end(fault.ErrReleased)
 			default:
 				end(fault.ErrBroken)
@@ -288,8 +289,8 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 	defer a.stuck.end()
 	m.inWork = true
 	began := time.Now()
-	run := base.BeginRun(m.Session(), timings.Job, a.path, m.kind)
-	failure = base.RunJob(func() error { return a.do(ctx, m) })
+	run := jobrun.Begin(m.Session(), timings.Job, a.path, m.kind)
+	failure = jobrun.Run(func() error { return a.do(ctx, m) })
 	if a.prefetcher != nil {
 		a.prefetcher.observe(m, began)
 	}
@@ -298,7 +299,7 @@ func (a *attempt[T]) call(timeout time.Duration) (failure error, canceled bool) 
 		run.End(timings.Canceled)
 		return failure, true
 	}
-	run.End(base.OutcomeOfRun(a.running, failure))
+	run.End(jobrun.Outcome(a.running, failure))
 	return failure, false
 }
 
@@ -405,7 +406,7 @@ func (a *attempt[T]) noteFailure(failure error) {
 		msg, failure = "job interrupted: claim lost", errors.Join(failure, lost)
 	case failure == nil || fault.Ended(a.running, failure):
 		return
-	case base.FailedByShutdown(a.running, failure):
+	case jobrun.FailedByShutdown(a.running, failure):
 		level, msg = slog.LevelInfo, "job interrupted by shutdown"
 	}
 	a.note(level, msg, a.m.logArgs("attempt", a.m.attempts, "err", failure))
@@ -424,7 +425,7 @@ func (m *Message[T]) canDelay() bool { return m.queue.names().hasDelays() && m.s
 // job can fail again with the same error.
 func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error {
 	m := a.m
-	var dead queueStore
+	var dead store
 	var err error
 	if a.retry.Failed == nil {
 		dead = m.queue.store().givenUp()
@@ -450,7 +451,7 @@ func (a *attempt[T]) fail(ctx context.Context, cause error, attempts int) error 
 
 // moved logs that the job has become a dead letter, and tidies up the
 // dead-letter queue.
-func (a *attempt[T]) moved(ctx context.Context, dead queueStore, cause error, attempts int) {
+func (a *attempt[T]) moved(ctx context.Context, dead store, cause error, attempts int) {
 	a.note(slog.LevelWarn, "job moved to dead-letter queue",
 		a.m.withLabels("dlq", dead.path, "attempts", attempts, "err", cause))
 	dead.sweepFailures(ctx, a.m.Session())
@@ -470,7 +471,7 @@ func (a *attempt[T]) retryLater(ctx context.Context, delay time.Duration, refund
 	// Write the log notes now, because the job stays claimed during the delay,
 	// which may last an hour.
 	a.logNotes(a.queuedLog())
-	due, stop := base.AlarmAfter(m.Session(), delay)
+	due, stop := clock.AlarmAfter(m.Session(), delay)
 	defer stop()
 	select {
 	case <-due:
@@ -491,5 +492,5 @@ func (a *attempt[T]) release(after time.Duration, refund bool) error {
 // the job's outcome can still be stored.
 func (a *attempt[T]) write(fn func(context.Context) error) error {
 	s := a.m.Session()
-	return base.FinishWithin(a.working, s, s.Timeout(), fn)
+	return call.FinishWithin(a.working, s, s.Timeout(), fn)
 }

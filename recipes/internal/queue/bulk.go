@@ -12,7 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -64,9 +64,9 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 		return 0, err
 	}
 	switch {
-	case status == JobDone, status == JobCanceled:
+	case status == statusDone, status == statusCanceled:
 		return q.store().purgeOutcomes(ctx, s, status)
-	case status != JobFailed && status != JobWaiting && !status.delayed():
+	case status != statusFailed && status != statusWaiting && !status.delayed():
 		return 0, fault.BadArgument(op, q.Path,
 			"the status is waiting, delayed, scheduled, retrying, failed, done or canceled")
 	}
@@ -76,14 +76,14 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 		return err
 	}
 	b.ops = func(_ entry, z storedEntry) []zk.Op {
-		return z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
+		return z.endOps(z.Stat.Version, outcome{Status: statusCanceled, Attempts: attemptsOf(z.Stat)})
 	}
 	b.alone = func(ctx context.Context, e entry, listed storedEntry) error {
 		e.created = listed.Stat.Czxid
 		return b.q.deleteEntry(ctx, s, op, e)
 	}
 	jobs, err := b.run(ctx, nil)
-	if err != nil || status != JobFailed {
+	if err != nil || status != statusFailed {
 		return jobs, err
 	}
 	outcomes, err := b.q.purgeOutcomes(ctx, s, status)
@@ -105,7 +105,7 @@ const (
 // If Curator has stored several jobs in one entry, all of those jobs are
 // changed together.
 type bulkChange struct {
-	q      queueStore
+	q      store
 	s      *zk.Session
 	op     string
 	status JobStatus
@@ -184,7 +184,7 @@ func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
 // created after the zxid newest, so that it terminates even if new jobs or
 // retries keep arriving.
 func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
-	listed := base.ForEachSequential(ctx, b.s, b.q.entries(), func(z zk.Znode) bool {
+	listed := call.ForEachSequential(ctx, b.s, b.q.entries(), func(z zk.Znode) bool {
 		if e, ok := b.q.names.parse(zkpath.Base(z.Path)); ok && z.Stat.Czxid <= newest {
 			err = b.add(ctx, e, z)
 		}
@@ -221,7 +221,7 @@ func (b *bulkChange) load(ctx context.Context) error {
 		switch {
 		case fault.NoNode(err):
 			continue
-		case err == nil && (l.z.failure != "") == (b.status == JobFailed):
+		case err == nil && (l.z.failure != "") == (b.status == statusFailed):
 			err = b.addLoaded(ctx, l.e, l.z)
 		}
 		if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -52,7 +52,7 @@ func ticketOf(s *zk.Session, results []zk.Result) ticket {
 
 // runOf returns a ticket for each job that a transaction has claimed. The
 // transaction's last operation must be zk.OpClaimRun.
-func (q queueStore) runOf(s *zk.Session, results []zk.Result) []ticket {
+func (q store) runOf(s *zk.Session, results []zk.Result) []ticket {
 	t, dir := ticketOf(s, results), q.claims()
 	t.origin = originPrefetched
 	names := strings.Split(t.Path[len(dir):], "/")[1:]
@@ -67,7 +67,7 @@ func (q queueStore) runOf(s *zk.Session, results []zk.Result) []ticket {
 // onlyOfRun is like runOf, for a zk.OpClaimRun with which a worker loop has
 // claimed at most one job for itself. It returns the zero ticket if no job was
 // claimed.
-func (q queueStore) onlyOfRun(s *zk.Session, results []zk.Result) ticket {
+func (q store) onlyOfRun(s *zk.Session, results []zk.Result) ticket {
 	if run := q.runOf(s, results); len(run) > 0 {
 		return ticket{Contender: run[0].Contender}
 	}
@@ -96,7 +96,7 @@ func (t *ticket) claims(entry zk.Stat) bool {
 // discard deletes a ticket that will not be handed to any caller. If the ticket
 // is a claim, discard also refunds the attempt that the claim counted, because
 // the job never ran. It does nothing if t is the zero ticket.
-func (q queueStore) discard(t ticket) {
+func (q store) discard(t ticket) {
 	if t.Session == nil {
 		return
 	}
@@ -112,10 +112,10 @@ func (q queueStore) discard(t ticket) {
 
 // abandon starts a background write that discards the ticket (the claim or
 // waiter znode) of a consumer that is stopping. If the consumer is Work,
-// abandon waits up to CleanupTimeout for that write, because the process may be
-// about to exit. It does not wait if the ticket is a prefetched claim, because
-// that would delay the other claims of the same batch.
-func (q queueStore) abandon(t ticket, kind consumerKind) {
+// abandon waits up to call.CleanupTimeout for that write, because the process
+// may be about to exit. It does not wait if the ticket is a prefetched claim,
+// because that would delay the other claims of the same batch.
+func (q store) abandon(t ticket, kind consumerKind) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -124,7 +124,7 @@ func (q queueStore) abandon(t ticket, kind consumerKind) {
 	if kind.inWork() && t.origin != originPrefetched {
 		select {
 		case <-done:
-		case <-time.After(base.CleanupTimeout):
+		case <-time.After(call.CleanupTimeout):
 		}
 	}
 }
@@ -179,7 +179,7 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*M
 		return nil, fault.PreferContextError(ctx, err)
 	}
 	r.Begin()
-	m.Handle, m.deliveries, m.attempts = &contend.Handle{Grant: r}, deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
+	m.Handle, m.deliveries, m.attempts = r.Handle(), deliveriesOf(m.stored.Stat), attemptsOf(m.stored.Stat)
 	// Decide whether the job came from a backlog. If the consumer had to wait
 	// for the job, the queue may have been empty, but the consumer may also
 	// have been held up, for example by the concurrency limit. To tell these
@@ -200,11 +200,15 @@ func (q *Queue[T]) deliver(ctx context.Context, t ticket, kind consumerKind) (*M
 // together with an error.
 func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *contend.Grant, err error) {
 	if t.origin == originPrefetched {
-		r, m.lose = contend.UnwatchedGrant(ctx, t.Contender)
+		// Set no watch on the claim's znode, because most prefetched claims are
+		// deleted again soon. watchClaim adds the watch when one is needed.
+		held, lose := context.WithCancelCause(ctx)
+		m.lose = lose
+		r = contend.CustomGrant(t.Contender, contend.Terms{Context: held, Free: func() { lose(nil) }, Lease: ctx})
 		if err = m.load(ctx, t); err == nil && m.cancelable() {
-			m.exists, _, err = m.watchEntry(r.Context, t.Session)
+			m.exists, _, err = m.watchEntry(r.Context(), t.Session)
 		}
-		return r, cmp.Or(err, context.Cause(r.Context))
+		return r, cmp.Or(err, context.Cause(r.Context()))
 	}
 	var loading sync.WaitGroup
 	var unread error
@@ -214,7 +218,7 @@ func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *contend.Gra
 	} else {
 		load()
 	}
-	r, err = contend.WatchContender(ctx, t.Contender)
+	r, err = contend.WatchedGrant(ctx, t.Contender)
 	loading.Wait()
 	return r, cmp.Or(err, unread)
 }
@@ -223,7 +227,7 @@ func (m *Message[T]) loadAndWatch(ctx context.Context, t ticket) (r *contend.Gra
 // message's context is canceled if the claim is deleted.
 func (m *Message[T]) watchClaim() {
 	r := m.Grant
-	held, _, err := r.Session.ContextWhile(r.Context, r.Path, r.Token) // The watch is removed when r.ctx is done.
+	held, _, err := r.Session.ContextWhile(r.Context(), r.Path, r.Token) // The watch ends with the grant.
 	if err != nil {
 		m.lose(err)
 		return
@@ -270,10 +274,10 @@ func (m *Message[T]) returnUndecodable(ctx context.Context) {
 }
 
 // requeue releases the claim on a job that will not reach the caller, without
-// using up an attempt. It waits for the write for up to CleanupTimeout after
-// ctx is done, and the write continues in the background after that.
+// using up an attempt. It waits for the write for up to call.CleanupTimeout
+// after ctx is done, and the write continues in the background after that.
 func (m *Message[T]) requeue(ctx context.Context, delay time.Duration) {
-	ctx, cancel := base.WithGrace(ctx, base.CleanupTimeout)
+	ctx, cancel := call.WithGrace(ctx, call.CleanupTimeout)
 	defer cancel()
 	m.nack(ctx, delay, true)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -99,7 +99,7 @@ const plainMemory = time.Second
 // so would first take all older jobs that have no tenant. checkPlain ignores
 // read errors, because the consumer reads the same directory when it races, and
 // then gets the same error.
-func (c *claimer) checkPlain(ctx context.Context, s *zk.Session, q queueStore) error {
+func (c *claimer) checkPlain(ctx context.Context, s *zk.Session, q store) error {
 	if at := c.plainAt.Load(); !q.names.hasClaims() || at != nil && time.Since(*at) < plainMemory {
 		return nil
 	}
@@ -140,9 +140,9 @@ const maxInspected = 8
 
 // noteStrayClaims checks the queue's oldest claims, and adds any claim that no
 // session owns to bad.
-func noteStrayClaims(ctx context.Context, s *zk.Session, q queueStore, bad *badZnodes) {
+func noteStrayClaims(ctx context.Context, s *zk.Session, q store, bad *badZnodes) {
 	seen := 0
-	base.ForEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+	call.ForEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
 		if isStray(z) {
 			bad.note(zk.Znode{Path: z.Path})
 		}
@@ -178,7 +178,7 @@ func (c *claimer) refusal(ctx context.Context, err error) error {
 // znode for the next idle worker to use, and returns it as next. If ask returns
 // an error, it leaves neither a claim nor a waiter behind.
 func (c *claimer) ask(
-	ctx context.Context, s *zk.Session, q queueStore, waiter ticket, renew bool, kind consumerKind,
+	ctx context.Context, s *zk.Session, q store, waiter ticket, renew bool, kind consumerKind,
 ) (t, next ticket, err error) {
 	var steps []zk.Op
 	if waiter.Session != nil {
@@ -186,7 +186,7 @@ func (c *claimer) ask(
 	}
 	if renew {
 		path := zkpath.Join(q.sideDir(layout.QueueWaiters), layout.WaiterPrefix)
-		steps = append(steps, zk.OpCreate(path, base.LabelOf(s), zk.Ephemeral|zk.Sequential|zk.Parents))
+		steps = append(steps, zk.OpCreate(path, call.LabelOf(s), zk.Ephemeral|zk.Sequential|zk.Parents))
 	}
 	tickets := func(results []zk.Result) (t, next ticket) {
 		if renew {
@@ -197,7 +197,7 @@ func (c *claimer) ask(
 	writing := ctx
 	if kind.inWork() && ctx.Err() == nil { // a stopping worker must see its claim, to refund the attempt
 		var cancel context.CancelFunc
-		writing, cancel = base.WithGrace(ctx, base.CleanupTimeout)
+		writing, cancel = call.WithGrace(ctx, call.CleanupTimeout)
 		defer cancel()
 	}
 	results, err := s.TxnLate(writing, func(results []zk.Result, err error) {
@@ -206,7 +206,7 @@ func (c *claimer) ask(
 			next.drop()
 			q.discard(t)
 		}
-	}, append(steps, zk.OpClaim(q.path, base.LabelOf(s)))...)
+	}, append(steps, zk.OpClaim(q.path, call.LabelOf(s)))...)
 	switch {
 	case err == nil:
 		t, next = tickets(results)
@@ -226,5 +226,5 @@ func (c *claimer) ask(
 	if ctx.Err() != nil && !fault.SessionOver(err) {
 		return t, next, fault.CheckContext(ctx, "receive", q.path)
 	}
-	return t, next, base.Repeatable(c.refusal(ctx, err))
+	return t, next, call.Repeatable(c.refusal(ctx, err))
 }

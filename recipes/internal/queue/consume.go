@@ -9,7 +9,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/throttle"
 )
@@ -63,7 +63,7 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 			return m != nil, err
 		}
 		err := q.obtain(ctx, s, by.kind, claim, race)
-		return base.Repeatable(fault.EndOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
+		return call.Repeatable(fault.EndOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
 	})
 	return m, err
 }
@@ -73,7 +73,7 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 	return func(yield func(*Message[T], error) bool) {
 		for {
 			var m *Message[T]
-			err := base.RetryAtLimit(ctx, q.Session, noRoomToClaim, q.Path, func() (err error) {
+			err := call.RetryAtLimit(ctx, q.Session, noRoomToClaim, q.Path, func() (err error) {
 				m, err = q.Receive(ctx)
 				return err
 			})
@@ -147,7 +147,7 @@ func (m *Message[T]) take(ctx context.Context) (item T, ok bool, err error) {
 		m.requeue(ctx, 0)
 		return item, false, err
 	}
-	switch err = m.queue.finishRemoval(ctx, m.Ack); {
+	switch err = m.queue.finishRemoval(ctx, m.acknowledge); {
 	case err == nil:
 		return m.Value, true, nil
 	case errors.Is(err, fault.ErrLost), errors.Is(err, fault.ErrBroken):
@@ -157,11 +157,11 @@ func (m *Message[T]) take(ctx context.Context) (item T, ok bool, err error) {
 }
 
 // finishRemoval calls remove, which makes the write that removes a job for
-// Take. The write may continue for CleanupTimeout after ctx is done. Otherwise
-// the job would be lost whenever ctx expired during the write, even on a
-// healthy ensemble. The caller must have checked that ctx is not done yet.
+// Take. The write may continue for call.CleanupTimeout after ctx is done.
+// Otherwise the job would be lost whenever ctx expired during the write, even
+// on a healthy ensemble. The caller must have checked that ctx is not done yet.
 func (q *Queue[T]) finishRemoval(ctx context.Context, remove func(context.Context) error) error {
-	writing, cancel := base.WithGrace(ctx, base.CleanupTimeout)
+	writing, cancel := call.WithGrace(ctx, call.CleanupTimeout)
 	defer cancel()
 	err := remove(writing)
 	if writing.Err() == nil || !errors.Is(err, context.Canceled) {

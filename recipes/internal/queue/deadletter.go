@@ -17,8 +17,9 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -48,12 +49,12 @@ type failureRecord struct {
 
 	// Source is the path of the source queue. It is relative to the dead-letter
 	// queue, so that it is valid for sessions with any path prefix.
-	Source   string        `json:"source"`
-	Layout   base.Layout   `json:"layout,omitempty"`
-	MaxItems int           `json:"maxItems,omitempty"`
-	Priority *int          `json:"priority,omitempty"`
-	ID       string        `json:"id,omitempty"` // escaped as in an entry's name
-	Keep     time.Duration `json:"keep,omitempty"`
+	Source   string         `json:"source"`
+	Layout   contend.Layout `json:"layout,omitempty"`
+	MaxItems int            `json:"maxItems,omitempty"`
+	Priority *int           `json:"priority,omitempty"`
+	ID       string         `json:"id,omitempty"` // escaped as in an entry's name
+	Keep     time.Duration  `json:"keep,omitempty"`
 
 	// Original is the job as it was encoded in the source queue. It is set only
 	// if the dead letter was converted to the dead-letter queue's codec.
@@ -65,7 +66,7 @@ type failureRecord struct {
 
 // failurePath returns the path that the failure record of entry e would have,
 // or "" if e is not named like a dead letter.
-func (q queueStore) failurePath(e entry) string {
+func (q store) failurePath(e entry) string {
 	if mark := q.names.deadLetterMark(e); mark != "" {
 		return zkpath.Join(q.sideDir(layout.QueueErrors), mark)
 	}
@@ -75,7 +76,7 @@ func (q queueStore) failurePath(e entry) string {
 // readFailure returns the failure record of entry e, or nil if e has no
 // readable record. z is the entry as it was loaded earlier. If the entry has
 // been deleted since then, readFailure fails with zk.ErrNoNode.
-func (q queueStore) readFailure(
+func (q store) readFailure(
 	ctx context.Context, s *zk.Session, e entry, z storedEntry,
 ) (*failureRecord, error) {
 	if q.failurePath(e) == "" {
@@ -121,9 +122,9 @@ func (r *failureRecord) tenant() string {
 // findDeadLetter returns the newest dead letter whose job had the given
 // unescaped ID in its source queue. If there is none, the returned entry has an
 // empty name. The search reads all failure records.
-func (q queueStore) findDeadLetter(ctx context.Context, s *zk.Session, id string) (entry, error) {
+func (q store) findDeadLetter(ctx context.Context, s *zk.Session, id string) (entry, error) {
 	var marks []string
-	err := base.InView(ctx, s, func(v *zk.View) error {
+	err := call.InView(ctx, s, func(v *zk.View) error {
 		marks = nil
 		for z, err := range v.Walk(q.sideDir(layout.QueueErrors)) {
 			if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -169,13 +170,13 @@ func (r *failureRecord) sourcePath(deadLetters string) string {
 
 // cameFrom reports whether a dead letter of the queue at deadLetters came from
 // the queue q. r may be nil, in which case the dead letter's source is unknown.
-func (r *failureRecord) cameFrom(deadLetters string, q queueStore) bool {
+func (r *failureRecord) cameFrom(deadLetters string, q store) bool {
 	// Do not compare the layouts exactly, because OpenQueue cannot tell Curator
 	// from CuratorDelay.
 	return r != nil && r.sourcePath(deadLetters) == q.path && r.inKazoo() == (q.names == kazooNames{})
 }
 
-func (r *failureRecord) inKazoo() bool { return r.Layout == 0 || r.Layout == base.Kazoo }
+func (r *failureRecord) inKazoo() bool { return r.Layout == 0 || r.Layout == contend.Kazoo }
 
 // recode converts an encoded job from the source queue's codec to the
 // destination queue's codec.
@@ -189,7 +190,7 @@ func recode[T any](from, to *Queue[T], item []byte) (data []byte, recoded bool, 
 	}
 	// Guard against a panic in the codec, which may be the very reason why the
 	// job is a dead letter.
-	value, err := base.DecodeSafely(from.codec(), append([]byte{}, item...))
+	value, err := decodeSafely(from.codec(), append([]byte{}, item...))
 	if err != nil {
 		return item, false, nil
 	}
@@ -262,7 +263,7 @@ func (m *Message[T]) failureRecord(deadLetters string, cause error, attempts int
 // If the tree is full, or the transaction exceeds a quota or a size limit,
 // moveTo tries again without the error's text.
 func (m *Message[T]) moveTo(
-	ctx context.Context, q queueStore, data []byte, r failureRecord, ttl time.Duration, guards ...zk.Op,
+	ctx context.Context, q store, data []byte, r failureRecord, ttl time.Duration, guards ...zk.Op,
 ) error {
 	// If r.Original is set, do not retry a transaction that is too large. The
 	// caller then drops r.Original, which matters less than the error's text.
@@ -270,16 +271,16 @@ func (m *Message[T]) moveTo(
 	if r.Original != nil {
 		tooBig = fault.NoRoom
 	}
-	return base.WriteWhatFits([]string{r.Error, base.NoRoomForError}, tooBig, func(text string, _ error) error {
+	return call.WriteWhatFits([]string{r.Error, call.NoRoomForError}, tooBig, func(text string, _ error) error {
 		r.Error = text
 		return m.writeDeadLetter(ctx, q, data, r, ttl, guards)
 	})
 }
 
 func (m *Message[T]) writeDeadLetter(
-	ctx context.Context, q queueStore, data []byte, r failureRecord, ttl time.Duration, guards []zk.Op,
+	ctx context.Context, q store, data []byte, r failureRecord, ttl time.Duration, guards []zk.Op,
 ) error {
-	end := outcome{Status: JobFailed, Attempts: r.Attempts, Error: r.Error}
+	end := outcome{Status: statusFailed, Attempts: r.Attempts, Error: r.Error}
 	record, err := json.Marshal(r)
 	if err != nil {
 		return err
@@ -339,7 +340,7 @@ const firstSequence = "0000000000"
 // longer exist. Such records are left behind by consumers that do not know
 // about failure records. Errors are ignored, because the next dead letter
 // triggers another sweep.
-func (q queueStore) sweepFailures(ctx context.Context, s *zk.Session) {
+func (q store) sweepFailures(ctx context.Context, s *zk.Session) {
 	h, dir := q.dir(s), q.sideDir(layout.QueueErrors)
 	var orphans []zk.Op
 	for mark, err := range s.ChildrenSeq(ctx, dir, "") {

@@ -13,90 +13,23 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/payload"
 )
 
 // EnqueueOptions implements recipes.EnqueueOptions.
 type EnqueueOptions struct {
-	// Key deduplicates jobs. The new job is dropped if an earlier job was
-	// enqueued with the same key, and that earlier job's Window has not yet
-	// passed. A key can be up to 512 bytes long.
-	//
-	// Each Tenant has its own keys. If jobs have kinds, as in a pool from
-	// package jobs, so does each kind. See "Kinds" in Queue.Enqueue.
-	Key string
-	// Window is how long the queue remembers Key, whether or not the job is
-	// still in the queue. It is measured by the ensemble's clock, and must be
-	// between a millisecond and a year. Zero means one hour.
-	Window time.Duration
-	// Delay is how long the job waits before it can be received. Zero or a
-	// negative value means no delay, so you can pass time.Until(t) for any time
-	// t. The Curator layout does not support delays.
-	//
-	// As long as the machines' clocks agree, a job is delivered early only if
-	// this machine has just woken from a sleep, and has not heard from the
-	// ensemble since. The delay can then be shortened by up to the length of the
-	// sleep. If the session has expired during the sleep, Enqueue computes the
-	// correct delay on the new session, but operations that Queue.EnqueueOps or
-	// Queue.PrepareEnqueue has already returned keep the shortened delay.
-	//
-	// If the local clock is fast, it lengthens the delay by at most a second.
-	Delay time.Duration
-
-	// ID names the job, so that Queue.Job and Queue.Cancel can find it. An ID
-	// can be up to 512 bytes long.
-	//
-	// An ID also deduplicates: the new job is dropped if another job with the
-	// same ID is waiting, running or being retried, unless you set Replace. A
-	// running job cannot call Enqueue to add a follow-up job with its own ID. To
-	// do that, pass the result of Queue.EnqueueOps to Message.AckWith instead.
-	//
-	// All tenants and kinds share the IDs. If a job of another tenant or kind
-	// has the ID, Enqueue fails with ErrMismatch, even with Replace.
-	ID string
-	// Replace makes the new job take the place of a pending job with the same
-	// ID, meaning one that is waiting, delayed or due for a retry. The old job
-	// is removed in the transaction that adds the new one. Replace requires ID.
-	// If no job has that ID, the new job is added as usual. If the job with the
-	// ID is running, Enqueue changes nothing, and fails with ErrNotAcquired.
-	//
-	// The new job inherits nothing from the old one. It has only its own
-	// options, starts with no attempts, and goes behind the jobs that are
-	// already in the queue. No outcome is kept for the old job. If Key shows the
-	// new job to be a duplicate, the old job stays.
-	Replace bool
-	// Keep is how long Queue.Job can still report the job's status, error and
-	// result after the job has ended. It requires ID, and must be between a
-	// millisecond and a year. Zero keeps nothing. Enqueuing a new job with the
-	// same ID replaces what was kept.
-	Keep time.Duration
-	// OrderKey makes all jobs that have the same order key run one at a time,
-	// in the order in which they were enqueued. An order key can be up to 512
-	// bytes long.
-	//
-	// While a job is delayed or being retried, later jobs with the same order
-	// key wait for it, whatever their priority. If the job moves to the
-	// dead-letter queue, the later jobs run without it. If they must never
-	// overtake it, leave Retry.Times at 0 (no limit on attempts).
-	//
-	// Consumers that use kazoo ignore order keys.
+	Key      string
+	Window   time.Duration
+	Delay    time.Duration
+	ID       string
+	Replace  bool
+	Keep     time.Duration
 	OrderKey string
-	// Priority ranges from -100 to 899, and defaults to 0. Jobs with lower
-	// values run first. The job's znode name stores the value as 100 +
-	// Priority, so the default appears there as 100.
 	Priority int
-	// Tenant names the customer or user for whom the job runs, in up to 128
-	// bytes. Among jobs of the same priority, tenants take turns, so that one
-	// tenant's backlog does not hold up the others. Each tenant can also be
-	// limited, paused or held; see Tenant.
-	//
-	// Each tenant has its own deduplication keys and order keys, whereas an ID
-	// names one job in the whole queue. In these respects, the jobs without a
-	// tenant count as one more tenant.
-	Tenant string
+	Tenant   string
 }
 
 const (
@@ -104,7 +37,7 @@ const (
 	maxKeyWindow     = 366 * 24 * time.Hour
 )
 
-func (o EnqueueOptions) check(path string, names queueLayout) error {
+func (o EnqueueOptions) check(path string, names naming) error {
 	why := ""
 	switch {
 	case len(o.Key) > maxIDBytes:
@@ -151,7 +84,7 @@ func (o EnqueueOptions) placement(now time.Time) placement {
 
 // Enqueue implements recipes.Queue.Enqueue.
 func (q *Queue[T]) Enqueue(ctx context.Context, item T, opt EnqueueOptions) (added bool, err error) {
-	start := base.NewCallStart()
+	start := clock.NewCallStart()
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) error {
 		job, err := q.newJob(ctx, s, item, opt, start.On(s))
 		if err == nil {
@@ -261,7 +194,7 @@ func (q *Queue[T]) insertUnique(ctx context.Context, s *zk.Session, job newJob) 
 // If first is true, reserveOps assumes that the ID is unused. Otherwise it reads
 // the local copy of the tree, which may lag. The caller can therefore trust a
 // report that the ID is in use only after a Sync, or after a conflict.
-func (q queueStore) reserveOps(
+func (q store) reserveOps(
 	ctx context.Context, s *zk.Session, job newJob, first bool,
 ) (ops []zk.Op, duplicate bool, err error) {
 	key, duplicate, err := q.reserveKeyOps(ctx, s, job)
@@ -290,7 +223,7 @@ func (q queueStore) reserveOps(
 // findDuplicate reports whether another job has job's ID, and fails with
 // ErrMismatch if that job has another tenant or kind. If no job has the ID, it
 // returns the record that an earlier job has left behind, if any.
-func (q queueStore) findDuplicate(
+func (q store) findDuplicate(
 	ctx context.Context, s *zk.Session, job newJob,
 ) (leftover *jobRecord, duplicate bool, err error) {
 	for {
@@ -315,7 +248,7 @@ func (q queueStore) findDuplicate(
 // findTenantsJob is like findJob for job's ID, but fails with ErrMismatch if the
 // job that has the ID belongs to another tenant. The error does not name that
 // tenant, because it may be shown to job's tenant.
-func (q queueStore) findTenantsJob(ctx context.Context, s *zk.Session, job newJob) (*jobRecord, entry, error) {
+func (q store) findTenantsJob(ctx context.Context, s *zk.Session, job newJob) (*jobRecord, entry, error) {
 	r, e, err := q.findJob(ctx, s, q.names.id(job.ID))
 	if err == nil && e.name != "" && e.tenant() != layout.EscapeField(job.Tenant) {
 		err = fmt.Errorf("%w: in %s, a job whose tenant is not %q has the id %q",
@@ -327,7 +260,7 @@ func (q queueStore) findTenantsJob(ctx context.Context, s *zk.Session, job newJo
 // checkKind compares job's kind with other, the kind of the existing job that
 // has the same ID. It fails with ErrMismatch if both jobs have a kind, and the
 // kinds differ.
-func (q queueStore) checkKind(job newJob, other string) error {
+func (q store) checkKind(job newJob, other string) error {
 	if job.kind == "" || other == "" || other == job.kind {
 		return nil
 	}

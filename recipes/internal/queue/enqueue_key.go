@@ -90,7 +90,7 @@ func readKey(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOpti
 
 // keyPath returns the path of the znode of a job's key for the given kind. If
 // kind is empty and the job has no tenant, that is the shared znode.
-func (q queueStore) keyPath(job newJob, kind string) string {
+func (q store) keyPath(job newJob, kind string) string {
 	name := layout.WithTenant(layout.KeyPrefix+layout.Escape(job.Key), layout.Escape(job.Tenant))
 	if kind != "" {
 		name += "," + layout.Escape(kind) // an escaped string has no comma
@@ -112,13 +112,13 @@ func (j newJob) keyNamesKind() bool { return j.sharesKey() && strings.Contains(j
 
 // ownKeyOp returns the operation that stores a job's key for its own kind and
 // tenant.
-func (q queueStore) ownKeyOp(job newJob) zk.Op {
+func (q store) ownKeyOp(job newJob) zk.Op {
 	return createKeyOp(q.keyPath(job, job.kind), "", job.window(), "")
 }
 
 // soleKeyOp returns the operation that stores a key that names its job's kind
 // in the shared znode.
-func (q queueStore) soleKeyOp(job newJob) zk.Op {
+func (q store) soleKeyOp(job newJob) zk.Op {
 	suffix := fmt.Sprintf(kindSuffix, strings.Index(job.Key, job.kind), len(job.kind))
 	return createKeyOp(q.keyPath(job, ""), "", job.window(), suffix)
 }
@@ -126,7 +126,7 @@ func (q queueStore) soleKeyOp(job newJob) zk.Op {
 // reserveKeyOps returns the operations that store a job's deduplication key, or
 // reports that the key is still in use. The operations fail with a conflict if
 // another producer stores the key first.
-func (q queueStore) reserveKeyOps(
+func (q store) reserveKeyOps(
 	ctx context.Context, s *zk.Session, job newJob,
 ) (ops []zk.Op, duplicate bool, err error) {
 	if job.Key == "" {
@@ -152,7 +152,7 @@ func (q queueStore) reserveKeyOps(
 // createKeyOps returns the operations that store a job's deduplication key.
 // They fail with zk.ErrNodeExists if the key is in use. If the key names the
 // job's kind, they also fail if another kind is using it.
-func (q queueStore) createKeyOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
+func (q store) createKeyOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
 	switch {
 	case job.Key == "":
 		return nil, nil
@@ -176,7 +176,7 @@ func (j newJob) overwritesSharedKey() bool { return !j.alone && !j.keyNamesKind(
 
 // readSharedKey reads the shared znode of a job's key. The read is linearizable
 // if no conflict would reveal that it was stale.
-func (q queueStore) readSharedKey(ctx context.Context, s *zk.Session, job newJob) (storedKey, error) {
+func (q store) readSharedKey(ctx context.Context, s *zk.Session, job newJob) (storedKey, error) {
 	if job.overwritesSharedKey() {
 		return readKey(ctx, s, q.keyPath(job, ""), zk.Linearizable)
 	}
@@ -186,7 +186,7 @@ func (q queueStore) readSharedKey(ctx context.Context, s *zk.Session, job newJob
 // shareKeyOps returns the operations that create the shared znode anew in the
 // form with perKind. If that znode holds the key of one other kind, they move
 // that key to the kind's own znode.
-func (q queueStore) shareKeyOps(job newJob, shared storedKey) (ops []zk.Op) {
+func (q store) shareKeyOps(job newJob, shared storedKey) (ops []zk.Op) {
 	overwrite := func(create zk.Op) []zk.Op { return append(clearOps(create.Path(), 0), create) }
 	if kind := shared.soleKind(job.Key); kind != "" && shared.inUse() {
 		ops = overwrite(createKeyOp(q.keyPath(job, kind), "", max(shared.left, time.Millisecond), ""))

@@ -9,14 +9,14 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // EnqueueOps implements recipes.Queue.EnqueueOps.
 func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (ops []zk.Op, err error) {
-	start := base.NewCallStart()
+	start := clock.NewCallStart()
 	var job newJob
 	err = q.onSession(ctx, "enqueue", func(s *zk.Session) (err error) {
 		if job, err = q.newJob(ctx, s, item, opt, start.On(s)); err == nil {
@@ -43,7 +43,7 @@ func (q *Queue[T]) EnqueueOps(ctx context.Context, item T, opt EnqueueOptions) (
 
 // PrepareEnqueue implements recipes.Queue.PrepareEnqueue.
 func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOptions) ([]zk.Op, error) {
-	start := base.NewCallStart()
+	start := clock.NewCallStart()
 	var ops []zk.Op
 	err := q.onSession(ctx, "enqueue", func(s *zk.Session) error {
 		job, err := q.newJob(ctx, s, item, opt, start.On(s))
@@ -64,7 +64,7 @@ func (q *Queue[T]) PrepareEnqueue(ctx context.Context, item T, opt EnqueueOption
 // takes two precautions. It creates the queue's directory if that is missing.
 // And it syncs before it looks up a job to replace, or reports that the job's ID
 // is in use.
-func (q queueStore) prepareEntry(
+func (q store) prepareEntry(
 	ctx context.Context, s *zk.Session, job newJob,
 ) (ops []zk.Op, duplicate bool, err error) {
 	if q.names.missing() != zk.Parents && q.shard == nil {

@@ -17,7 +17,7 @@ import (
 // returns none if the job with that ID is running, because the caller may be
 // that job's handler, whose AckWith frees the ID. If the caller commits the
 // operations in any other way, the transaction fails because the ID is in use.
-func (q queueStore) makeWayOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
+func (q store) makeWayOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
 	if err := s.Sync(ctx); err != nil {
 		return nil, fault.PreferContextError(ctx, err)
 	}
@@ -40,7 +40,7 @@ func (q queueStore) makeWayOps(ctx context.Context, s *zk.Session, job newJob) (
 // displaceOps fails with the first of these errors that applies: ErrMismatch if
 // the old job has another tenant, ErrNotAcquired if it is running, and
 // ErrMismatch if it is of another kind.
-func (q queueStore) displaceOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, *jobRecord, error) {
+func (q store) displaceOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, *jobRecord, error) {
 	for {
 		old, e, err := q.findTenantsJob(ctx, s, job)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -71,7 +71,7 @@ const noPriority = math.MinInt
 type entryDir struct {
 	s     *zk.Session
 	path  string
-	names queueLayout
+	names naming
 	skip  *skipCache // entries that a scan can skip; may be nil
 
 	passed *int // if not nil, counts the unrelated entries that firstWithID has skipped
@@ -121,7 +121,7 @@ func (h entryDir) from(ctx context.Context, after string, fn func(entry) bool) e
 // numbered calls fn for each entry until fn returns false. It visits the
 // entries in the order of their sequence numbers rather than their names.
 func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
-	return base.ForEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
+	return call.ForEachSequential(ctx, h.s, h.path, func(z zk.Znode) bool {
 		e, ok := h.names.parse(zkpath.Base(z.Path))
 		return !ok || fn(e)
 	})
@@ -131,7 +131,7 @@ func (h entryDir) numbered(ctx context.Context, fn func(entry) bool) error {
 // If there is none, the entry's name is empty.
 func (h entryDir) withSeq(ctx context.Context, seq int64) (found entry, read zk.Znode, err error) {
 	// A name that consists of only the number sorts just before the entry.
-	err = base.ForEachSequentialAfter(ctx, h.s, h.path, fmt.Sprintf("%010d", seq), func(z zk.Znode) bool {
+	err = call.ForEachSequentialAfter(ctx, h.s, h.path, fmt.Sprintf("%010d", seq), func(z zk.Znode) bool {
 		if e, ok := h.names.parse(zkpath.Base(z.Path)); ok && e.seq == seq {
 			found, read = e, z
 		}
@@ -174,7 +174,7 @@ func (h entryDir) firstWithID(
 			return best, nil
 		}
 	}
-	err := base.ForEachSequentialAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
+	err := call.ForEachSequentialAfter(ctx, h.s, h.path, after, func(z zk.Znode) bool {
 		scanned++
 		if scanned == h.maxScan {
 			return false

@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -29,7 +29,7 @@ type storedEntry struct {
 }
 
 // selectItem returns a copy of e in which item i is selected.
-func (e storedEntry) selectItem(names queueLayout, i int) storedEntry {
+func (e storedEntry) selectItem(names naming, i int) storedEntry {
 	e.item, e.rest = []byte(e.items[i]), nil
 	if len(e.items) > 1 {
 		var rest [][]byte
@@ -74,8 +74,8 @@ func (e storedEntry) endOps(version int32, end outcome) []zk.Op {
 // room for the job's outcome, cancel calls commit again with a smaller outcome,
 // and finally with no outcome.
 func (e storedEntry) cancel(version int32, commit func([]zk.Op) error) error {
-	end := outcome{Status: JobCanceled, Attempts: attemptsOf(e.Stat)}
-	return base.WriteWhatFits(e.outcomes(end), fault.NoRoom, func(end outcome, _ error) error {
+	end := outcome{Status: statusCanceled, Attempts: attemptsOf(e.Stat)}
+	return call.WriteWhatFits(e.outcomes(end), fault.NoRoom, func(end outcome, _ error) error {
 		return commit(e.endOps(version, end))
 	})
 }
@@ -103,14 +103,14 @@ func deliveriesOf(st zk.Stat) int { return int(uint32(st.Cversion) / 2) }
 
 // load reads an entry and its related znodes, and selects the entry's first
 // item. It does not decode the job.
-func (q queueStore) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+func (q store) load(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
 	if z, err = q.loadWithoutHistory(ctx, s, e); err == nil {
 		z.history, err = q.readHistory(ctx, s, e, z.Stat, 0)
 	}
 	return z, err
 }
 
-func (q queueStore) loadWithoutHistory(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
+func (q store) loadWithoutHistory(ctx context.Context, s *zk.Session, e entry) (z storedEntry, err error) {
 	z.Path = q.entryPath(e)
 	if z.Data, z.Stat, err = s.GetString(ctx, z.Path); err != nil {
 		return z, fault.PreferContextError(ctx, err)
@@ -123,7 +123,7 @@ func (q queueStore) loadWithoutHistory(ctx context.Context, s *zk.Session, e ent
 
 // loadFrom is like loadWithoutHistory, for a caller that has already read the
 // entry's znode.
-func (q queueStore) loadFrom(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
+func (q store) loadFrom(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
 	z.Znode = read
 	z.items, z.invalid = q.names.unpack(z.Data)
 	if z.invalid != nil {
@@ -159,7 +159,7 @@ func (q *Queue[T]) decode(z storedEntry, i int, kind consumerKind) (item T, err 
 	case z.invalid != nil:
 		err = z.invalid
 	case kind.inWork():
-		item, err = base.DecodeSafely(q.codec(), []byte(z.items[i]))
+		item, err = decodeSafely(q.codec(), []byte(z.items[i]))
 	default:
 		item, err = q.codec().Decode([]byte(z.items[i]))
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -24,9 +24,9 @@ import (
 // watches the queue for all of them.
 type producerLine struct {
 	key     lineKey
-	names   queueLayout
+	names   naming
 	path    string // of the queue
-	changed base.Notifier
+	changed call.Notifier
 	stop    context.CancelFunc
 
 	mu        sync.Mutex // guards the fields below, and producer.admitted
@@ -63,7 +63,7 @@ const maxRacePause = 250 * time.Millisecond
 // line that has waited longest is the most likely to win.
 func (r *race) pause(capacity int) time.Duration {
 	turnover := min(time.Since(r.won), maxRacePause) * time.Duration(capacity)
-	return base.Jitter(min(8*r.took, turnover, maxRacePause)/time.Duration(1+r.losses) + 1)
+	return call.Jitter(min(8*r.took, turnover, maxRacePause)/time.Duration(1+r.losses) + 1)
 }
 
 // lineKey identifies a producerLine. The line does not belong to a Queue value,
@@ -103,7 +103,7 @@ func dataBytes(ops []zk.Op) (n int) {
 // to add the same number of entries. knownFull returns false for a write that
 // is larger than any that the line has seen, because an oversized job must get
 // its error without waiting.
-func (q queueStore) knownFull(s *zk.Session, ops []zk.Op, n int) bool {
+func (q store) knownFull(s *zk.Session, ops []zk.Op, n int) bool {
 	if q.maxItems == 0 {
 		return false
 	}
@@ -327,7 +327,7 @@ func (l *producerLine) follow(ctx context.Context) error {
 			return w.Err()
 		}
 		if err = read(); fault.NoAuth(err) && newACL {
-			err = base.WarnAndRetryWhileDenied(ctx, s, l.path, err, read)
+			err = call.WarnAndRetryWhileDenied(ctx, s, l.path, err, read)
 		}
 	}
 	return err
@@ -350,7 +350,7 @@ func (l *producerLine) admit(ctx context.Context) error {
 	if admitted || writing > 0 || st.NumChildren <= limit {
 		return nil
 	}
-	err = base.CheckStrays(ctx, l.key.s, l.key.entries, st.NumChildren, limit, func(name string) bool {
+	err = call.CheckStrays(ctx, l.key.s, l.key.entries, st.NumChildren, limit, func(name string) bool {
 		_, ok := l.names.parse(name)
 		return !ok
 	})

@@ -46,15 +46,15 @@ var (
 )
 
 // givenUp returns the queue that keeps q's given-up jobs.
-func (q queueStore) givenUp() queueStore {
-	return queueStore{path: q.sideDir(layout.QueueGivenUp), names: kazooNames{}}
+func (q store) givenUp() store {
+	return store{path: q.sideDir(layout.QueueGivenUp), names: kazooNames{}}
 }
 
 // giveUp moves the job to dead, the dead-letter queue that keeps given-up jobs.
 // If the job's size, a lack of space or an ACL does not allow that, giveUp
 // deletes the job and logs it, because the handler has asked not to run the job
 // again.
-func (a *attempt[T]) giveUp(dead queueStore, cause error, attempts int) error {
+func (a *attempt[T]) giveUp(dead store, cause error, attempts int) error {
 	m := a.m
 	r := m.failureRecord(dead.path, cause, attempts)
 	refusal := errTooLargeToKeep
@@ -67,7 +67,7 @@ func (a *attempt[T]) giveUp(dead queueStore, cause error, attempts int) error {
 			return refusal
 		}
 	}
-	err := a.remove(outcome{Status: JobFailed, Attempts: attempts, Error: r.Error}, false)
+	err := a.remove(outcome{Status: statusFailed, Attempts: attempts, Error: r.Error}, false)
 	if err == nil || zk.MaybeApplied(err) {
 		a.note(slog.LevelError, droppedGivenUp, m.logArgs("id", m.ID(), "err", cause, "reason", refusal))
 	}
@@ -75,7 +75,7 @@ func (a *attempt[T]) giveUp(dead queueStore, cause error, attempts int) error {
 }
 
 // keep moves the job to dead, with the failure record r, and trims that queue.
-func (a *attempt[T]) keep(ctx context.Context, dead queueStore, cause error, r failureRecord) error {
+func (a *attempt[T]) keep(ctx context.Context, dead store, cause error, r failureRecord) error {
 	m := a.m
 	args := m.withLabels("dlq", dead.path, "attempts", r.Attempts, "err", cause)
 	probe := zkpath.Join(dead.path, "spare")
@@ -99,7 +99,7 @@ func (a *attempt[T]) keep(ctx context.Context, dead queueStore, cause error, r f
 // trim deletes and logs the oldest jobs of a queue of given-up jobs, to which
 // the given number of bytes has just been added. It ignores errors, because a
 // later job triggers another attempt.
-func (a *attempt[T]) trim(ctx context.Context, dead queueStore, added int) {
+func (a *attempt[T]) trim(ctx context.Context, dead store, added int) {
 	// Decide at random whether to trim, because a counter would see only the
 	// bytes that this process has added.
 	if rand.N(trimInterval) >= added {
@@ -135,7 +135,7 @@ type keptLetter struct {
 
 // readLetters returns q's dead letters, oldest first, and about how much memory
 // they use. It returns none if it cannot read the queue.
-func (q queueStore) readLetters(ctx context.Context, s *zk.Session) (letters []keptLetter, size int) {
+func (q store) readLetters(ctx context.Context, s *zk.Session) (letters []keptLetter, size int) {
 	data := map[string]string{}
 	for z, err := range s.Walk(ctx, q.path) {
 		if err != nil {

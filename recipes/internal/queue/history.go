@@ -78,11 +78,11 @@ func groupOf(attempts int) historyGroup {
 	return historyGroup(min(attempts, 1))
 }
 
-func (q queueStore) historyDir(g historyGroup) string {
+func (q store) historyDir(g historyGroup) string {
 	return zkpath.Join(q.sideDir(layout.QueueHistory), [...]string{"postponed", "retrying", "failing"}[g])
 }
 
-func (q queueStore) historyPath(g historyGroup, e entry) string {
+func (q store) historyPath(g historyGroup, e entry) string {
 	return fmt.Sprintf("%s/job-%010d", q.historyDir(g), e.seq)
 }
 
@@ -90,7 +90,7 @@ func (q queueStore) historyPath(g historyGroup, e entry) string {
 // Curator's layouts do not, because in those layouts a claim can be rejected
 // for exceeding a quota. If histories used up the quota, consumers could no
 // longer claim jobs.
-func (q queueStore) keepsHistory() bool { return q.names.hasClaims() }
+func (q store) keepsHistory() bool { return q.names.hasClaims() }
 
 func parseHistory(z zk.Znode) *history {
 	h := &history{path: z.Path, created: z.Stat.Czxid}
@@ -114,7 +114,7 @@ func (h *history) deleteOps() []zk.Op {
 // skips the read for it. To let readHistory recognize that case, the caller
 // says how many of the deliveries in st are its own. The last argument must be
 // 1 if st already counts the delivery to the caller, and otherwise 0.
-func (q queueStore) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
+func (q store) readHistory(ctx context.Context, s *zk.Session, e entry, st zk.Stat, own int) (*history, error) {
 	if e.due == 0 || deliveriesOf(st) <= own || !q.keepsHistory() {
 		return nil, nil
 	}
@@ -148,7 +148,7 @@ func (h *history) predates(entries zk.Stat) bool { return h.created < entries.Cz
 // prepareHistory returns the operations that must run before the history of
 // entry e is created in group g. They either delete a leftover znode at the
 // history's path, or create the group's directory if it is missing.
-func (q queueStore) prepareHistory(
+func (q store) prepareHistory(
 	ctx context.Context, s *zk.Session, g historyGroup, e entry, old *history,
 ) ([]zk.Op, error) {
 	path := q.historyPath(g, e)

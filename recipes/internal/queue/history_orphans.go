@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -37,12 +37,12 @@ type historySample struct {
 	next    string // the name after which the next sample begins; "" at the end of the group
 }
 
-func (q queueStore) sampleHistories(
+func (q store) sampleHistories(
 	ctx context.Context, s *zk.Session, g historyGroup, after string,
 ) (found historySample, err error) {
 	for found.next = after; ; {
 		var page []*history
-		err = base.ForEachSequentialAfter(ctx, s, q.historyDir(g), found.next, func(z zk.Znode) bool {
+		err = call.ForEachSequentialAfter(ctx, s, q.historyDir(g), found.next, func(z zk.Znode) bool {
 			page = append(page, parseHistory(z))
 			return len(page) < historyPage
 		})
@@ -71,7 +71,7 @@ func (q queueStore) sampleHistories(
 
 // hasJob reports whether the job that history h describes is still in the
 // queue.
-func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (found bool, err error) {
+func (q store) hasJob(ctx context.Context, s *zk.Session, h *history) (found bool, err error) {
 	if e, ok := q.names.parse(h.Entry); ok {
 		if _, found, err := s.Exists(ctx, q.entryPath(e)); found || fault.NoAuth(err) {
 			return true, nil
@@ -91,7 +91,7 @@ func (q queueStore) hasJob(ctx context.Context, s *zk.Session, h *history) (foun
 // jobs. It checks a sample of the oldest histories, and subtracts the orphans
 // that it finds from the size of the group. If the whole sample consists of
 // orphans, it assumes that the rest of the group does too.
-func (q queueStore) countHistories(ctx context.Context, s *zk.Session, g historyGroup) (int, error) {
+func (q store) countHistories(ctx context.Context, s *zk.Session, g historyGroup) (int, error) {
 	dir, _, err := s.Exists(ctx, q.historyDir(g))
 	if fault.NoAuth(err) {
 		return 0, nil
@@ -117,7 +117,7 @@ type historySweeper struct {
 // it deleted any. Each call checks only one sample from each historyGroup, and
 // the next call continues with the next sample. sweep ignores errors, because a
 // later call will try again.
-func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q queueStore) (deleted bool) {
+func (w *historySweeper) sweep(ctx context.Context, s *zk.Session, q store) (deleted bool) {
 	if !q.keepsHistory() || !w.mu.TryLock() {
 		return false
 	}

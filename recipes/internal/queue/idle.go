@@ -41,7 +41,7 @@ type wakeCall struct {
 // immediately, a waiter, or the zero ticket. If awaitClaim fails, it leaves
 // neither a claim nor a waiter behind.
 func (c *claimer) awaitClaim(
-	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
+	ctx context.Context, s *zk.Session, q store, t ticket, by consumer,
 ) (_ ticket, err error) {
 	if t.Session == nil && by.eager {
 		t, _, err = c.ask(ctx, s, q, ticket{}, false, by.kind)
@@ -69,7 +69,7 @@ func (c *claimer) awaitClaim(
 // parked. When poll returns, the next parked loop becomes the poller. t is the
 // calling loop's waiter znode, or the zero ticket if it has none.
 func (c *claimer) poll(
-	ctx context.Context, s *zk.Session, q queueStore, t ticket, by consumer,
+	ctx context.Context, s *zk.Session, q store, t ticket, by consumer,
 ) (_ ticket, err error) {
 	var next ticket
 	defer func() { by.idle.handOver(next) }()

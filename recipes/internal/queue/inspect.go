@@ -17,80 +17,42 @@ import (
 
 // Job implements recipes.Job.
 type Job[T any] struct {
-	// Name identifies the job for Delete, Redrive and RunNow, and never refers
-	// to a later job. It consists of the name of the job's znode, a dot, and
-	// the zxid at which that znode was created, in hex.
-	//
-	// Name changes when the job is retried with a delay. If Curator has stored
-	// several jobs in one znode, they all have the same Name, which changes
-	// when one of them is removed.
-	Name  string
-	Value T      // the zero value if Data cannot be decoded
-	Data  []byte // the job as it is stored
-
-	// ID, OrderKey, Priority and Tenant are the EnqueueOptions that the job was
-	// added with. For a dead letter, they are the options that the job had in
-	// its original queue.
-	ID, OrderKey string
-	Priority     int
-	Tenant       string
-
-	Status JobStatus
-	Result []byte // for a job that is done, the Message.Result that was stored
-
-	Created time.Time // when the job was enqueued, last retried with a delay, or made a dead letter
-	Due     time.Time // when a delayed job can be received; zero if the job has no delay
-	Claimed bool      // whether a consumer has claimed the job
-
-	// Runner identifies the consumer of a running job. It consists of the ID of
-	// the consumer's member (or the host name of a client), a space, and the ID
-	// of the consumer's session.
-	//
-	// Started is when that consumer claimed the job. With Retry.Prefetch, this
-	// is earlier than the start of the handler.
-	Runner  string
-	Started time.Time
-
-	// Attempts is the number of attempts so far, including one that is running.
-	// For a dead letter, it is the number of attempts in the job's original
-	// queue.
-	Attempts int
-	// Error is the reason why the job last failed or could not be decoded. It
-	// is truncated to 4 KiB for a dead letter or a job with an ID, and to at
-	// most 256 bytes for other jobs. In Curator's layouts, only dead letters
-	// have an Error.
-	//
-	// Source is the path of the queue that a dead letter came from.
+	Name          string
+	Value         T
+	Data          []byte
+	ID, OrderKey  string
+	Priority      int
+	Tenant        string
+	Status        JobStatus
+	Result        []byte
+	Created       time.Time
+	Due           time.Time
+	Claimed       bool
+	Runner        string
+	Started       time.Time
+	Attempts      int
 	Error, Source string
-
-	// Enqueued is when the job was added to the queue, by a producer or by
-	// Redrive. For a dead letter, it is when the job was added to its original
-	// queue.
-	//
-	// In the Kazoo layout, Enqueued does not change when the job is retried or
-	// snoozed. However, if RunNow ends the delay of a job that has never been
-	// delivered to a worker, Enqueued becomes the time of that call.
-	Enqueued time.Time
+	Enqueued      time.Time
 }
 
 // has reports whether the job matches a status filter. The empty status matches
 // every job.
 func (j *Job[T]) has(status JobStatus) bool {
 	if status.delayed() {
-		return j.Status == JobDelayed && status.allows(j.Attempts)
+		return j.Status == statusDelayed && status.allows(j.Attempts)
 	}
 	return status == "" || j.Status == status
 }
 
 // mayHave reports whether entry e could have the given status, judging by its
 // name alone.
-func (q queueStore) mayHave(e entry, status JobStatus, now time.Time) bool {
+func (q store) mayHave(e entry, status JobStatus, now time.Time) bool {
 	switch status {
-	case JobWaiting:
+	case statusWaiting:
 		return e.due <= now.UnixMilli()
-	case JobDelayed, JobScheduled, JobRetrying:
+	case statusDelayed, statusScheduled, statusRetrying:
 		return e.due > now.UnixMilli()
-	case JobFailed:
+	case statusFailed:
 		return q.failurePath(e) != ""
 	}
 	return true
@@ -116,7 +78,7 @@ func (q *Queue[T]) describeLoaded(
 	ctx context.Context, s *zk.Session, e entry, z storedEntry, claimed bool, attempts int,
 ) (Job[T], error) {
 	job := Job[T]{
-		Name: e.jobName(z.Stat), Status: JobWaiting, Claimed: claimed, Attempts: attempts,
+		Name: e.jobName(z.Stat), Status: statusWaiting, Claimed: claimed, Attempts: attempts,
 		Created: z.Stat.Ctime, Enqueued: z.enqueued(), Error: z.lastError(),
 	}
 	key, id := e.keyAndID()
@@ -136,7 +98,7 @@ func (q *Queue[T]) describeLoaded(
 	}
 	r, err := q.store().readFailure(ctx, s, e, z)
 	if r != nil {
-		job.Status, job.Attempts, job.Error, job.Source = JobFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
+		job.Status, job.Attempts, job.Error, job.Source = statusFailed, r.Attempts, r.Error, r.sourcePath(q.Path)
 		job.ID, job.OrderKey, job.Priority = r.options()
 		job.Tenant = unescape(r.tenant())
 		if r.Enqueued != 0 {
@@ -145,9 +107,9 @@ func (q *Queue[T]) describeLoaded(
 	}
 	switch {
 	case job.Claimed:
-		job.Status = JobRunning
+		job.Status = statusRunning
 	case r == nil && job.Due.After(s.Now()):
-		job.Status = JobDelayed
+		job.Status = statusDelayed
 	}
 	return job, err
 }
@@ -169,7 +131,7 @@ func isClaimOf(claim, entry zk.Stat) bool { return claim.Czxid >= entry.Czxid }
 // if it does not. If progress looked only at the claim, a job that has just
 // finished would appear to be waiting, because a finished job has no claim
 // either.
-func (q queueStore) progress(
+func (q store) progress(
 	ctx context.Context, s *zk.Session, e entry, loaded zk.Stat,
 ) (claimed bool, attempts int, err error) {
 	claim, _, err := s.Exists(ctx, q.claimPath(e))
@@ -204,7 +166,7 @@ func (q *Queue[T]) Delete(ctx context.Context, name string) error {
 	})
 }
 
-func (q queueStore) deleteEntry(ctx context.Context, s *zk.Session, op string, e entry) error {
+func (q store) deleteEntry(ctx context.Context, s *zk.Session, op string, e entry) error {
 	return q.removeEntry(ctx, s, op, e, func(_ storedEntry, removal []zk.Op) error {
 		_, err := s.Txn(ctx, removal...)
 		return err
@@ -219,7 +181,7 @@ func (e entry) jobName(st zk.Stat) string {
 }
 
 // parseJobName reverses jobName.
-func parseJobName(names queueLayout, name string) (e entry, ok bool) {
+func parseJobName(names naming, name string) (e entry, ok bool) {
 	dot := strings.LastIndexByte(name, '.')
 	if dot < 0 || strings.Contains(name, "/") {
 		return entry{}, false
@@ -230,7 +192,7 @@ func parseJobName(names queueLayout, name string) (e entry, ok bool) {
 	return e, ok && err == nil && created != 0
 }
 
-func parseJobNames(names queueLayout, op, queue string, jobs []string) (entries []entry, err error) {
+func parseJobNames(names naming, op, queue string, jobs []string) (entries []entry, err error) {
 	for _, name := range jobs {
 		e, ok := parseJobName(names, name)
 		if !ok {
@@ -257,7 +219,7 @@ func outOfReach(err error) bool {
 // unclaimedOp returns a guard that fails if the entry e, whose Stat is st, is
 // claimed. If the entry is claimed already, unclaimedOp fails with
 // ErrNotAcquired.
-func (q queueStore) unclaimedOp(ctx context.Context, s *zk.Session, e entry, st zk.Stat) (zk.Op, error) {
+func (q store) unclaimedOp(ctx context.Context, s *zk.Session, e entry, st zk.Stat) (zk.Op, error) {
 	switch claim, found, err := s.Exists(ctx, q.claimPath(e)); {
 	case err != nil:
 		return zk.Op{}, fault.PreferContextError(ctx, err)
@@ -273,7 +235,7 @@ func (q queueStore) unclaimedOp(ctx context.Context, s *zk.Session, e entry, st 
 // entry and calls commit with the operations that remove it, and commit must
 // run them in a transaction. If the entry changed in between, removeEntry
 // starts again. It fails with ErrNotAcquired if the entry is claimed.
-func (q queueStore) removeEntry(
+func (q store) removeEntry(
 	ctx context.Context, s *zk.Session, op string, e entry, commit func(z storedEntry, removal []zk.Op) error,
 ) error {
 	for {

@@ -11,7 +11,7 @@ import (
 
 // IsEntryName reports whether name is that of an entry in any layout.
 func IsEntryName(name string) bool {
-	for _, n := range [...]queueLayout{kazooNames{}, curatorNames{}, curatorNames{delays: true}} {
+	for _, n := range [...]naming{kazooNames{}, curatorNames{}, curatorNames{delays: true}} {
 		if _, ok := n.parse(name); ok {
 			return true
 		}
@@ -27,10 +27,10 @@ type placement struct {
 	id   string    // escaped, as in a name; "" means no ID
 }
 
-// queueLayout hides the differences between kazoo's and Curator's ways of
+// naming hides the differences between kazoo's and Curator's ways of
 // storing a queue. It defines how entries (the znodes that store jobs) are
 // named and ordered, and the format of their data.
-type queueLayout interface {
+type naming interface {
 	// dirs returns the directory of entries and the directory of claims for the
 	// queue at path.
 	dirs(path string) (entries, claims string)

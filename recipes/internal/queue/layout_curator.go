@@ -13,7 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/clock"
 )
 
 // Curator's entries have these names, where SEQ is the sequence number:
@@ -85,7 +85,7 @@ func hexMillis(due, now time.Time) int64 {
 	if due.After(time.UnixMilli(high)) {
 		return high
 	}
-	return max(base.CeilMillis(due), low)
+	return max(clock.CeilMillis(due), low)
 }
 
 // id replaces vertical bars and slashes with underscores, as Curator does. Two

@@ -89,7 +89,7 @@ func TestCuratorNames(t *testing.T) {
 		}
 	}
 	for _, refused := range []struct {
-		n queueLayout
+		n naming
 		p placement
 	}{{ids, placement{prio: noPriority, due: now}}, {delays, placement{prio: 5}}, {delays, placement{prio: noPriority, id: "x"}}} {
 		if got, err := refused.n.prefix(refused.p, now); err == nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/clock"
 )
 
 const (
@@ -52,7 +52,7 @@ func (kazooNames) id(id string) string { return layout.EscapeField(id) }
 
 func dueMillis(due time.Time) int64 {
 	if due.Before(time.UnixMilli(maxDue)) {
-		return max(base.CeilMillis(due), 1)
+		return max(clock.CeilMillis(due), 1)
 	}
 	return maxDue
 }

@@ -26,7 +26,7 @@ var kz = &kazooNames{}
 func parseEntry(name string) (entry, bool) { return kz.parse(name) }
 func escapeID(id string) string            { return kz.id(id) }
 
-func placed(t interface{ Fatal(...any) }, n queueLayout, p placement, now time.Time) string {
+func placed(t interface{ Fatal(...any) }, n naming, p placement, now time.Time) string {
 	prefix, err := n.prefix(p, now)
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func lowest(a, b entry) int {
 }
 
 // parsed returns the entries among names, sorted by prefix and then by number.
-func parsed(n queueLayout, names []string) (list []entry) {
+func parsed(n naming, names []string) (list []entry) {
 	for _, name := range names {
 		if e, ok := n.parse(name); ok {
 			list = append(list, e)

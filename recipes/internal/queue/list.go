@@ -10,7 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -127,7 +127,7 @@ func (q *Queue[T]) describeRenamed(
 // by their sequence numbers, because delaying a job changes the name of its
 // entry, but not the number.
 type listing struct {
-	q      queueStore
+	q      store
 	s      *zk.Session
 	status JobStatus
 	after  entry   // the listing begins after this entry; has no name if all jobs are listed
@@ -142,8 +142,9 @@ func (q *Queue[T]) newListing(ctx context.Context, status JobStatus, after strin
 	if err != nil {
 		return nil, err
 	}
-	if !status.delayed() && !slices.Contains([]JobStatus{"", JobWaiting, JobRunning, JobFailed}, status) {
-		return nil, fault.BadArgument(op, q.Path, "the status is waiting, delayed, scheduled, retrying, running or failed")
+	if !status.delayed() && !slices.Contains([]JobStatus{"", statusWaiting, statusRunning, statusFailed}, status) {
+		return nil, fault.BadArgument(op, q.Path,
+			"the status is waiting, delayed, scheduled, retrying, running or failed")
 	}
 	l := &listing{q: q.store(), s: s, status: status, began: s.Now().UnixMilli()}
 	if after != "" {
@@ -178,10 +179,10 @@ func (l *listing) candidates(ctx context.Context, fn func(entry) bool) error {
 	var err error
 	complete := false
 	switch {
-	case l.status == JobRunning:
+	case l.status == statusRunning:
 		found, err = l.claimed(ctx)
 		complete = true
-	case l.after.name == "" && (l.status == JobWaiting || l.status.delayed()):
+	case l.after.name == "" && (l.status == statusWaiting || l.status.delayed()):
 		err = l.q.dir(l.s).from(ctx, "", func(e entry) bool {
 			if l.mayHave(e) {
 				found = append(found, e)
@@ -192,7 +193,8 @@ func (l *listing) candidates(ctx context.Context, fn func(entry) bool) error {
 	}
 	switch {
 	case complete || err != nil:
-	case l.status == JobRetrying && l.q.keepsHistory() && l.s.Member() == nil && l.dir.NumChildren > maxScannedByClient:
+	case l.status == statusRetrying && l.q.keepsHistory() && l.s.Member() == nil &&
+		l.dir.NumChildren > maxScannedByClient:
 		found, err = l.retried(ctx)
 	default:
 		return l.scan(ctx, fn)
@@ -244,7 +246,7 @@ func (l *listing) retried(ctx context.Context) (found []entry, err error) {
 	// A history znode only ever moves to a higher historyGroup, so reading the
 	// groups in ascending order cannot miss a history that moves.
 	for g := groupRetrying; g < historyGroups && err == nil; g++ {
-		err = base.ForEachSequential(ctx, l.s, l.q.historyDir(g), func(z zk.Znode) bool {
+		err = call.ForEachSequential(ctx, l.s, l.q.historyDir(g), func(z zk.Znode) bool {
 			if e, ok := l.q.names.parse(parseHistory(z).Entry); ok && l.mayHave(e) {
 				found = append(found, e)
 			}
@@ -260,7 +262,7 @@ func (l *listing) scan(ctx context.Context, fn func(entry) bool) error {
 	if l.after.name != "" {
 		seen[l.after.seq] = true
 	}
-	err := base.ForEachSequentialAfter(ctx, l.s, l.q.entries(), l.after.name, func(z zk.Znode) bool {
+	err := call.ForEachSequentialAfter(ctx, l.s, l.q.entries(), l.after.name, func(z zk.Znode) bool {
 		e, ok := l.q.names.parse(zkpath.Base(z.Path))
 		// The last entry of a page is returned a second time if it was renamed
 		// before the next page was read. New jobs are left out, so that the

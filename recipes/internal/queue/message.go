@@ -11,7 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/logging"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -19,15 +19,7 @@ import (
 
 // Message implements recipes.Message.
 type Message[T any] struct {
-	Value T
-	// Result is an optional result for the consumer to set. If the job was
-	// enqueued with EnqueueOptions.Keep, acknowledging the job stores Result,
-	// and Queue.Job returns it. Its size can be up to about 3/4 of
-	// zk.Config.MaxValueSize.
-	//
-	// If Result cannot be stored because the tree is full or a quota is used
-	// up, the job is still acknowledged. Result is then dropped, and the loss
-	// is logged.
+	Value  T
 	Result []byte
 	*contend.Handle
 
@@ -145,10 +137,11 @@ func (m *Message[T]) Attempt() int { return m.attempts }
 // Deliveries implements recipes.Message.Deliveries.
 func (m *Message[T]) Deliveries() int { return m.deliveries }
 
-// Ack implements recipes.Message.Ack.
-func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx, m.Result) }
+// acknowledge acknowledges the job, and stores m.Result.
+func (m *Message[T]) acknowledge(ctx context.Context) error { return m.AckWith(ctx, m.Result) }
 
-// AckWith implements recipes.Message.AckWith.
+// AckWith implements recipes.Message.AckWith. result is the public message's
+// Result.
 func (m *Message[T]) AckWith(ctx context.Context, result []byte, steps ...zk.Op) error {
 	if ctx == nil {
 		return fault.BadArgument("ack", m.Path(), "nil context")
@@ -157,7 +150,7 @@ func (m *Message[T]) AckWith(ctx context.Context, result []byte, steps ...zk.Op)
 }
 
 func (m *Message[T]) succeeded(result []byte) outcome {
-	return outcome{Status: JobDone, Attempts: m.attempts, Result: result}
+	return outcome{Status: statusDone, Attempts: m.attempts, Result: result}
 }
 
 // end deletes the job and its claim, stores the job's outcome, and applies
@@ -165,9 +158,9 @@ func (m *Message[T]) succeeded(result []byte) outcome {
 // returns true, end tries again with smaller versions of the outcome, and
 // finally without any.
 func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bool, steps ...zk.Op) error {
-	return base.WriteWhatFits(m.stored.outcomes(end), tooBig, func(end outcome, refusal error) error {
-		if refusal != nil && end.Error == base.NoRoomForResult {
-			end.Error = errorText(fmt.Errorf("%s: %w", base.NoRoomForResult, refusal))
+	return call.WriteWhatFits(m.stored.outcomes(end), tooBig, func(end outcome, refusal error) error {
+		if refusal != nil && end.Error == call.NoRoomForResult {
+			end.Error = errorText(fmt.Errorf("%s: %w", call.NoRoomForResult, refusal))
 		}
 		_, err := m.finish(ctx, m.stored.endOps(zk.AnyVersion, end), false, steps...)
 		if err == nil && refusal != nil {
@@ -184,7 +177,7 @@ func (m *Message[T]) end(ctx context.Context, end outcome, tooBig func(error) bo
 // returns the resulting ticket. If m has an order key, the transaction never
 // creates a waiter, so the ticket is zero unless a job was claimed.
 func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps ...zk.Op) (ticket, error) {
-	ctx, cancel := base.CleanupContext(ctx)
+	ctx, cancel := call.CleanupContext(ctx)
 	defer cancel()
 	if done, err := m.awaitPending(ctx); done {
 		return ticket{}, err
@@ -200,15 +193,16 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 		// Unlike OpClaim, OpClaimRun sees that this transaction unblocks the
 		// next job with the same order key. That job competes with all others
 		// as usual.
-		steps, ticketOf = append(steps, zk.OpClaimRun(m.queue.Path, base.LabelOf(r.Session), 1, 0)), m.queue.store().onlyOfRun
+		steps = append(steps, zk.OpClaimRun(m.queue.Path, call.LabelOf(r.Session), 1, 0))
+		ticketOf = m.queue.store().onlyOfRun
 	case next:
-		steps = append(steps, zk.OpClaim(m.queue.Path, base.LabelOf(r.Session)))
+		steps = append(steps, zk.OpClaim(m.queue.Path, call.LabelOf(r.Session)))
 	}
 	late := &ack{done: make(chan struct{})}
-	r.Acking.Store(true)
+	r.SetAcking(true)
 	results, err := r.Session.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err != nil {
-			r.Acking.Store(false)
+			r.SetAcking(false)
 		} else {
 			r.FreeDeleted()
 		}
@@ -226,7 +220,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 		}
 		return ticket{}, nil
 	case zk.MaybeApplied(err) && ctx.Err() != nil:
-		if !base.AwaitRelease(ctx, r.Session, late.done) {
+		if !call.AwaitRelease(ctx, r.Session, late.done) {
 			m.mu.Lock()
 			m.pending = late
 			m.mu.Unlock()
@@ -237,7 +231,7 @@ func (m *Message[T]) finish(ctx context.Context, onJob []zk.Op, next bool, steps
 			return ticket{}, nil
 		}
 	}
-	r.Acking.Store(false)
+	r.SetAcking(false)
 	return ticket{}, m.ackError(err, len(own))
 }
 

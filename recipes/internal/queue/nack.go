@@ -14,8 +14,9 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
@@ -24,11 +25,11 @@ func (m *Message[T]) Nack(ctx context.Context, after time.Duration) error {
 	if ctx == nil {
 		return fault.BadArgument("nack", m.Path(), "nil context")
 	}
-	ctx, cancel := base.CleanupContext(ctx)
+	ctx, cancel := call.CleanupContext(ctx)
 	defer cancel()
 	err := m.nack(ctx, after, m.inWork)
 	if err == nil && after > 0 && !m.inWork && rand.N(nacksPerSweep) == 0 {
-		sweeping, cancel := context.WithTimeout(ctx, base.CleanupTimeout)
+		sweeping, cancel := context.WithTimeout(ctx, call.CleanupTimeout)
 		defer cancel()
 		m.queue.sweeper.sweep(sweeping, m.Grant.Session, m.queue.store())
 	}
@@ -44,7 +45,7 @@ func (m *Message[T]) nack(ctx context.Context, after time.Duration, refund bool)
 		refunding, attempts = m.stored.refundOps(), max(attempts-1, 0)
 	}
 	if after > 0 {
-		now := base.DelayStart(m.Session())
+		now := clock.DelayStart(m.Session())
 		prefix, err := m.queue.names().prefix(placement{prio: m.entry.prio, due: now.Add(after), id: m.entry.id}, now)
 		if err != nil {
 			return fault.BadArgument("nack", m.stored.Path, err.Error())
@@ -155,7 +156,7 @@ func (m *Message[T]) delay(ctx context.Context, prefix string, all carryOver) (e
 		_, err := r.Session.Txn(ctx, steps...)
 		return err
 	}
-	return base.WriteWhatFits(choices, refused, write)
+	return call.WriteWhatFits(choices, refused, write)
 }
 
 // renamed returns the name that the entry gets when its job is delayed. The
@@ -165,7 +166,7 @@ func (e entry) renamed(prefix string) string { return fmt.Sprintf("%s%010d", pre
 // delayOps returns the operations that replace the job's entry with a new entry
 // whose name begins with prefix. They also delete the history znode of the old
 // entry z.
-func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver) []zk.Op {
+func (q store) delayOps(e entry, z storedEntry, prefix string, c carryOver) []zk.Op {
 	var steps []zk.Op
 	if z.rest != nil && q.maxItems > 0 { // the entry's other jobs stay in it, so this job needs space for a new entry
 		steps = append(steps, zk.OpCheckChildren(q.entries(), zk.Less, q.maxItems))
@@ -186,7 +187,7 @@ func (q queueStore) delayOps(e entry, z storedEntry, prefix string, c carryOver)
 	// entry's Stat: Cversion counts the deliveries, and Version counts the
 	// deliveries that were refunded, meaning not counted as attempts. A Stat
 	// cannot be set directly, so write the new znode's data once more for each
-	// refund, and repeat CountDeliveryOps for each delivery. Only the last
+	// refund, and repeat cas.CountDeliveryOps for each delivery. Only the last
 	// write of the data contains the job.
 	deliveries := min(c.deliveries, maxDeliveries)
 	versions := make([][]byte, 1+deliveries-min(c.attempts, deliveries))

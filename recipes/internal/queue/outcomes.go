@@ -11,14 +11,14 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // countOutcomes returns how many outcomes of ended jobs the queue stores. It
 // returns 0 if the session may not read their directory.
-func (q queueStore) countOutcomes(ctx context.Context, s *zk.Session) (int, error) {
+func (q store) countOutcomes(ctx context.Context, s *zk.Session) (int, error) {
 	st, _, err := s.Exists(ctx, q.sideDir(layout.QueueOutcomes))
 	if fault.NoAuth(err) {
 		return 0, nil
@@ -29,7 +29,7 @@ func (q queueStore) countOutcomes(ctx context.Context, s *zk.Session) (int, erro
 // purgeOutcomes deletes the outcomes with the given status that are stored when
 // the call starts, and returns how many it deleted. Like a bulkChange, it skips
 // what the session may not read.
-func (q queueStore) purgeOutcomes(ctx context.Context, s *zk.Session, status JobStatus) (deleted int, err error) {
+func (q store) purgeOutcomes(ctx context.Context, s *zk.Session, status JobStatus) (deleted int, err error) {
 	if !q.names.hasJobOptions() {
 		return 0, nil
 	}
@@ -97,7 +97,7 @@ func deleteEach(ctx context.Context, s *zk.Session, deletions [][]zk.Op) (delete
 		return 0, nil
 	}
 	split := func(err error) bool { return cas.IsConflict(err) || fault.TooLarge(err) }
-	err = base.WriteInHalves(deletions, split, func(some [][]zk.Op) error {
+	err = call.WriteInHalves(deletions, split, func(some [][]zk.Op) error {
 		_, err := s.Txn(ctx, slices.Concat(some...)...)
 		if err == nil {
 			deleted += len(some)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/cas"
+	"github.com/zk/zk/recipes/internal/clock"
 )
 
 // A job is parked if an ACL does not allow storing its delay. It then stays
@@ -42,7 +42,7 @@ func (m *Message[T]) park(ctx context.Context, delay time.Duration, refunding []
 }
 
 // hasLimit reports whether the queue has a concurrency limit.
-func (q queueStore) hasLimit(ctx context.Context, s *zk.Session) (bool, error) {
+func (q store) hasLimit(ctx context.Context, s *zk.Session) (bool, error) {
 	if !q.names.hasClaims() {
 		return false, nil
 	}
@@ -56,7 +56,7 @@ func (q queueStore) hasLimit(ctx context.Context, s *zk.Session) (bool, error) {
 // because the job is canceled or the queue gets a concurrency limit.
 func (m *Message[T]) awaitDue(ctx context.Context, delay time.Duration) {
 	s, q := m.Session(), m.queue.store()
-	due, stop := base.AlarmAfter(s, delay)
+	due, stop := clock.AlarmAfter(s, delay)
 	defer stop()
 	for again := true; again; {
 		// A watch that cannot be set leaves its channel nil. The job then

@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"time"
 
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 )
 
 const (
@@ -46,7 +46,7 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 		m.postponed = postponements{Count: n + 1, Since: now.Add(time.Second - delay).UnixMilli()}
 		// Keep the jitter small. The next estimate is derived from this delay,
 		// which must therefore stay between this power of two and the next.
-		return min(delay+base.Jitter(delay/4), maxPostponement), n >= minPostponements
+		return min(delay+call.Jitter(delay/4), maxPostponement), n >= minPostponements
 	}
 	past := m.stored.history.Undecodable
 	if past.Count <= 0 {
@@ -61,7 +61,7 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	// Use a wide jitter, so that when many jobs are postponed together, their
 	// successive retries overlap. A worker that can decode these jobs then gets
 	// a steady stream of them, instead of only a few from each burst.
-	return delay/2 + base.Jitter(min(delay, maxPostponement-delay/2)), over
+	return delay/2 + call.Jitter(min(delay, maxPostponement-delay/2)), over
 }
 
 // estimatePostponements estimates how often a job has been postponed, for a job
@@ -78,5 +78,5 @@ func (m *Message[T]) estimatePostponements(now time.Time) int {
 }
 
 func nthPostponement(n int) time.Duration {
-	return base.Backoff{Base: time.Second, Max: maxPostponement}.Bound(n)
+	return call.Backoff{Base: time.Second, Max: maxPostponement}.Bound(n)
 }

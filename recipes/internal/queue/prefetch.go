@@ -189,7 +189,7 @@ func (p *prefetcher[T]) observe(m *Message[T], began time.Time) {
 // it in a later batch. If finish returns false, the worker loop must
 // acknowledge the job itself. p may be nil.
 func (p *prefetcher[T]) finish(m *Message[T]) bool {
-	if p == nil || m.attempts > 1 || len(m.Result) > maxBatchResult || m.Grant.Context.Err() != nil {
+	if p == nil || m.attempts > 1 || len(m.Result) > maxBatchResult || m.Grant.Context().Err() != nil {
 		return false
 	}
 	m.Result = slices.Clone(m.Result) // The handler may reuse the slice for its next job.

@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 )
 
@@ -26,8 +26,8 @@ func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	p.eachAlone(r.unwanted, func(a *attempt[T]) error { return a.release(0, true) })
 	finished, acks := make([]*Message[T], 0, len(r.finished)), make([]zk.Op, 0, 4*len(r.finished)+2)
 	for _, job := range r.finished {
-		if job.Grant.Context.Err() == nil {
-			job.Grant.Acking.Store(true)
+		if job.Grant.Context().Err() == nil {
+			job.Grant.SetAcking(true)
 			finished, acks = append(finished, job.Message), append(acks, job.ack...)
 			r.session = job.Session()
 		}
@@ -63,7 +63,7 @@ func (p *prefetcher[T]) write(ctx context.Context, r *round[T]) []*Message[T] {
 	// affect the others. This is safe even if the batch's outcome is unknown,
 	// because an acknowledgement fails once the job's claim is gone.
 	p.eachAlone(finished, func(a *attempt[T]) error {
-		a.m.Grant.Acking.Store(false)
+		a.m.Grant.SetAcking(false)
 		return a.remove(a.m.succeeded(a.m.Result), false)
 	})
 	return nil
@@ -103,7 +103,7 @@ func (p *prefetcher[T]) watchTenants(ctx context.Context, s *zk.Session) bool {
 // all in one transaction. It returns the new claims.
 func (p *prefetcher[T]) transact(r *round[T], acks []zk.Op) ([]ticket, error) {
 	s, store := r.session, p.queue.store()
-	ctx, cancel := base.FinishContext(p.working, s, s.Timeout())
+	ctx, cancel := call.FinishContext(p.working, s, s.Timeout())
 	defer cancel()
 	if r.jobs == 0 {
 		_, err := s.Txn(ctx, acks...)
@@ -112,7 +112,7 @@ func (p *prefetcher[T]) transact(r *round[T], acks []zk.Op) ([]ticket, error) {
 	// Claim only if the queue has no concurrency limit. The concurrency limit
 	// counts claims, so buffered jobs would keep other jobs from running.
 	ops := append(acks, zk.OpCheckAbsent(store.limitPath()),
-		zk.OpClaimRunWithRetries(store.path, base.LabelOf(s), r.jobs, r.bytes, r.retries))
+		zk.OpClaimRunWithRetries(store.path, call.LabelOf(s), r.jobs, r.bytes, r.retries))
 	results, err := s.TxnLate(ctx, func(results []zk.Result, err error) {
 		if err == nil {
 			together(store.runOf(s, results), func(_ int, t ticket) { store.discard(t) })
@@ -194,7 +194,7 @@ const (
 // pageSize claims can be read with one request. For that, the jobs must have
 // consecutive sequence numbers, and reading each job must require no znode
 // other than its entry.
-func (q queueStore) beginsPage(run []ticket) bool {
+func (q store) beginsPage(run []ticket) bool {
 	if len(run) < pageSize {
 		return false
 	}
@@ -212,7 +212,7 @@ func (q queueStore) beginsPage(run []ticket) bool {
 // each entry in its ticket. It stops at the first missing entry or at an error.
 // The caller then passes the remaining tickets to deliver, which reads them
 // again and reports any problem.
-func (q queueStore) readPage(ctx context.Context, page []ticket) {
+func (q store) readPage(ctx context.Context, page []ticket) {
 	s, first := page[0].Session, page[0].Path
 	number := first[strings.LastIndexByte(first, '-')+1:] // the bare number sorts just before the entry that has it
 	for z, err := range s.SequentialAfter(ctx, q.entries(), number) {

@@ -87,7 +87,8 @@ func (q *Queue[T]) putOn(ctx context.Context, s *zk.Session, p placement, items 
 		return nil
 	}
 	if q.MaxItems > 0 && len(items) > q.MaxItems {
-		return fault.BadArgument("put", q.Path, fmt.Sprintf("%d items never fit into a queue of %d", len(items), q.MaxItems))
+		return fault.BadArgument("put", q.Path,
+			fmt.Sprintf("%d items never fit into a queue of %d", len(items), q.MaxItems))
 	}
 	ops, err := q.placeOps(s, p, items...)
 	if err != nil {

@@ -8,43 +8,39 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// Queue implements recipes.Queue.
+// Queue implements recipes.Queue, which builds a new Queue for each call so that
+// the call sees the current options. A queue's identity is therefore its *State,
+// never its *Queue.
 type Queue[T any] struct {
-	Session zk.SessionSource
-	Path    string
-	Codec   base.Codec[T] // defaults to JSON
-	// MaxItems limits the number of entries in the queue, including claimed ones.
-	// Zero means no limit. The limit is not stored with the queue: each producer
-	// checks its own MaxItems whenever it adds a job, so give all producers the
-	// same value. The outcomes that EnqueueOptions.Keep stores do not count.
-	//
-	// If jobs enqueue follow-up jobs, have them use a Queue without MaxItems.
-	// Otherwise a full queue cannot drain.
+	Session  zk.SessionSource
+	Path     string
+	Codec    Codec[T] // nil means JSON
+	Raw      bool     // Codec stores the bytes of a job as they are
 	MaxItems int
-	Layout   base.Layout // defaults to Kazoo
-
-	Raw bool // Codec stores the bytes of a job as they are
+	Layout   contend.Layout
 
 	*State
 }
 
-// State is what a queue remembers between calls. The zero value is ready for use.
+// State is what a queue remembers between calls. The zero value is ready for
+// use.
 type State struct {
 	shard *shard // nil unless this queue is part of a ShardedQueue
 
 	// A consumer gets a job in one of two ways.
-	claimer claimer      // the ensemble chooses the job
-	scanner queueScanner // the consumer finds the job, and races other consumers for it
+	claimer claimer // the ensemble chooses the job
+	scanner scanner // the consumer finds the job, and races other consumers for it
 
 	sweeper       historySweeper
-	delayWarnings base.WarningLimit // for delays that an ACL has denied
+	delayWarnings call.WarningLimit // for delays that an ACL has denied
 }
 
-func (q *Queue[T]) codec() base.Codec[T] {
+func (q *Queue[T]) codec() Codec[T] {
 	if q.Codec == nil {
 		return jobJSON[T]{}
 	}
@@ -53,18 +49,18 @@ func (q *Queue[T]) codec() base.Codec[T] {
 
 // names returns the naming scheme of q.Layout, or nil if queues do not support
 // that layout.
-func (q *Queue[T]) names() queueLayout {
+func (q *Queue[T]) names() naming {
 	switch q.Layout {
-	case 0, base.Kazoo:
+	case 0, contend.Kazoo:
 		return kazooNames{}
-	case base.Curator, base.CuratorDelay:
-		return curatorNames{delays: q.Layout == base.CuratorDelay}
+	case contend.Curator, contend.CuratorDelay:
+		return curatorNames{delays: q.Layout == contend.CuratorDelay}
 	}
 	return nil
 }
 
-func (q *Queue[T]) store() queueStore {
-	return queueStore{path: q.Path, names: q.names(), maxItems: q.MaxItems, shard: q.shard}
+func (q *Queue[T]) store() store {
+	return store{path: q.Path, names: q.names(), maxItems: q.MaxItems, shard: q.shard}
 }
 
 func (q *Queue[T]) checkFields(op string) error {
@@ -83,16 +79,16 @@ func (q *Queue[T]) session(ctx context.Context, op string) (*zk.Session, error) 
 	if err := q.checkFields(op); err != nil {
 		return nil, err
 	}
-	return base.Session(ctx, q.Session, op, q.Path)
+	return call.Session(ctx, q.Session, op, q.Path)
 }
 
-// onSession validates the queue's fields, and then calls the package-level
-// onSession.
+// onSession validates the queue's fields, and then calls fn as
+// call.OnSession does.
 func (q *Queue[T]) onSession(ctx context.Context, op string, fn func(s *zk.Session) error) error {
 	if _, err := q.session(ctx, op); err != nil {
 		return err
 	}
-	return base.OnSession(ctx, q.Session, op, q.Path, fn)
+	return call.OnSession(ctx, q.Session, op, q.Path, fn)
 }
 
 // Len implements recipes.Queue.Len.

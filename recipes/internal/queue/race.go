@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -24,7 +24,7 @@ import (
 // entry e. They make the write fail if the queue has a concurrency limit or is
 // paused. If e has an order key or a tenant, consumers must not race for it at
 // all, and raceGuards returns errControlled.
-func (q queueStore) raceGuards(e entry) ([]zk.Op, error) {
+func (q store) raceGuards(e entry) ([]zk.Op, error) {
 	if key, _ := e.keyAndID(); key != "" || e.tenant() != "" {
 		return nil, errControlled
 	}
@@ -59,7 +59,7 @@ func (q *Queue[T]) claimMarked(
 		// job does not run. Without the wait, the refund would be written in
 		// the background, and would be lost if the process exited first.
 		var cancel context.CancelFunc
-		ctx, cancel = base.WithGrace(ctx, base.CleanupTimeout)
+		ctx, cancel = call.WithGrace(ctx, call.CleanupTimeout)
 		defer cancel()
 	}
 	t, item, err := q.raceToClaim(ctx, s, e, kind)
@@ -99,10 +99,10 @@ func (q *Queue[T]) raceToClaim(
 	}
 	steps := slices.Concat(guards, cas.UnchangedOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version))
 	steps = append(steps, cas.CountDeliveryOps(z.Path)...)
-	steps = append(steps, zk.OpCreate(q.store().claimPath(e), base.LabelOf(s), zk.Ephemeral|q.names().missing()))
+	steps = append(steps, zk.OpCreate(q.store().claimPath(e), call.LabelOf(s), zk.Ephemeral|q.names().missing()))
 	// If the claim succeeds but is never returned to the caller, refund the
 	// attempt.
-	c, err := contend.CreateContenderUndo(ctx, s, 1, z.refundOps(), steps...)
+	c, err := contend.CreateWithUndo(ctx, s, 1, z.refundOps(), steps...)
 	switch {
 	case err == nil:
 		t = ticket{Contender: *c, origin: originRaced, read: &z}
@@ -138,7 +138,7 @@ func (q *Queue[T]) raceToTake(ctx context.Context, s *zk.Session, e entry) (item
 		return *new(T), false, err
 	}
 	steps := append(guards, zk.OpCheckAbsent(q.store().claimPath(e)))
-	steps = append(steps, z.endOps(z.Stat.Version, outcome{Status: JobDone})...)
+	steps = append(steps, z.endOps(z.Stat.Version, outcome{Status: statusDone})...)
 	err = q.finishRemoval(ctx, func(ctx context.Context) error {
 		_, err := s.Txn(ctx, steps...)
 		return err

@@ -14,7 +14,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -45,7 +45,7 @@ type outcome struct {
 // newRecord returns an empty record for the given ID, without storing it. In
 // this function and in the rest of this file, IDs are escaped as in an entry's
 // name.
-func (q queueStore) newRecord(id string) *jobRecord {
+func (q store) newRecord(id string) *jobRecord {
 	return &jobRecord{
 		path:        zkpath.Join(q.sideDir(layout.QueueIDs), layout.IDPrefix+id),
 		outcomePath: zkpath.Join(q.sideDir(layout.QueueOutcomes), layout.IDPrefix+id),
@@ -55,7 +55,7 @@ func (q queueStore) newRecord(id string) *jobRecord {
 // readRecord reads the record of the job with the given ID, and returns nil if
 // there is none. A record that cannot be decoded is still returned, without an
 // entry name, so that it is deleted together with its job.
-func (q queueStore) readRecord(
+func (q store) readRecord(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (*jobRecord, error) {
 	r := q.newRecord(id)
@@ -97,7 +97,7 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 // findJob looks up a job by ID, and returns its record and its entry. If the
 // queue has no such job, the entry's name is empty. The record may be non-nil
 // even then, because it may have been left behind.
-func (q queueStore) findJob(
+func (q store) findJob(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (r *jobRecord, e entry, err error) {
 	h := q.dir(s)
@@ -142,7 +142,7 @@ func (q queueStore) findJob(
 // Because the local copy may lag, reserveIDOps may report a duplicate wrongly.
 // The caller can trust that report only after a Sync, or after an earlier write
 // to reserve the ID has failed with a conflict.
-func (q queueStore) reserveIDOps(
+func (q store) reserveIDOps(
 	ctx context.Context, s *zk.Session, id, prefix string, keep time.Duration,
 ) (ops []zk.Op, duplicate bool, err error) {
 	r := q.newRecord(id)
@@ -194,7 +194,7 @@ const sweepSlack = 64
 // sweepRecords occasionally deletes the records whose jobs no longer exist, but
 // only once such records outnumber the records of existing jobs. It ignores
 // errors, because it is called again for later jobs.
-func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
+func (q store) sweepRecords(ctx context.Context, s *zk.Session) {
 	if rand.N(sweepSlack) != 0 {
 		return
 	}
@@ -213,7 +213,7 @@ func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 		return err
 	}
 	for some := range slices.Chunk(orphans, sweepSlack) {
-		if err := base.WriteInHalves(some, fault.TooLarge, remove); err != nil && !cas.IsConflict(err) {
+		if err := call.WriteInHalves(some, fault.TooLarge, remove); err != nil && !cas.IsConflict(err) {
 			return
 		}
 	}
@@ -221,7 +221,7 @@ func (q queueStore) sweepRecords(ctx context.Context, s *zk.Session) {
 
 // orphanOps finds the records whose jobs no longer exist, and returns one list
 // of operations for deleting each of them.
-func (q queueStore) orphanOps(v *zk.View) (ops [][]zk.Op, err error) {
+func (q store) orphanOps(v *zk.View) (ops [][]zk.Op, err error) {
 	live := map[string]bool{}
 	for name, err := range v.Children(q.entries()) {
 		if err != nil && !fault.NoNode(err) {

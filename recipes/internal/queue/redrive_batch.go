@@ -131,7 +131,7 @@ func (r *redriver[T]) addMove(ctx context.Context, e entry, m *move[T], items []
 	}
 	z := m.letter
 	z.rest = nil
-	removal := z.endOps(z.Stat.Version, outcome{Status: JobCanceled, Attempts: attemptsOf(z.Stat)})
+	removal := z.endOps(z.Stat.Version, outcome{Status: statusCanceled, Attempts: attemptsOf(z.Stat)})
 	unclaimed := []zk.Op{zk.OpCheckAbsent(r.from.store().claimPath(e))}
 	ops := slices.Concat(unclaimed, removal, m.acl.apply(m.record...), m.createOps(items))
 	dest, bytes := m.dest.store().entries(), len(z.Path)+len(z.Data)

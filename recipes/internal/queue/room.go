@@ -2,7 +2,7 @@
 
 package queue
 
-import "github.com/zk/zk/recipes/internal/base"
+import "github.com/zk/zk/recipes/internal/call"
 
 // noRoomToClaim is the warning that a consumer logs while a limit, such as a
 // quota, keeps it from claiming a job.
@@ -12,7 +12,7 @@ const noRoomToClaim = "no room to claim a job"
 // write that delays a job.
 const noRoomForDelay = "job is returned without its delay, because there is no room"
 
-// outcomes returns the choices for WriteWhatFits when a job ends. The first
+// outcomes returns the choices for call.WriteWhatFits when a job ends. The first
 // choice is end itself. The smaller fallbacks drop the result, then the error
 // text, and finally the whole outcome.
 func (e storedEntry) outcomes(end outcome) []outcome {
@@ -21,7 +21,7 @@ func (e storedEntry) outcomes(end outcome) []outcome {
 		return choices
 	}
 	if end.Result != nil {
-		choices = append(choices, outcome{Status: end.Status, Attempts: end.Attempts, Error: base.NoRoomForResult})
+		choices = append(choices, outcome{Status: end.Status, Attempts: end.Attempts, Error: call.NoRoomForResult})
 	}
-	return append(choices, outcome{Status: end.Status, Attempts: end.Attempts, Error: base.NoRoomForError}, outcome{})
+	return append(choices, outcome{Status: end.Status, Attempts: end.Attempts, Error: call.NoRoomForError}, outcome{})
 }

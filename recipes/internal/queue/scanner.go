@@ -10,16 +10,17 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/clock"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// queueScanner finds the next available entry by reading the queue. It is used
+// scanner finds the next available entry by reading the queue. It is used
 // by Peek, and by consumers that choose their own jobs instead of asking the
 // ensemble. All consumers of one Queue share the scanner, so that they do not
 // compete for the same entry. The zero value is ready for use.
-type queueScanner struct {
+type scanner struct {
 	idle idleConsumers // the consumers that are waiting for an entry
 	bad  badZnodes     // the znodes that scans skip as bad
 
@@ -39,8 +40,8 @@ type queueScanner struct {
 //
 // If no entry is available, e has an empty name, and next is the time when a
 // delayed entry becomes due, or zero if there is none.
-func (sc *queueScanner) pick(
-	ctx context.Context, s *zk.Session, q queueStore, kind consumerKind,
+func (sc *scanner) pick(
+	ctx context.Context, s *zk.Session, q store, kind consumerKind,
 ) (e entry, next time.Time, err error) {
 	if err := sc.scanning.Lock(ctx); err != nil {
 		return entry{}, next, err
@@ -96,7 +97,7 @@ func (sc *queueScanner) pick(
 	return e, next, nil
 }
 
-func (sc *queueScanner) mark(e entry) {
+func (sc *scanner) mark(e entry) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	if sc.marked == nil {
@@ -105,7 +106,7 @@ func (sc *queueScanner) mark(e entry) {
 	sc.marked[e.name] = true
 }
 
-func (sc *queueScanner) isMarked(e entry) bool {
+func (sc *scanner) isMarked(e entry) bool {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	return sc.marked[e.name]
@@ -118,7 +119,7 @@ func (sc *queueScanner) isMarked(e entry) bool {
 // case, unmark wakes the idle consumer that watches the queue. That consumer
 // skipped the entry while it was marked, and removing a mark causes no watch
 // event that would make the consumer look again.
-func (sc *queueScanner) unmark(e entry, left bool, watching *idleConsumers) {
+func (sc *scanner) unmark(e entry, left bool, watching *idleConsumers) {
 	sc.mu.Lock()
 	delete(sc.marked, e.name)
 	sc.mu.Unlock()
@@ -132,7 +133,7 @@ func (sc *queueScanner) unmark(e entry, left bool, watching *idleConsumers) {
 
 // next blocks until an entry is available, and then marks and returns the
 // entry.
-func (sc *queueScanner) next(ctx context.Context, s *zk.Session, q queueStore, kind consumerKind) (e entry, err error) {
+func (sc *scanner) next(ctx context.Context, s *zk.Session, q store, kind consumerKind) (e entry, err error) {
 	err = sc.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
 		func() (found bool, next time.Time, err error) {
 			e, next, err = sc.pick(ctx, s, q, kind)
@@ -145,7 +146,7 @@ func (sc *queueScanner) next(ctx context.Context, s *zk.Session, q queueStore, k
 // watches. The zero value is ready for use.
 type idleConsumers struct {
 	watchMu wait.Mutex    // held by the one consumer that watches on behalf of all
-	wake    base.Notifier // signals a change in the tree, or an entry that was unmarked
+	wake    call.Notifier // signals a change in the tree, or an entry that was unmarked
 }
 
 // awaitEntry blocks until find reports that it has found an entry. It calls
@@ -187,7 +188,7 @@ func (i *idleConsumers) awaitEntry(
 	for {
 		found, next, err := find()
 		if fault.NoAuth(err) && aclChanged.Load() {
-			err = base.WarnAndRetryWhileDenied(ctx, s, dirs[0], err, func() (err error) {
+			err = call.WarnAndRetryWhileDenied(ctx, s, dirs[0], err, func() (err error) {
 				found, next, err = find()
 				return err
 			})
@@ -205,7 +206,7 @@ func (i *idleConsumers) awaitEntry(
 // next is not zero, it returns at that time at the latest.
 func (i *idleConsumers) sleep(ctx context.Context, s *zk.Session, next time.Time) error {
 	if !next.IsZero() {
-		defer base.NewAlarm(s, next.Sub(s.Now()), i.wake.Notify).Stop()
+		defer clock.NewAlarm(s, next.Sub(s.Now()), i.wake.Notify).Stop()
 	}
 	select {
 	case <-i.wake.Notified():

@@ -156,7 +156,7 @@ func (p *skipCache) popDirty(after, upto string) (next string) {
 // popDirtyID removes and returns the dirty entry with the lowest sequence
 // number, among the already scanned entries that have an ID and priority prio.
 // It returns the zero entry if there is none.
-func (p *skipCache) popDirtyID(names queueLayout, prio int) (next entry) {
+func (p *skipCache) popDirtyID(names naming, prio int) (next entry) {
 	upto, _ := zk.Sequence(p.ids[prio])
 	p.mu.Lock()
 	for name := range p.dirty {

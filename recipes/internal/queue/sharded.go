@@ -13,7 +13,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -22,9 +22,9 @@ import (
 type ShardedQueue[T any] struct {
 	Session   zk.SessionSource
 	Path      string
-	Codec     base.Codec[T] // defaults to JSON
-	Threshold int           // how many entries make a shard count as full; defaults to 10,000
-	MaxShards int           // the most shards that Put creates; defaults to 10
+	Codec     Codec[T]
+	Threshold int
+	MaxShards int
 
 	*ShardedState[T]
 }
@@ -48,7 +48,7 @@ func (q *ShardedQueue[T]) onSession(ctx context.Context, op string, fn func(s *z
 	if min(q.Threshold, q.MaxShards) < 0 {
 		return fault.BadArgument(op, q.Path, "a negative Threshold or MaxShards")
 	}
-	return base.OnSession(ctx, q.Session, op, q.Path, fn)
+	return call.OnSession(ctx, q.Session, op, q.Path, fn)
 }
 
 func (q *ShardedQueue[T]) locks() string { return q.Path + layout.CuratorClaimsSuffix }
@@ -165,7 +165,7 @@ func (q *ShardedQueue[T]) named(name string) *Queue[T] {
 			Session: q.Session,
 			Path:    zkpath.Join(q.Path, name),
 			Codec:   q.Codec,
-			Layout:  base.Curator,
+			Layout:  contend.Curator,
 			State:   &State{shard: &shard{root: q.Path}},
 		}
 		if q.shards == nil {
@@ -185,7 +185,7 @@ func (q *ShardedQueue[T]) Receive(ctx context.Context) (*Message[T], error) {
 func (q *ShardedQueue[T]) Work(
 	ctx context.Context, n int, retry Retry[T], do func(ctx context.Context, m *Message[T]) error,
 ) error {
-	s, err := base.Session(ctx, q.Session, "work", q.Path)
+	s, err := call.Session(ctx, q.Session, "work", q.Path)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 			if err != nil {
 				// Retrying on a new session is safe, because a claim is deleted
 				// with its session.
-				return base.Repeatable(fault.EndOfWait(ctx, s, err))
+				return call.Repeatable(fault.EndOfWait(ctx, s, err))
 			}
 		}
 		return nil

@@ -12,62 +12,24 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// QueueStats implements recipes.QueueStats.
-type QueueStats struct {
-	Jobs        int // all jobs, including claimed and delayed jobs
+// Stats implements recipes.QueueStats.
+type Stats struct {
+	Jobs        int
 	Claimed     int
-	DeadLetters int // jobs that were moved into this queue with an error
-	StrayClaims int // claims that no session owns, which block their jobs until you delete them
-
-	// Outcomes is the number of ended jobs whose outcomes are stored because of
-	// EnqueueOptions.Keep. They take up space in the tree, but count neither in
-	// Jobs nor towards Queue.MaxItems. Purge can delete them.
-	Outcomes int
-
-	// Failing is the number of jobs that are counted in Retrying and have used
-	// three or more attempts.
-	Failing int
-
-	Limit       int // the concurrency limit from SetLimit; 0 means no limit
-	TenantLimit int // the limit for each tenant from SetTenantLimit; 0 means no limit
+	DeadLetters int
+	StrayClaims int
+	Outcomes    int
+	Failing     int
+	Limit       int
+	TenantLimit int
 	Paused      bool
-
-	// Age is how long the oldest waiting job has been due, or 0 if no job is
-	// waiting. It leaves out the jobs of tenants that are paused or held. For a
-	// tenant that is at its limit, it counts only the time since that tenant last
-	// started a job.
-	//
-	// To bound its cost, Stats computes Age from only the 1,000 oldest jobs and
-	// the next job of each priority. If many delayed jobs are older than the
-	// jobs that have an ID, Stats examines only a sample of the jobs with an
-	// ID. Age can then be too low. In a queue with tenants, Stats examines the
-	// next jobs of every tenant instead of that sample.
-	Age time.Duration
-
-	// Retrying is the number of jobs that were requeued with a delay after an
-	// attempt. It includes such jobs even after their delay has passed, and
-	// while they are running again.
-	//
-	// Retrying is always 0 in Curator's layouts. It is only an estimate while
-	// kazoo consumes the queue's jobs, and while a quota is exhausted.
-	Retrying int
-
-	// Undecodable shows how long jobs have been held up because consumers
-	// cannot decode them. Consumers postpone such a job and try it again later.
-	// For each job that is currently postponed for this reason, Stats measures
-	// the time between the first and the latest failure to decode it.
-	// Undecodable is the longest of these times.
-	//
-	// To bound its cost, Stats looks for such jobs only among the 1,000 oldest
-	// postponed or snoozed jobs, and the oldest retries.
-	//
-	// If consumers skip an undecodable job instead of postponing it, as they do
-	// in Curator's layouts, the job shows up in Age instead.
+	Age         time.Duration
+	Retrying    int
 	Undecodable time.Duration
 }
 
@@ -80,21 +42,21 @@ const maxAgeScan = 1000
 const maxRetryScan = 20
 
 // Stats implements recipes.Queue.Stats.
-func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
+func (q *Queue[T]) Stats(ctx context.Context) (Stats, error) {
 	s, err := q.session(ctx, "queue stats")
 	if err != nil {
-		return QueueStats{}, err
+		return Stats{}, err
 	}
 	store := q.store()
 	var counts [3]int
 	for i, dir := range [...]string{store.entries(), store.claims(), store.sideDir(layout.QueueErrors)} {
 		st, _, err := s.Exists(ctx, dir)
 		if err != nil {
-			return QueueStats{}, fault.PreferContextError(ctx, err)
+			return Stats{}, fault.PreferContextError(ctx, err)
 		}
 		counts[i] = st.NumChildren
 	}
-	stats := QueueStats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
+	stats := Stats{Jobs: counts[0], Claimed: min(counts[1], counts[0]), DeadLetters: min(counts[2], counts[0])}
 	front, err := store.front(ctx, s)
 	switch {
 	case err == nil && !front.Tenants:
@@ -124,13 +86,13 @@ func (q *Queue[T]) Stats(ctx context.Context) (QueueStats, error) {
 		stats.TenantLimit = c.limit
 	}
 	if err != nil {
-		return QueueStats{}, fault.PreferContextError(ctx, err)
+		return Stats{}, fault.PreferContextError(ctx, err)
 	}
 	return stats, nil
 }
 
-func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
-	err = base.ForEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
+func (q store) strayClaims(ctx context.Context, s *zk.Session) (n int, err error) {
+	err = call.ForEachSequential(ctx, s, q.claims(), func(z zk.Znode) bool {
 		if isStray(z) {
 			n++
 		}
@@ -140,7 +102,7 @@ func (q queueStore) strayClaims(ctx context.Context, s *zk.Session) (n int, err 
 }
 
 // countRetries fills in the Retrying, Failing and Undecodable fields of stats.
-func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *QueueStats, tenants bool) error {
+func (q store) countRetries(ctx context.Context, s *zk.Session, stats *Stats, tenants bool) error {
 	seen, err := q.sampleDelayed(ctx, s, tenants)
 	var stored [historyGroups]int
 	for g := groupRetrying; g < historyGroups && err == nil; g++ {
@@ -155,18 +117,18 @@ func (q queueStore) countRetries(ctx context.Context, s *zk.Session, stats *Queu
 	return err
 }
 
-// undecodableFor computes QueueStats.Undecodable, the time for which a job has
+// undecodableFor computes Stats.Undecodable, the time for which a job has
 // been undecodable. That time ends at the latest failure to decode the job
 // rather than now, because a worker that can decode the job may have been
 // deployed in the meantime.
-func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
+func (q store) undecodableFor(ctx context.Context, s *zk.Session) (time.Duration, error) {
 	type postponed struct {
 		entry entry
 		tried time.Duration
 	}
 	var jobs []postponed
 	for g, left := range [historyGroups]int{maxAgeScan, maxRetryScan, maxRetryScan} {
-		err := base.ForEachSequential(ctx, s, q.historyDir(historyGroup(g)), func(z zk.Znode) bool {
+		err := call.ForEachSequential(ctx, s, q.historyDir(historyGroup(g)), func(z zk.Znode) bool {
 			if strings.Contains(z.Data, `"undecodable":`) { // much cheaper than decoding every history
 				h := parseHistory(z)
 				if e, ok := q.names.parse(h.Entry); ok && h.Undecodable.Count > 1 {
@@ -194,7 +156,7 @@ func (q queueStore) undecodableFor(ctx context.Context, s *zk.Session) (time.Dur
 
 // statUnclaimed returns the Stat of entry e, and whether the entry exists and
 // is unclaimed.
-func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (zk.Stat, bool, error) {
+func (q store) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (zk.Stat, bool, error) {
 	if _, claimed, err := s.Exists(ctx, q.claimPath(e)); claimed || err != nil {
 		return zk.Stat{}, false, err
 	}
@@ -205,7 +167,7 @@ func (q queueStore) statUnclaimed(ctx context.Context, s *zk.Session, e entry) (
 // each priority, it reads the delayed entries that are due soonest. It assigns
 // each entry to a historyGroup according to the attempts that the job has used,
 // and returns the number of entries in each group.
-func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session, tenants bool) (n [historyGroups]int, err error) {
+func (q store) sampleDelayed(ctx context.Context, s *zk.Session, tenants bool) (n [historyGroups]int, err error) {
 	h := q.dir(s)
 	for after := ""; ; {
 		var head entry
@@ -252,7 +214,7 @@ func (q queueStore) sampleDelayed(ctx context.Context, s *zk.Session, tenants bo
 	}
 }
 
-func (q queueStore) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
+func (q store) age(ctx context.Context, s *zk.Session) (age time.Duration, err error) {
 	h, now := q.dir(s), s.Now()
 	h.maxScan = maxAgeScan
 	var failed error

@@ -10,40 +10,35 @@ import (
 	"fmt"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
 // JobStatus implements recipes.JobStatus.
 type JobStatus string
 
-// These are the statuses of a job. JobDone, JobFailed and JobCanceled are
-// final, and can be seen only for a job that was enqueued with
-// EnqueueOptions.Keep. The exception is a dead letter, which has the status
-// JobFailed in its dead-letter queue even without Keep.
+// Each status has the same value as its counterpart in package recipes, such as
+// JobWaiting.
 const (
-	JobWaiting  JobStatus = "waiting" // waits for a worker, an earlier job with its order key, or a pause to end
-	JobDelayed  JobStatus = "delayed" // cannot run until Job.Due
-	JobRunning  JobStatus = "running"
-	JobDone     JobStatus = "done"
-	JobFailed   JobStatus = "failed"   // gave up, or has no attempts left
-	JobCanceled JobStatus = "canceled" // removed by Cancel, Delete or Purge
-)
-
-// JobScheduled and JobRetrying are filters for JobsByStatus, RunNow and Purge.
-// Each selects some of the jobs whose Job.Status is JobDelayed.
-const (
-	JobScheduled JobStatus = "scheduled" // delayed jobs that have not had an attempt yet
-	JobRetrying  JobStatus = "retrying"  // delayed jobs that have had at least one attempt
+	statusWaiting   JobStatus = "waiting"
+	statusDelayed   JobStatus = "delayed"
+	statusRunning   JobStatus = "running"
+	statusDone      JobStatus = "done"
+	statusFailed    JobStatus = "failed"
+	statusCanceled  JobStatus = "canceled"
+	statusScheduled JobStatus = "scheduled"
+	statusRetrying  JobStatus = "retrying"
 )
 
 // delayed reports whether s selects only delayed jobs.
-func (s JobStatus) delayed() bool { return s == JobDelayed || s == JobScheduled || s == JobRetrying }
+func (s JobStatus) delayed() bool {
+	return s == statusDelayed || s == statusScheduled || s == statusRetrying
+}
 
 // allows reports whether the filter s can match a job that has had the given
 // number of attempts.
 func (s JobStatus) allows(attempts int) bool {
-	return (s != JobScheduled || attempts == 0) && (s != JobRetrying || attempts > 0)
+	return (s != statusScheduled || attempts == 0) && (s != statusRetrying || attempts > 0)
 }
 
 // onJob is like onSession, for methods that address a job by its ID. It
@@ -117,11 +112,11 @@ var errChanged = errors.New("the job has changed")
 // If the caller has already found a leftover record that has no job, it passes
 // that record as orphan, so that readOutcome does not mistake it for a new
 // job's record.
-func (q queueStore) readOutcome(
+func (q store) readOutcome(
 	ctx context.Context, s *zk.Session, id string, orphan *jobRecord,
 ) (z zk.Znode, err error) {
 	paths := q.newRecord(id)
-	err = base.InView(ctx, s, func(v *zk.View) (err error) {
+	err = call.InView(ctx, s, func(v *zk.View) (err error) {
 		z, err = v.Get(paths.outcomePath)
 		if !fault.NoNode(err) {
 			return err

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/bridge/timings"
-	"github.com/zk/zk/recipes/internal/base"
 	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/jobrun"
 )
 
 // watchWithin is the longest time that a job runs before stuckWatch starts to
@@ -73,10 +73,10 @@ func (s *stuckWatch[T]) stop() {
 }
 
 // reportIfStuck is called when the context of job m is done. It waits up to
-// StuckAfter for the done channel, which signals that the handler has returned.
-// If the handler is still running then, reportIfStuck logs an error, and counts
-// the job as stuck until the handler returns. Go cannot stop a goroutine, so a
-// stuck handler continues to occupy its worker.
+// jobrun.StuckAfter for the done channel, which signals that the handler has
+// returned. If the handler is still running then, reportIfStuck logs an error,
+// and counts the job as stuck until the handler returns. Go cannot stop a
+// goroutine, so a stuck handler continues to occupy its worker.
 func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-chan struct{}) {
 	cause := context.Cause(ctx)
 	if errors.Is(cause, fault.ErrReleased) { // The handler has acknowledged or released the job itself.
@@ -85,7 +85,7 @@ func (w *worker[T]) reportIfStuck(ctx context.Context, m *Message[T], done <-cha
 	select {
 	case <-done:
 		return
-	case <-time.After(base.StuckAfter):
+	case <-time.After(jobrun.StuckAfter):
 	}
 	// Use the session's logger, because the worker's own logger may block,
 	// which would delay counting the job as stuck.

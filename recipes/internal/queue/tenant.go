@@ -29,11 +29,11 @@ type Tenant[T any] struct {
 
 // TenantStats implements recipes.TenantStats.
 type TenantStats struct {
-	Jobs      int // all jobs, including claimed and delayed jobs
+	Jobs      int
 	Claimed   int
-	Limit     int // the tenant's own limit, or else the queue's limit for each tenant; 0 means no limit
+	Limit     int
 	Paused    bool
-	HeldUntil time.Time // zero if the tenant is not held
+	HeldUntil time.Time
 }
 
 // Tenant implements recipes.Queue.Tenant.
@@ -72,7 +72,7 @@ func (q *Queue[T]) requireTenants(ctx context.Context, s *zk.Session) error {
 
 // front reads the front of the queue. The result is zero unless the queue has
 // tenants.
-func (q queueStore) front(ctx context.Context, s *zk.Session) (front zk.QueueFront, err error) {
+func (q store) front(ctx context.Context, s *zk.Session) (front zk.QueueFront, err error) {
 	if !q.names.hasClaims() {
 		return front, nil
 	}
@@ -83,7 +83,7 @@ func (q queueStore) front(ctx context.Context, s *zk.Session) (front zk.QueueFro
 }
 
 // tenantPath returns the path of a tenant's limit or hold.
-func (q queueStore) tenantPath(prefix, tenant string) string {
+func (q store) tenantPath(prefix, tenant string) string {
 	return zkpath.Join(q.sideDir(layout.QueueTenants), prefix+layout.EscapeField(tenant))
 }
 

@@ -122,7 +122,7 @@ func (t Tenant[T]) cancelPage(ctx context.Context, s *zk.Session, page []listedE
 		if errs[i] != nil {
 			return 0, errs[i]
 		}
-		end := outcome{Status: JobCanceled, Attempts: attemptsOf(job.z.Stat)}
+		end := outcome{Status: statusCanceled, Attempts: attemptsOf(job.z.Stat)}
 		ops = append(ops, job.z.endOps(zk.AnyVersion, end)...)
 	}
 	switch _, err := s.Txn(ctx, ops...); {
@@ -171,7 +171,7 @@ func (t Tenant[T]) cancelAlone(ctx context.Context, s *zk.Session, seq int64) er
 }
 
 // loadRest is like load, for a caller that has already read the entry's znode.
-func (q queueStore) loadRest(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
+func (q store) loadRest(ctx context.Context, s *zk.Session, e entry, read zk.Znode) (z storedEntry, err error) {
 	if z, err = q.loadFrom(ctx, s, e, read); err == nil {
 		z.history, err = q.readHistory(ctx, s, e, z.Stat, 0)
 	}

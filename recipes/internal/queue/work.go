@@ -13,95 +13,26 @@ import (
 	"github.com/zk/zk/internal/bridge/timings"
 	"github.com/zk/zk/internal/util/logging"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/jobrun"
 	"github.com/zk/zk/recipes/internal/throttle"
 )
 
 // Retry implements recipes.Retry.
 type Retry[T any] struct {
-	// After is the delay before the first retry. Zero means one second. The delay
-	// doubles with each attempt, up to an hour. Up to 10% of jitter is added, so
-	// that jobs that fail together are not retried together. A handler can choose
-	// its own delay by returning RetryAfter.
-	After time.Duration
-	// Times is the maximum number of attempts, after which the job moves to Failed.
-	// Zero means no limit. Values above 100 are treated as 100.
-	Times int
-	// Failed is the dead-letter queue, which receives the jobs that have failed
-	// permanently. It is required if Times is set. If Times is 0, Failed
-	// receives only jobs that cannot be decoded, and jobs whose handler gives
-	// up with ErrGiveUp. If Failed is nil, only the newest jobs that have given
-	// up are kept; see "Dead letters" at Queue.Work.
-	//
-	// Work accesses Failed.Path through the session of the queue that it is
-	// consuming, rather than through Failed.Session.
-	Failed *Queue[T]
-
-	// Timeout limits each attempt, by setting a deadline on the handler's context.
-	// Zero means no limit. Work still waits for the handler to return, and the
-	// handler's error decides what happens to the job. A handler that is still
-	// running 5 s after the deadline is logged, and counted by StuckJobs.
-	//
-	// If you set Timeout without Failed, Work's throttle is more cautious, so short
-	// jobs may have to wait behind long CPU-bound jobs.
-	Timeout time.Duration
-	// Grace is how long running jobs have to finish once Work is stopping. No new
-	// job starts during that time, and the running jobs' contexts are canceled only
-	// when it is over.
-	//
-	// If all instances stop together, zk.Member.Shutdown keeps the quorum for jobs
-	// that run on members, but not for jobs that run on clients.
-	Grace time.Duration
-
-	// Prefetch is how many jobs Work may hold in addition to the running ones, up
-	// to 1000. If it is above zero, Work claims jobs in advance into a buffer, and
-	// acknowledges finished jobs in batches. This is much faster for a backlog of
-	// jobs that take a few milliseconds each.
-	//
-	// Prefetch requires the Kazoo layout. It has no effect on jobs that take
-	// more than 50 ms. It also has no effect if the queue has a concurrency
-	// limit.
-	//
-	// If the process crashes or loses its session, every job that Work had
-	// claimed uses up an attempt. This includes prefetched jobs that had not
-	// started, and finished jobs that were not yet acknowledged. Because a job
-	// can thus use up an attempt without running, Work prefetches a job only
-	// for its first attempt, and Times must not be 1. A retry is claimed only
-	// for a worker that is ready to start it.
-	//
-	// A job in the prefetch buffer is already claimed, so it counts as running,
-	// and jobs that become ready later wait behind it. All jobs that are
-	// claimed in one batch have the same fencing token (Token). Work stops
-	// filling the buffer once it holds 4 MiB.
-	//
-	// Work requeues the buffered jobs if one of them has waited in the buffer
-	// for 200 ms, if the queue is paused, or if Work stops. This does not use
-	// up an attempt.
-	Prefetch int
-
-	// PerJob, if set, chooses Times and Timeout for each job after the job has been
-	// decoded, and overrides those two fields. It requires Failed. Package jobs
-	// uses it to give each kind of job its own settings.
-	PerJob JobPolicy[T]
-
-	// DisableThrottle turns off the throttle. Normally, the throttle makes Work
-	// run fewer jobs while the CPUs are overloaded. Without it, Work always
-	// runs as many jobs as its argument n allows. The risk is that CPU-bound
-	// jobs delay the session's heartbeats until the process loses its session,
-	// along with its locks and claims. To avoid that, keep the number of
-	// CPU-bound jobs below 20 times GOMAXPROCS.
+	After           time.Duration
+	Times           int
+	Failed          *Queue[T]
+	Timeout         time.Duration
+	Grace           time.Duration
+	Prefetch        int
+	PerJob          JobPolicy[T]
 	DisableThrottle bool
 }
 
 // JobPolicy implements recipes.JobPolicy.
 type JobPolicy[T any] interface {
-	// TimesAndTimeout returns the values of Retry.Times and Retry.Timeout to use
-	// for job. Negative values are treated as 0. With Retry.Prefetch, times must
-	// not be 1.
-	//
-	// Workers call it concurrently, before each attempt. If it panics, Work treats
-	// the job as one that cannot be decoded.
 	TimesAndTimeout(job T) (times int, timeout time.Duration)
 }
 
@@ -122,8 +53,8 @@ func (r *Retry[T]) after(attempts int) time.Duration {
 	if first == 0 {
 		first = time.Second
 	}
-	delay := base.Backoff{Base: first, Max: maxRetryDelay}.Bound(max(attempts-1, 0))
-	return max(delay, delay+base.Jitter(delay/10+1)) // the sum may overflow
+	delay := call.Backoff{Base: first, Max: maxRetryDelay}.Bound(max(attempts-1, 0))
+	return max(delay, delay+call.Jitter(delay/10+1)) // the sum may overflow
 }
 
 // RetryAfter implements recipes.RetryAfter.
@@ -181,7 +112,7 @@ type worker[T any] struct {
 	working context.Context // context of the worker loops; canceled when Work starts to stop
 	running context.Context // context of the jobs; canceled retry.Grace after working
 
-	limits     *base.LimitWaiter
+	limits     *call.LimitWaiter
 	throttle   *throttle.Throttle
 	idlers     idleLoops
 	parked     parkedJobs
@@ -228,23 +159,23 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	if w.retry.Failed != nil && w.retry.Failed.Path != w.path {
 		w.kind = forWorkWithFailed
 	}
-	defer base.AnnounceUse(s, timings.Job, w.path, w.retry.kinds()...)()
+	defer jobrun.AnnounceUse(s, timings.Job, w.path, w.retry.kinds()...)()
 	if w.retry.Failed != nil {
-		defer base.AnnounceUse(s, timings.Job, w.retry.Failed.Path)()
+		defer jobrun.AnnounceUse(s, timings.Job, w.retry.Failed.Path)()
 	}
 	some, stop := context.WithCancel(ctx)
 	defer stop()
 	w.working, w.running, w.parked.working = some, some, some
 	if w.retry.Grace > 0 {
 		var cancel context.CancelFunc
-		w.running, cancel = base.WithGrace(some, w.retry.Grace)
+		w.running, cancel = call.WithGrace(some, w.retry.Grace)
 		defer cancel()
 	}
 	ends, started := make(chan error, n+3), n+1
 	report := func(err error) { ends <- err }
-	w.limits = &base.LimitWaiter{Src: w.src, Warning: noRoomToClaim, About: slog.String("queue", w.path)}
+	w.limits = &call.LimitWaiter{Src: w.src, Warning: noRoomToClaim, About: slog.String("queue", w.path)}
 	w.throttle = throttle.New(ctx, n, s.Timeout(), w.retry.DisableThrottle, w.log)
-	defer base.AnnounceJobs(some, w.running, s, w.throttle.Busy)()
+	defer jobrun.AnnounceJobs(some, w.running, s, w.throttle.Busy)()
 	go fault.RunAndReport(func() error { return w.throttle.Run(some) }, report)
 	w.delayed = make(chan struct{}, 1)
 	if w.queue != nil && w.queue.store().keepsHistory() {
@@ -258,7 +189,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 	}
 	loop := func(ctx context.Context) error { return w.limits.Retry(ctx, func() error { return w.loop(ctx) }) }
 	for range n {
-		go fault.RunAndReport(func() error { return base.Again(some, loop) }, report)
+		go fault.RunAndReport(func() error { return call.Again(some, loop) }, report)
 	}
 	first := <-ends
 	stop()
@@ -266,7 +197,7 @@ func (w *worker[T]) run(ctx context.Context, s *zk.Session, n int) error {
 		fault.LogPanic(w.log, "worker panicked", <-ends)
 	}
 	// Let the parked jobs be released, because the process may be about to exit.
-	releasing, cancel := base.CleanupContext(some)
+	releasing, cancel := call.CleanupContext(some)
 	defer cancel()
 	w.parked.awaitNone(releasing)
 	// If ctx ended the work, return only ctx's error. The loop's error may also
@@ -288,7 +219,7 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	var passed passedJobs
 	stuck := &stuckWatch[T]{worker: w}
 	defer stuck.stop()
-	slot := &throttle.Slot{Throttle: w.throttle}
+	slot := w.throttle.NewSlot()
 	defer slot.Release()
 	for {
 		m, err := w.next(ctx, slot, &last)

@@ -10,4 +10,7 @@
 //
 // A recipes.Cache runs these steps on its own goroutine. A recipes.Provider
 // uses a [Mirror] instead, which runs them only when a caller needs the copy.
+// A [Freshness] tracks whether a copy has fallen behind.
+//
+// It may import no other package in recipes/internal.
 package subtree

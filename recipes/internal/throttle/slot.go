@@ -23,9 +23,12 @@ func (t *Throttle) offerSlots() {
 // slots. A worker without a slot claims nothing, so a job that could not start
 // here remains available to other instances.
 type Slot struct {
-	Throttle *Throttle
+	throttle *Throttle
 	held     bool
 }
+
+// NewSlot returns the Slot of a new worker, which does not hold it yet.
+func (t *Throttle) NewSlot() *Slot { return &Slot{throttle: t} }
 
 // Acquire blocks until the worker holds a slot, and so may claim a job. It
 // needs no context, because when Work stops, each worker that exits releases
@@ -34,7 +37,7 @@ func (s *Slot) Acquire() {
 	if s.Keep() {
 		return
 	}
-	t := s.Throttle
+	t := s.throttle
 	t.warn()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -46,14 +49,14 @@ func (s *Slot) Acquire() {
 }
 
 // Keep reports whether the worker still holds its slot, and so may claim a job.
-// If too many slots are taken, keep gives up the slot and returns false. It
+// If too many slots are taken, Keep gives up the slot and returns false. It
 // always returns true if s is nil, which is the case for consumers outside
 // Work.
 func (s *Slot) Keep() bool {
 	if s == nil {
 		return true
 	}
-	t := s.Throttle
+	t := s.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s.held && t.vacant() < 0 {
@@ -65,7 +68,7 @@ func (s *Slot) Keep() bool {
 
 // Release gives up the slot when the worker exits.
 func (s *Slot) Release() {
-	t := s.Throttle
+	t := s.throttle
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if s.held {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/base"
+	"github.com/zk/zk/recipes/internal/call"
 )
 
 const (
@@ -81,7 +81,8 @@ const (
 // Each job that is running when the throttle becomes stricter gets one free
 // retry, meaning that it is requeued without using up an attempt. This applies
 // only if the job fails with an error that wraps context.DeadlineExceeded, and
-// would be retried anyway. See TimedOut and attempt.forgives.
+// would be retried anyway. See TimedOut and, in package queue,
+// attempt.forgives.
 //
 // # Tests
 //
@@ -94,10 +95,10 @@ type Throttle struct {
 	step         int           // how far the limit rises at a time, and how many jobs may run beside olderJobs
 	tolerated    time.Duration // the longest delay at which the throttle does not hold back
 	safe         time.Duration // the longest delay that is no threat to the session
-	Scheduler    scheduler
+	scheduler    scheduler
 	log          *slog.Logger
-	wake         chan struct{} // asks run to take a sample
-	LastAttempts atomic.Int64  // running jobs that a timeout might end permanently; see attempt.decide
+	wake         chan struct{} // asks Run to take a sample
+	lastAttempts atomic.Int64  // see AddLastAttempts
 
 	mu    sync.Mutex // guards the fields below
 	limit int        // how many jobs may run; see capacity
@@ -147,6 +148,7 @@ type scheduler interface {
 	Jobs() *atomic.Int64 // handlers that are running, in all calls of Work in the process
 }
 
+// SchedulerKey is the context key under which a test passes its scheduler.
 type SchedulerKey struct{}
 
 type goScheduler struct{}
@@ -164,13 +166,15 @@ func (goScheduler) Load() int {
 	return int(n[0].Value.Uint64()+n[1].Value.Uint64()) - 1
 }
 
+// New returns the throttle for a call of Work that has the given number of
+// worker loops. timeout is the session's timeout.
 func New(ctx context.Context, loops int, timeout time.Duration, disabled bool, log *slog.Logger) *Throttle {
 	s, ok := ctx.Value(SchedulerKey{}).(scheduler)
 	if !ok {
 		s = goScheduler{}
 	}
 	t := &Throttle{
-		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, Scheduler: s, log: log,
+		loops: loops, share: sharePerProc * s.Procs(), step: s.Procs() + 1, scheduler: s, log: log,
 		wake: make(chan struct{}, 1), limit: loops, ceiling: sharePerProc * s.Procs(),
 		tolerated: toleratedDelay, safe: timeout / 25,
 	}
@@ -196,7 +200,7 @@ func (t *Throttle) room(load int) int {
 		return t.ceiling - load
 	}
 	last := t.lastEstimate
-	added := min(t.jobs-last.jobs, int(t.Scheduler.Jobs().Load())-last.processJobs)
+	added := min(t.jobs-last.jobs, int(t.scheduler.Jobs().Load())-last.processJobs)
 	return t.ceiling + max(t.waitingJobs, (added-(load-last.load))/2) - load
 }
 
@@ -211,6 +215,14 @@ func (t *Throttle) Workers() int {
 	defer t.mu.Unlock()
 	return t.capacity()
 }
+
+// AddHandlers adds delta to the number of handlers that are running in this
+// process.
+func (t *Throttle) AddHandlers(delta int64) { t.scheduler.Jobs().Add(delta) }
+
+// AddLastAttempts adds delta to the number of running jobs that a timeout might
+// end permanently.
+func (t *Throttle) AddLastAttempts(delta int64) { t.lastAttempts.Add(delta) }
 
 // Busy reports whether a job is running, or has started or ended within the
 // last busyFor.
@@ -237,7 +249,7 @@ func (t *Throttle) Run(ctx context.Context) error {
 		t.mu.Lock()
 		t.lapBegan = began
 		t.mu.Unlock()
-		t.Scheduler.Yield()
+		t.scheduler.Yield()
 		due = t.adjust(time.Since(began))
 	}
 }
@@ -254,7 +266,7 @@ func (t *Throttle) adjust(lap time.Duration) <-chan time.Time {
 	// short by chance.
 	t.lap, t.delay = lap, max(lap, t.lap)
 	t.lapBegan, t.sampled = time.Time{}, now
-	count := t.Scheduler.Load()
+	count := t.scheduler.Load()
 	if t.load <= t.step {
 		t.load = count
 	}
@@ -263,7 +275,7 @@ func (t *Throttle) adjust(lap time.Duration) <-chan time.Time {
 	t.load = min(count, t.load+1+(count-t.load)/4)
 	// Count only the jobs whose handlers are running. The other jobs are being
 	// acknowledged.
-	running := min(t.jobs, int(t.Scheduler.Jobs().Load()))
+	running := min(t.jobs, int(t.scheduler.Jobs().Load()))
 	// Let the number of waiting jobs decay slowly, so that a short burst of
 	// load from the rest of the program does not reset it.
 	t.waitingJobs = max(running-count, t.waitingJobs*15/16)
@@ -306,7 +318,7 @@ func (t *Throttle) holdBack(now time.Time, load int) bool {
 		t.heldSince, t.lowestLoad, t.olderJobs, t.capacityBefore = now, load, t.jobs, t.capacity()
 		t.holdBacks++
 	}
-	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.Scheduler.Jobs().Load() > int64(t.jobs) {
+	if load < t.lowestLoad && !t.progressed.After(t.heldSince) && t.scheduler.Jobs().Load() > int64(t.jobs) {
 		// The load has fallen, although this call of Work has neither started
 		// nor ended a job. Another call of Work may be reducing its own running
 		// jobs. Reset heldSince, so that this throttle waits longer before it
@@ -320,7 +332,7 @@ func (t *Throttle) holdBack(now time.Time, load int) bool {
 // learn estimates how much of the load comes from the rest of the program (the
 // host), and sets the ceiling on the load accordingly.
 func (t *Throttle) learn(now time.Time) {
-	processJobs, last := int(t.Scheduler.Jobs().Load()), &t.lastEstimate
+	processJobs, last := int(t.scheduler.Jobs().Load()), &t.lastEstimate
 	if t.load < last.load {
 		last.jobs, last.processJobs, last.load = t.jobs, processJobs, t.load
 	}
@@ -374,7 +386,7 @@ func (t *Throttle) learn(now time.Time) {
 //     queue, the throttle treats every attempt as a last attempt.
 func (t *Throttle) patience(processJobs int) (due, next time.Duration) {
 	last := t.lastEstimate
-	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.LastAttempts.Load() == 0
+	harmless := t.strictSince.IsZero() && t.delay < t.safe/2 && processJobs <= t.jobs && t.lastAttempts.Load() == 0
 	if harmless && time.Since(t.ended) >= StalledAfter {
 		// Leave the remembered patience unchanged, because the rest of the
 		// program may only be pausing.
@@ -401,7 +413,7 @@ func (t *Throttle) patience(processJobs int) (due, next time.Duration) {
 func (t *Throttle) TimedOut(began time.Time) (forgiven bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if load := t.Scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
+	if load := t.scheduler.Load(); t.strictSince.IsZero() && t.delay > t.tolerated && min(t.jobs, load) > t.share {
 		t.ceiling, t.lastEstimate, t.strictSince = t.share, estimate{}, time.Now()
 		t.holdBack(t.strictSince, load)
 	}
@@ -409,7 +421,7 @@ func (t *Throttle) TimedOut(began time.Time) (forgiven bool) {
 }
 
 // Start reports whether a job that has been claimed may start. If so, the
-// caller must pass holdBacks to finish when the job has ended.
+// caller must pass holdBacks to Finish when the job has ended.
 //
 // The check is needed even after a claim, because many claims can already be in
 // flight when the first of their jobs saturate the CPUs.
@@ -426,7 +438,7 @@ func (t *Throttle) Start() (holdBacks int, ok bool) {
 		wait.Signal(t.wake)
 	}
 	if t.delay > t.tolerated && t.jobs >= t.step {
-		t.holdBack(now, t.Scheduler.Load())
+		t.holdBack(now, t.scheduler.Load())
 	}
 	if t.jobs >= t.capacity() {
 		return 0, false
@@ -454,10 +466,10 @@ func (t *Throttle) Finish(holdBacks int) {
 }
 
 // warn logs that the throttle is keeping a worker loop from claiming jobs. It
-// logs at most once per LimitWarningInterval.
+// logs at most once per call.LimitWarningInterval.
 func (t *Throttle) warn() {
 	t.mu.Lock()
-	due := t.vacant() <= 0 && t.jobs >= t.step && time.Since(t.warned) >= base.LimitWarningInterval
+	due := t.vacant() <= 0 && t.jobs >= t.step && time.Since(t.warned) >= call.LimitWarningInterval
 	if due {
 		t.warned = time.Now()
 	}

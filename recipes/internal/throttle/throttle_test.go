@@ -176,7 +176,7 @@ func (w *modelWork) advance() {
 	})
 }
 
-// sample does what throttle.run does.
+// sample does what Throttle.Run does.
 func (w *modelWork) sample() {
 	now := time.Now()
 	if w.lapEnds.IsZero() {

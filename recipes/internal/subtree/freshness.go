@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package subtree
 
 import (
 	"sync"
@@ -43,6 +43,7 @@ func (f *Freshness) Follows(s *zk.Session, behind time.Time) {
 // Stop records that the copy is no longer being updated, which makes it stale.
 func (f *Freshness) Stop() { f.Follows(nil, time.Time{}) }
 
+// Stale reports whether the copy may be out of date.
 func (f *Freshness) Stale() bool {
 	f.mu.Lock()
 	from, behind := f.from, f.behind

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"context"
@@ -111,8 +111,8 @@ var RetryBackoff = Backoff{Base: 100 * time.Millisecond, Max: 5 * time.Second}
 
 // Backoff implements recipes.Backoff.
 type Backoff struct {
-	Base time.Duration // the upper bound of the first delay; 10 ms if zero or negative
-	Max  time.Duration // the upper bound of any delay; 1 s if zero or negative; raised to Base if lower
+	Base time.Duration
+	Max  time.Duration
 }
 
 // Wait implements recipes.Backoff.Wait.

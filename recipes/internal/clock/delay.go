@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package clock
 
 import (
 	"time"
@@ -30,7 +30,7 @@ func DelayStart(s *zk.Session) time.Time {
 	return now
 }
 
-// callStart is the start of a call that adds a job. The job's delay counts from
+// CallStart is the start of a call that adds a job. The job's delay counts from
 // that moment, even if the call moves to a new session.
 //
 // The start is computed again for each new session, because the time of the
@@ -38,20 +38,21 @@ func DelayStart(s *zk.Session) time.Time {
 // call. The monotonic clock stands still during a sleep, so the first session's
 // time is behind by the length of the sleep. The call must then use the time of
 // the new session instead.
-type callStart struct {
+type CallStart struct {
 	began time.Time // by the monotonic clock
 	wall  time.Time // by the wall clock, which also counts a sleep during the call
 	first time.Time // in the ensemble's time, according to the call's first session
 }
 
-func NewCallStart() *callStart {
+// NewCallStart returns the start of a call that begins now.
+func NewCallStart() *CallStart {
 	now := time.Now()
-	return &callStart{began: now, wall: now.Round(0)}
+	return &CallStart{began: now, wall: now.Round(0)}
 }
 
 // On returns the start of the call in the ensemble's time, according to s. Call
 // it once for each session that the call uses.
-func (c *callStart) On(s *zk.Session) time.Time {
+func (c *CallStart) On(s *zk.Session) time.Time {
 	passed := time.Since(c.began) // measured first, so that the result is never early
 	if c.first.IsZero() {
 		c.first = DelayStart(s).Add(-passed)

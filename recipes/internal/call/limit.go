@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"context"
@@ -102,7 +102,7 @@ func (w *LimitWaiter) Warn(ctx context.Context, refusal error) {
 }
 
 // RetryAtLimit calls fn, and retries it for as long as it fails because of a
-// limit. It is a shorthand for LimitWaiter.retry, for calls that use only one
+// limit. It is a shorthand for LimitWaiter.Retry, for calls that use only one
 // goroutine.
 func RetryAtLimit(ctx context.Context, src zk.SessionSource, warning, path string, fn func() error) error {
 	w := LimitWaiter{Src: src, Warning: warning, About: slog.String("path", path)}

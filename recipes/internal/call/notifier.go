@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"sync"
@@ -22,10 +22,3 @@ func (b *Notifier) Notified() chan struct{} {
 }
 
 func (b *Notifier) Notify() { wait.Signal(b.Notified()) }
-
-// NoCopy makes go vet report copies of a struct that contains it. It has no
-// fields, so that struct remains comparable.
-type NoCopy struct{}
-
-func (*NoCopy) Lock()   {}
-func (*NoCopy) Unlock() {}

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package clock
 
 import (
 	"context"
@@ -18,13 +18,13 @@ const (
 	// the ensemble gives a write.
 	LingerTime = time.Minute
 
-	// LongestTTL caps the duration that TtlFor accepts, so that the resulting
+	// LongestTTL caps the duration that TTLFor accepts, so that the resulting
 	// TTL is below the ensemble's maximum.
 	LongestTTL = 30 * 365 * 24 * time.Hour
 )
 
-// TtlFor returns the time to live of a znode that is needed for d after each write.
-func TtlFor(d time.Duration) time.Duration { return min(d, LongestTTL) + LingerTime }
+// TTLFor returns the time to live of a znode that is needed for d after each write.
+func TTLFor(d time.Duration) time.Duration { return min(d, LongestTTL) + LingerTime }
 
 // TxnExpiring runs steps as a transaction, and gives the znode that steps[i]
 // creates a TTL. If the leader rejects TTLs because of zk.Config.RefuseTTL,

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"cmp"
@@ -14,9 +14,9 @@ import (
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// EachSession is like onSession, for a function that blocks while it waits for
-// something. It passes fn's error through EndOfWait, so that a canceled wait
-// does not look like an outage.
+// EachSession is like OnSession, for a function that blocks while it waits for
+// something. It passes fn's error through fault.EndOfWait, so that a canceled
+// wait does not look like an outage.
 func EachSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	return OnSession(ctx, src, op, path, func(s *zk.Session) error { return fault.EndOfWait(ctx, s, fn(s)) })
 }
@@ -24,16 +24,17 @@ func EachSession(ctx context.Context, src zk.SessionSource, op, path string, fn 
 // OnSession calls fn with the current session of src, and returns the error
 // from the last call to fn.
 //
-// If fn fails because its session has ended, onSession calls fn again with the
+// If fn fails because its session has ended, OnSession calls fn again with the
 // next session, provided that a retry is safe. A retry is safe if fn's write
-// was certainly not applied, or if fn marked its error with repeatable. There
+// was certainly not applied, or if fn marked its error with Repeatable. There
 // is a next session only if src can open one, which a *zk.Member can and a
 // *zk.Session cannot.
 func OnSession(ctx context.Context, src zk.SessionSource, op, path string, fn func(s *zk.Session) error) error {
 	s, err := Session(ctx, src, op, path)
 	for err == nil {
 		err = fn(s)
-		if _, again := errors.AsType[repeatableError](err); !again && (!fault.SessionOver(err) || zk.MaybeApplied(err)) {
+		_, again := errors.AsType[repeatableError](err)
+		if !again && (!fault.SessionOver(err) || zk.MaybeApplied(err)) {
 			return err
 		}
 		next, gone := src.Session(ctx)
@@ -76,7 +77,7 @@ func AwaitWrite(src zk.SessionSource, op, path string, write func(context.Contex
 	return OnSession(ctx, src, op, path, func(s *zk.Session) error { return Repeatable(write(ctx, s)) })
 }
 
-// Repeatable marks the error of a write as safe for onSession to retry on the
+// Repeatable marks the error of a write as safe for OnSession to retry on the
 // next session, even though the write may have been applied. Use it if the
 // write's effect disappears with the session, or if the next attempt can detect
 // that effect.

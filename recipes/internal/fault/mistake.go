@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package fault
 
 import "sync"
 
@@ -13,7 +13,7 @@ type Mistake[K comparable] struct {
 	warned map[K]bool
 }
 
-// maxWarnings limits how many keys a mistake remembers, and so also how many
+// maxWarnings limits how many keys a Mistake remembers, and so also how many
 // warnings are logged for it.
 const maxWarnings = 100
 

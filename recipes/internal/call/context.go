@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"context"
@@ -118,35 +118,5 @@ func WithGrace(ctx context.Context, d time.Duration) (context.Context, context.C
 	return later, func() {
 		stop()
 		cancel(nil)
-	}
-}
-
-// AnnounceJobs tells s's member about the state of this process's jobs, until
-// end is called. A voter that is shutting down uses this information to keep
-// the quorum alive until the jobs have stored their outcomes (D79).
-//
-// The member is told one of these states:
-//
-//   - RunningJobs, while ctx is not done and the busy callback returns true.
-//   - FinishingJobs, once ctx is done.
-//   - NoJobs, otherwise.
-//
-// The argument named running is the context that cancels the jobs. If
-// StuckAfter has passed since that context was canceled, FinishingJobs changes
-// to NoJobs, so that no voter waits for a stuck job.
-func AnnounceJobs(ctx, running context.Context, s *zk.Session, busy func() bool) (end func()) {
-	patience, cancel := WithGrace(running, StuckAfter)
-	remove := shutdown.Of(s.Context()).AddWorker(func() shutdown.JobState {
-		switch {
-		case ctx.Err() != nil && patience.Err() == nil:
-			return shutdown.FinishingJobs
-		case ctx.Err() == nil && busy():
-			return shutdown.RunningJobs
-		}
-		return shutdown.NoJobs
-	})
-	return func() {
-		remove()
-		cancel()
 	}
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package call
 
 import (
 	"context"
@@ -40,7 +40,7 @@ func ForEachSequentialAfter(ctx context.Context, s *zk.Session, dir, after strin
 // CheckStrays keeps a caller from waiting forever for room in dir. The children
 // argument is the number of children that dir has now, and the caller is
 // waiting for that number to drop to limit or below. That cannot happen if more
-// than limit of the children will never be deleted, so checkStrays returns
+// than limit of the children will never be deleted, so CheckStrays returns
 // ErrMismatch in that case.
 func CheckStrays(
 	ctx context.Context, s *zk.Session, dir string, children, limit int, stays func(name string) bool,

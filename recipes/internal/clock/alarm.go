@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package base
+package clock
 
 import (
 	"sync"
@@ -26,6 +26,7 @@ type Alarm struct {
 	local, ensemble time.Time   // the deadline on each of the two clocks
 }
 
+// NewAlarm starts an alarm that calls ring after d.
 func NewAlarm(s *zk.Session, d time.Duration, ring func()) *Alarm {
 	a := &Alarm{s: s, ring: ring}
 	a.Reset(d)

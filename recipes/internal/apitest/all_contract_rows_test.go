@@ -16,8 +16,6 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-func failureOf[T any](_ T, err error) error { return err }
-
 // acquiring holds what acquire returns.
 func acquiring[R recipes.Right](acquire func(context.Context, zk.SessionSource) (R, error)) holding {
 	return func(ctx context.Context, src zk.SessionSource, fn task) error {

@@ -15,41 +15,6 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
-// price is what a call costs on all members together.
-type price struct {
-	entries int64 // of the log
-	writes  int64 // requests to change something
-	rounds  int64 // of messages, to read what is current
-	watches int64 // added by the call
-	reads   int64 // of this member's state
-	scanned int64 // siblings and children that were scanned
-}
-
-// spend returns what fn costs all members, including its immediate effects.
-func spend(t *testing.T, ctx context.Context, c *zktest.Cluster, fn func()) price {
-	t.Helper()
-	holdClients(c)
-	defer moveClients(c)
-	total := func() (p price) {
-		must(t, c.Quiesce(ctx))
-		synctest.Wait()
-		p.entries = int64(c.Member(0).Applied())
-		for i := range c.Len() {
-			st := c.Member(i).Stats()
-			p.writes, p.rounds, p.watches = p.writes+st.Writes, p.rounds+st.LinearReads, p.watches+st.Watches
-			p.reads, p.scanned = p.reads+st.Reads, p.scanned+st.Scanned
-		}
-		return p
-	}
-	before := total()
-	fn()
-	after := total()
-	return price{
-		after.entries - before.entries, after.writes - before.writes, after.rounds - before.rounds,
-		after.watches - before.watches, after.reads - before.reads, after.scanned - before.scanned,
-	}
-}
-
 // costs fails unless fn costs exactly what is wanted.
 func costs(t *testing.T, ctx context.Context, c *zktest.Cluster, what string, want price, fn func()) {
 	t.Helper()
@@ -115,19 +80,19 @@ func TestBarrierCost(t *testing.T) {
 			s[i] = session(t, ctx, c.Member(i))
 		}
 		b := recipes.NewBarrier(s[follower(t, ctx, c)], "/b")
-		costs(t, ctx, c, "a wait at none", price{rounds: 1, reads: 1}, func() { must(t, b.Wait(ctx)) })
-		costs(t, ctx, c, "set", price{entries: 1, writes: 1}, func() { must(t, b.Set(ctx)) })
-		costs(t, ctx, c, "set again", price{entries: 1, writes: 1, reads: 1}, func() { must(t, b.Set(ctx)) })
+		costs(t, ctx, c, "a wait at none", price{Rounds: 1, Reads: 1}, func() { must(t, b.Wait(ctx)) })
+		costs(t, ctx, c, "set", price{Entries: 1, Writes: 1}, func() { must(t, b.Set(ctx)) })
+		costs(t, ctx, c, "set again", price{Entries: 1, Writes: 1, Reads: 1}, func() { must(t, b.Set(ctx)) })
 		const n = 300
 		var done <-chan error
-		costs(t, ctx, c, "a crowd that waits", price{rounds: n, watches: n, reads: n}, func() {
+		costs(t, ctx, c, "a crowd that waits", price{Rounds: n, Watches: n, Reads: n}, func() {
 			done = started(n, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
 		})
-		costs(t, ctx, c, "lift", price{entries: 1, writes: 1, watches: -n, reads: n}, func() {
+		costs(t, ctx, c, "lift", price{Entries: 1, Writes: 1, Watches: -n, Reads: n}, func() {
 			must(t, b.Lift(ctx))
 			all(t, "it is lifted", n, done)
 		})
-		costs(t, ctx, c, "lift again", price{entries: 1, writes: 1}, func() { must(t, b.Lift(ctx)) })
+		costs(t, ctx, c, "lift again", price{Entries: 1, Writes: 1}, func() { must(t, b.Lift(ctx)) })
 	})
 }
 
@@ -161,13 +126,13 @@ func TestDoubleBarrierCost(t *testing.T) {
 					if together {
 						most *= n + 1 // a member that lists late also sees ready
 					}
-					if p.entries != n+1 || p.writes != n+1 || p.rounds != 0 || p.watches != n || p.reads > 8*n || p.scanned > most {
+					if p.Entries != n+1 || p.Writes != n+1 || p.Rounds != 0 || p.Watches != n || p.Reads > 8*n || p.Scanned > most {
 						t.Errorf("%d enter, together %v: %+v, want %d entries and writes, no rounds, %d watches, at most %d reads and %d scanned", n, together, p, n+1, n, 8*n, most)
 					}
 					p = spend(t, ctx, c, func() {
 						all(t, "all leave", int(n), started(int(n), func(int) error { return (<-inside).Leave(ctx) }))
 					})
-					if p.entries != n || p.writes != n || p.rounds != 0 || p.watches != -n || p.reads > 6*n {
+					if p.Entries != n || p.Writes != n || p.Rounds != 0 || p.Watches != -n || p.Reads > 6*n {
 						t.Errorf("%d leave: %+v, want %d entries and writes, no rounds, %d watches and at most %d reads", n, p, n, -n, 6*n)
 					}
 				})
@@ -192,27 +157,27 @@ func TestAtomicallyCost(t *testing.T) {
 			}
 			return tx.Set("/d/b", nil)
 		}
-		costs(t, ctx, c, "a write", price{entries: 1, writes: 1, reads: 2}, func() { must(t, recipes.Atomically(ctx, s, set)) })
+		costs(t, ctx, c, "a write", price{Entries: 1, Writes: 1, Reads: 2}, func() { must(t, recipes.Atomically(ctx, s, set)) })
 		look := func(tx *recipes.Tx) error {
 			_, _, err := tx.Get("/d/a")
 			return err
 		}
-		costs(t, ctx, c, "a look", price{reads: 1}, func() { must(t, recipes.Atomically(ctx, s, look)) })
-		costs(t, ctx, c, "a look at what is current", price{rounds: 1, reads: 1}, func() { must(t, recipes.Atomically(ctx, s, look, zk.Linearizable)) })
-		costs(t, ctx, c, "a list", price{reads: 1, scanned: 3}, func() {
+		costs(t, ctx, c, "a look", price{Reads: 1}, func() { must(t, recipes.Atomically(ctx, s, look)) })
+		costs(t, ctx, c, "a look at what is current", price{Rounds: 1, Reads: 1}, func() { must(t, recipes.Atomically(ctx, s, look, zk.Linearizable)) })
+		costs(t, ctx, c, "a list", price{Reads: 1, Scanned: 3}, func() {
 			must(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error {
 				_, err := tx.Children("/d")
 				return err
 			}))
 		})
 		wrong := errors.New("no")
-		costs(t, ctx, c, "one that gives up", price{reads: 1}, func() {
+		costs(t, ctx, c, "one that gives up", price{Reads: 1}, func() {
 			wants(t, recipes.Atomically(ctx, s, func(tx *recipes.Tx) error { return errors.Join(set(tx), wrong) }), wrong)
 		})
 		for conflicts, reads := range []int64{2, 5, 9, 13} { // each conflict costs the other's write and ours; after two we join the wait queue
 			conflicts := int64(conflicts)
 			writes := 2*conflicts + 1 + conflicts/2
-			want := price{entries: writes, writes: writes, reads: reads}
+			want := price{Entries: writes, Writes: writes, Reads: reads}
 			time.Sleep(time.Second) // otherwise it reuses the last call's place in the wait queue
 			costs(t, ctx, c, fmt.Sprint(conflicts, " conflicts"), want, func() {
 				left := conflicts
@@ -258,10 +223,10 @@ func TestAtomicallyCost(t *testing.T) {
 					return err
 				})
 			}
-			if p := spend(t, ctx, c, func() { must(t, with(most-k.steps)) }); p.entries != 1 {
+			if p := spend(t, ctx, c, func() { must(t, with(most-k.steps)) }); p.Entries != 1 {
 				t.Errorf("%s: got %+v, want one log entry", k.what, p)
 			}
-			if p := spend(t, ctx, c, func() { wants(t, with(most-k.steps+1), zk.ErrTooLarge) }); p.entries != 0 {
+			if p := spend(t, ctx, c, func() { wants(t, with(most-k.steps+1), zk.ErrTooLarge) }); p.Entries != 0 {
 				t.Errorf("%s and more than there is room for: %+v, want no entries", k.what, p)
 			}
 		}
@@ -280,7 +245,7 @@ func TestShardedQueueCost(t *testing.T) {
 		check := func(what string, writes int64, looks int64, fn func()) {
 			t.Helper()
 			p := spend(t, ctx, c, fn)
-			if p.entries != writes || p.writes != writes || p.rounds != 0 || p.watches != 0 || p.reads > looks || p.scanned > 8*looks {
+			if p.Entries != writes || p.Writes != writes || p.Rounds != 0 || p.Watches != 0 || p.Reads > looks || p.Scanned > 8*looks {
 				t.Errorf("%s cost %+v, want %d writes and %d reads", what, p, writes, looks)
 			}
 		}
@@ -302,11 +267,11 @@ func TestShardedQueueCost(t *testing.T) {
 				must(t, err)
 				must(t, m.Ack(ctx))
 			})
-			most := int64(6+5*shards) * (p.writes - 1) // a look for each claim, another one after each that was refused
-			if p.entries != p.writes || p.writes < 2 || p.writes > 2+more || p.rounds != 0 || p.watches != 0 || p.reads > most || p.scanned > 8*most {
+			most := int64(6+5*shards) * (p.Writes - 1) // a look for each claim, another one after each that was refused
+			if p.Entries != p.Writes || p.Writes < 2 || p.Writes > 2+more || p.Rounds != 0 || p.Watches != 0 || p.Reads > most || p.Scanned > 8*most {
 				t.Errorf("receive and ack %d cost %+v, want 2 to %d writes and as many entries, no rounds or watches, at most %d reads and %d scanned", i, p, 2+more, most, 8*most)
 			}
-			return p.writes - 2
+			return p.Writes - 2
 		}
 		for i := range threshold*shards + 20 {
 			extra -= receive(i, extra)
@@ -339,7 +304,7 @@ func TestShardedQueueCost(t *testing.T) {
 					}
 				})
 			})
-			if p.writes != 0 || p.rounds != 0 || p.watches != 2 {
+			if p.Writes != 0 || p.Rounds != 0 || p.Watches != 2 {
 				t.Errorf("%d consumers cost %+v, want no writes, no rounds and 2 watches", consumers, p)
 			}
 			reads := int64(0)
@@ -350,10 +315,10 @@ func TestShardedQueueCost(t *testing.T) {
 						t.Errorf("item %d, want %d", v, i)
 					}
 				})
-				if p.entries != 3 || p.writes != 3 || p.rounds != 0 || p.watches != 0 {
+				if p.Entries != 3 || p.Writes != 3 || p.Rounds != 0 || p.Watches != 0 {
 					t.Errorf("an item for %d consumers cost %+v, want 3 entries and writes, no rounds and no watches", consumers, p)
 				}
-				reads += p.reads
+				reads += p.Reads
 			}
 			if few == 0 {
 				few = reads

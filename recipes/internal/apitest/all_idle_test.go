@@ -251,7 +251,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 				synctest.Wait()
 				time.Sleep(30 * time.Second) // until the start has settled
 				p := spend(t, ctx, c, func() { time.Sleep(time.Minute) })
-				if p.entries != k.entries || p.writes != k.entries || p.rounds != 0 || p.watches != 0 || p.reads > 2*k.entries {
+				if p.Entries != k.entries || p.Writes != k.entries || p.Rounds != 0 || p.Watches != 0 || p.Reads > 2*k.entries {
 					t.Errorf("an idle minute costs %+v, want %d entries", p, k.entries)
 				}
 				watches := int64(0)

@@ -87,15 +87,6 @@ func fillTreeAndMargin(t *testing.T, ctx context.Context, s *zk.Session) (lift f
 	return lift
 }
 
-func hardQuota(t *testing.T, ctx context.Context, s *zk.Session, path, limit string) (lift func()) {
-	t.Helper()
-	quota := "/zookeeper/quota" + path
-	_, err := s.Txn(ctx, zk.OpCreate(quota+"/zookeeper_limits", []byte(limit), zk.Parents),
-		zk.OpCreate(quota+"/zookeeper_stats", nil, 0))
-	must(t, err)
-	return func() { must(t, s.Delete(ctx, quota+"/zookeeper_limits", zk.AnyVersion)) }
-}
-
 func useUpWatches(t *testing.T, ctx context.Context, s *zk.Session) (lift func()) {
 	t.Helper()
 	watching, lift := context.WithCancel(ctx)
@@ -300,7 +291,7 @@ func outlasts(t *testing.T, ctx context.Context, log *logged, run loopRun, lift 
 	ended := started(1, func(int) error { return run(running, func() { worked.Store(true) }) })
 	still(t, "it has ended at the limit", ended)
 	still(t, "it has ended at the limit", ended)
-	if !worked.Load() && !log.has("no room to") {
+	if !worked.Load() && !log.Has("no room to") {
 		t.Error("it waits, and the log does not say why")
 	}
 	lift()
@@ -521,7 +512,7 @@ func TestPartitionerMovesShardsWhileNewOnesHaveNoRoom(t *testing.T) {
 		eventually(t, "they do not share the shards", func() bool { return len(b.Owned()) > 0 && len(a.Owned())+len(b.Owned()) == 46 })
 		lift := fillTree(t, ctx, s)
 		must(t, a.SetItems(shards(47))) // its digest has one more digit
-		eventually(t, "the new list is not refused", func() bool { return log.has("no room to own shards") })
+		eventually(t, "the new list is not refused", func() bool { return log.Has("no room to own shards") })
 		for i := range 30 { // so the tree stays full without b's znodes
 			_, err := s.Create(ctx, fmt.Sprint("/ballast-", i), make([]byte, 900), zk.Ephemeral)
 			must(t, err)
@@ -545,9 +536,7 @@ func TestWorkersShareTheirWarning(t *testing.T) {
 		stop := startWork(t, ctx, q, 8, recipes.Retry[string]{}, func(context.Context, *textMessage) error { return nil })
 		time.Sleep(50 * time.Second)
 		stop()
-		log.mu.Lock()
-		defer log.mu.Unlock()
-		if n := strings.Count(log.text.String(), "no room to claim a job"); n != 1 {
+		if n := log.Count("no room to claim a job"); n != 1 {
 			t.Errorf("got %d warnings, want 1", n)
 		}
 	})
@@ -593,7 +582,7 @@ func TestRunIsNotRepeatedWhileItsOutcomeHasNoRoom(t *testing.T) {
 				return nil
 			})
 		})
-		eventually(t, "the outcome is not refused", func() bool { return runs.Load() > 0 && log.has("no room to run") })
+		eventually(t, "the outcome is not refused", func() bool { return runs.Load() > 0 && log.Has("no room to run") })
 		still(t, "Run has ended", ended)
 		lift()
 		eventually(t, "the outcome is not stored", func() bool {

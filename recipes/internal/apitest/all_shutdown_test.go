@@ -190,7 +190,7 @@ func TestVotersStayForAJobThatFinishes(t *testing.T) {
 					stored = err == nil && n == 0
 				}
 				idle.Wait()
-				if warned := log.has("may run again"); stored != tc.stored || warned == stored {
+				if warned := log.Has("may run again"); stored != tc.stored || warned == stored {
 					t.Errorf("the outcome is stored: %t, want %t; a warning: %t", stored, tc.stored, warned)
 				}
 				if got := max(took[0], took[1]); got < tc.stay || got > tc.stay+s/2 {

@@ -5,7 +5,6 @@ package apitest
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -28,8 +27,6 @@ import (
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
 )
-
-var soakRounds = flag.Int("soak.rounds", 60, "rounds of TestSoak, each of which sets the clocks ahead by two months")
 
 // holdData are the uses whose znodes the program has to delete, as docs/rare-cases.md says.
 var holdData = []string{

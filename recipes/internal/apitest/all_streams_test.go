@@ -94,13 +94,6 @@ var streams = []struct {
 	}},
 }
 
-func sessionOf(t *testing.T, src zk.SessionSource) *zk.Session {
-	t.Helper()
-	s, err := src.Session(t.Context())
-	must(t, err)
-	return s
-}
-
 // ending reads a stream to its end, and returns its errors and anything that
 // followed them.
 func ending(seq errorStream) <-chan []error {

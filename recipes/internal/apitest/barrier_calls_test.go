@@ -171,7 +171,7 @@ func TestBarrierDoWorksWithoutARegistration(t *testing.T) {
 		passed := waitAtBarrier(ctx, c)
 		call.end(t, false)
 		all(t, "the call has ended", 1, passed)
-		if !log.has("an overlapping call may lift") {
+		if !log.Has("an overlapping call may lift") {
 			t.Error("got no warning, want one")
 		}
 	})

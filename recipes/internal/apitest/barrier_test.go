@@ -232,7 +232,7 @@ func TestBarrierDoOutlastsALift(t *testing.T) {
 						return other.Set(under)
 					}))
 					all(t, "it is lifted", 1, started(1, func(int) error { return other.Wait(ctx) }))
-					if got := log.has("a barrier was lifted"); got != (i > 0) {
+					if got := log.Has("a barrier was lifted"); got != (i > 0) {
 						t.Errorf("lift %d is in the log: %v, want only those of others", i, got)
 					}
 				}

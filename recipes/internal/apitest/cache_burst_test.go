@@ -89,7 +89,7 @@ func (sc *burstScene) readsOnly(t *testing.T, changes int64, fn func()) {
 	synctest.Wait()
 	sc.received.Store(0)
 	cost := spendOn(sc.member, fn)
-	reads, bytes := cost.reads+cost.scanned, sc.received.Load()
+	reads, bytes := cost.Reads+cost.Scanned, sc.received.Load()
 	t.Logf("%d changes took %d reads and %d bytes", changes, reads, bytes)
 	if reads > 2*changes+50 || bytes > 400*changes {
 		t.Errorf("that is too much, want at most %d reads and %d bytes", 2*changes+50, 400*changes)

@@ -793,8 +793,8 @@ func TestCacheOnClientSkipsWhatIsTooDeep(t *testing.T) {
 		client, err := c.Client(ctx, "far")
 		must(t, err)
 		var k *recipes.Cache
-		if p := spendOn(c.Member(0), func() { k = cached(t, ctx, client, "/d", 3) }); p.scanned > 1200 {
-			t.Errorf("%d znodes were read, want at most 1200", p.scanned)
+		if p := spendOn(c.Member(0), func() { k = cached(t, ctx, client, "/d", 3) }); p.Scanned > 1200 {
+			t.Errorf("%d znodes were read, want at most 1200", p.Scanned)
 		}
 		settled(t, ctx, c.Member(0), k)
 		k.Close()

@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -101,13 +102,15 @@ func TestCookbookIsComplete(t *testing.T) {
 	for _, b := range cookbookBlock.FindAllSubmatch(bytes.ReplaceAll(doc, []byte("\r\n"), []byte("\n")), -1) {
 		shown.Write(b[1])
 	}
-	names, err := os.ReadDir(".")
-	must(t, err)
-	for _, entry := range names {
-		if name := entry.Name(); !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+	names, err := filepath.Glob("../../*.go")
+	if err != nil || len(names) == 0 {
+		t.Fatalf("got %d files, %v, want those of package recipes", len(names), err)
+	}
+	for _, name := range names {
+		if strings.HasSuffix(name, "_test.go") {
 			continue
 		}
-		file, err := parser.ParseFile(token.NewFileSet(), entry.Name(), nil, parser.SkipObjectResolution)
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		must(t, err)
 		for _, d := range file.Decls {
 			fn, ok := d.(*ast.FuncDecl)
@@ -583,8 +586,8 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 		_, err = thumbnail.Enqueue(ctx, pool, "dog.jpg", recipes.EnqueueOptions{})
 		must(t, err)
 		workUntil(t, ctx, pool.Queue, 0, func(ctx context.Context) error { return pool.Work(ctx, 1) })
-		if !log.has("kind=thumbnail attempt=1") {
-			t.Errorf("got the log %q, want the job's kind and attempt", &log.text)
+		if !log.Has("kind=thumbnail attempt=1") {
+			t.Errorf("got the log %q, want the job's kind and attempt", log.String())
 		}
 	},
 	"replaceJob": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
@@ -1007,9 +1010,7 @@ func refuseReadsBriefly(t *testing.T, ctx context.Context, s *zk.Session, path s
 // other than errEnough.
 func wantOnlyStagedFailures(t *testing.T, log *logged) {
 	t.Helper()
-	log.mu.Lock()
-	defer log.mu.Unlock()
-	for line := range strings.Lines(log.text.String()) {
+	for line := range strings.Lines(log.String()) {
 		if strings.Contains(line, " queue=") && !strings.Contains(line, "err="+errEnough.Error()) {
 			t.Errorf("got the log line %q, want none", line)
 		}

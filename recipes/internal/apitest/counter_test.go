@@ -289,7 +289,7 @@ func TestCounterCost(t *testing.T) {
 		n := recipes.NewCounter(s, "/c")
 		costs := func(what string, entries, linear, watches int64, fn func()) {
 			t.Helper()
-			if p := spendOn(m, fn); p.entries != entries || p.rounds != linear || p.watches != watches {
+			if p := spendOn(m, fn); p.Entries != entries || p.Rounds != linear || p.Watches != watches {
 				t.Errorf("%s: %+v, want %d entries, %d rounds, %d watches", what, p, entries, linear, watches)
 			}
 		}

@@ -318,7 +318,7 @@ func TestCronFailures(t *testing.T) {
 		})
 		for i, want := range []string{"smtp", "panic: a bug"} {
 			st := awaitStatus(t, ctx, sc.s[0], func(st recipes.CronStatus) bool { return strings.HasPrefix(st.Error, want) })
-			if st.Attempt != 1 || st.Failures != i+1 || !st.Succeeded.IsZero() || len(st.Error) > 1024 || !utf8.ValidString(st.Error) || !log.has(want) {
+			if st.Attempt != 1 || st.Failures != i+1 || !st.Succeeded.IsZero() || len(st.Error) > 1024 || !utf8.ValidString(st.Error) || !log.Has(want) {
 				t.Errorf("got %+v, want %d failures of one attempt each, logged and with a short, valid error", st, i+1)
 			}
 		}

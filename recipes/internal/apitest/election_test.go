@@ -180,7 +180,7 @@ func TestElectionCost(t *testing.T) {
 		m := h.c.Member(h.at[0])
 		costs := func(what string, entries, linear int64, fn func()) {
 			t.Helper()
-			if p := spendOn(m, fn); p.entries != entries || p.rounds != linear {
+			if p := spendOn(m, fn); p.Entries != entries || p.Rounds != linear {
 				t.Errorf("%s: %+v, want %d entries, %d rounds", what, p, entries, linear)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/recipes/internal/recipetest"
 	"github.com/zk/zk/zktest"
 )
 
@@ -140,16 +141,10 @@ func (sc *scene) active(t *testing.T, i int) {
 
 func newScene(t *testing.T, ctx context.Context, c *zktest.Cluster) *scene {
 	t.Helper()
-	f := follower(t, ctx, c)
-	sc := &scene{c: c, at: [3]int{f, (f + 1) % c.Len(), (f + 2) % c.Len()}}
-	for i, m := range sc.at {
-		var timeout time.Duration
-		if i > 0 {
-			timeout = 2 * time.Minute
-		}
-		s, err := newSession(ctx, c.Member(m), zk.SessionConfig{Timeout: timeout})
-		must(t, err)
-		sc.s[i], sc.locks[i] = s, recipes.NewLock(s, "/app/lock")
+	sc := &scene{c: c}
+	sc.at, sc.s = recipetest.SceneSessions(t, ctx, c)
+	for i, s := range sc.s {
+		sc.locks[i] = recipes.NewLock(s, "/app/lock")
 	}
 	return sc
 }

@@ -22,7 +22,7 @@ func TestRWLockAmongManyReaders(t *testing.T) {
 					in = append(in, granted(t, start(ctx, l.RLock)))
 				}
 				for _, lock := range []call{l.RLock, l.TryRLock} {
-					if p := spendOn(sc.c.Member(0), func() { in = append(in, granted(t, start(ctx, lock))) }); p.scanned > 50 {
+					if p := spendOn(sc.c.Member(0), func() { in = append(in, granted(t, start(ctx, lock))) }); p.Scanned > 50 {
 						t.Errorf("a reader among 300 costs %+v, want at most 50 scanned", p)
 					}
 				}

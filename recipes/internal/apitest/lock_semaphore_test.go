@@ -736,8 +736,8 @@ func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
 		use(s.WithACL(noWrite...), "/fixed")
 
 		const warning = "may lose it"
-		if log.has(warning) {
-			t.Errorf("got the log %q, want no warning", &log.text)
+		if log.Has(warning) {
+			t.Errorf("got the log %q, want no warning", log.String())
 		}
 		must(t, recipes.Do(ctx, recipes.NewSemaphore(s, "/guarded", 8).Acquire, func(context.Context, *recipes.Held) error {
 			noCreate := zk.OpenACL()
@@ -747,8 +747,8 @@ func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
 			holds(t, ctx, s, "/guarded", "2")
 			return err
 		}))
-		if !log.has(warning) {
-			t.Errorf("got the log %q, want a warning that the limit may go", &log.text)
+		if !log.Has(warning) {
+			t.Errorf("got the log %q, want a warning that the limit may go", log.String())
 		}
 	})
 }

@@ -103,7 +103,7 @@ func TestPartitionerWithDifferentShardLists(t *testing.T) {
 			}()
 		}
 		eventually(t, "some items are nobody's", func() bool { mu.Lock(); defer mu.Unlock(); return len(at) == 8 })
-		eventually(t, "nobody is told", func() bool { return log.has("different items") && log.has("/shards") })
+		eventually(t, "nobody is told", func() bool { return log.Has("different items") && log.Has("/shards") })
 		cancel()
 		for range cap(done) {
 			wants(t, soon(t, "Run does not return", done), context.Canceled)

@@ -53,7 +53,7 @@ func TestPartitionerAssignsWhileAnInstanceFlaps(t *testing.T) {
 				for range 50 {
 					w.owns(a, 300*time.Millisecond, 12)
 				}
-				if warned := w.log.has("is flapping"); warned == flap.newID {
+				if warned := w.log.Has("is flapping"); warned == flap.newID {
 					t.Errorf("warned: %v, want %v", warned, !warned)
 				}
 				over.Store(true)
@@ -91,12 +91,12 @@ func TestPartitionerWarnsOfASharedID(t *testing.T) {
 		time.Sleep(shardTimeout)
 		must(t, crashed.Close())
 		time.Sleep(time.Minute)
-		if w.log.has("share an id") {
+		if w.log.Has("share an id") {
 			t.Error("it warns after a crash")
 		}
 		defer runShards(t, ctx, w.instance("a"), keepItem)()
 		time.Sleep(2*shardTimeout + time.Second)
-		if !w.log.has("share an id") || !w.log.has("id=a") {
+		if !w.log.Has("share an id") || !w.log.Has("id=a") {
 			t.Error("it does not warn")
 		}
 	})

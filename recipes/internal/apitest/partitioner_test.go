@@ -551,7 +551,7 @@ func TestPartitionerOutlastsTheErrorOfAMovedShard(t *testing.T) {
 		soon(t, "it has no shard", owned)
 		must(t, p.SetItems([]string{"y"}))
 		still(t, "Run has ended", done)
-		if !log.has(errKilled.Error()) {
+		if !log.Has(errKilled.Error()) {
 			t.Error("the log lacks the error, want it there")
 		}
 		stop()

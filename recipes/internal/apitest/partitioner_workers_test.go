@@ -131,7 +131,7 @@ func TestPartitionerLogsAStuckHandover(t *testing.T) {
 				}
 				defer runShards(t, ctx, b, keepItem)()
 				time.Sleep(shardTimeout)
-				if w.log.has("shard=") {
+				if w.log.Has("shard=") {
 					t.Error("it warns early")
 				}
 				w.owns(b, 3*shardTimeout, len(moving)-1)
@@ -141,7 +141,7 @@ func TestPartitionerLogsAStuckHandover(t *testing.T) {
 					"shard=" + moving[0] + " holder=a": true,
 					"shard=" + moving[1]:               false,
 				} {
-					if w.log.has(text) != want {
+					if w.log.Has(text) != want {
 						t.Errorf("%q in the log: %v, want %v", text, !want, want)
 					}
 				}
@@ -182,7 +182,7 @@ func TestPartitionerRetriesAFailingShard(t *testing.T) {
 				})
 				defer stop()
 				time.Sleep(30 * time.Second)
-				if n := attempts.Load(); n < 5 || n > 40 || !w.log.has(text) || !w.log.has("shard=shard-3") {
+				if n := attempts.Load(); n < 5 || n > 40 || !w.log.Has(text) || !w.log.Has("shard=shard-3") {
 					t.Errorf("%d attempts, want 5 to 40, and %q and shard=shard-3 in the log", n, text)
 				}
 				repaired.Store(true)

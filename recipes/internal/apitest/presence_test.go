@@ -608,7 +608,7 @@ func TestPresenceCosts(t *testing.T) {
 			t.Helper()
 			must(t, sc.c.Quiesce(ctx))
 			p := spendOn(m, func() { fn(); must(t, sc.c.Quiesce(ctx)) })
-			if p.entries != entries || p.rounds != 0 || p.reads > mostReads {
+			if p.Entries != entries || p.Rounds != 0 || p.Reads > mostReads {
 				t.Errorf("%s: %+v, want %d entries, no round, at most %d reads", what, p, entries, mostReads)
 			}
 		}
@@ -713,10 +713,10 @@ func TestLongWaitsAreLogged(t *testing.T) {
 		second := recipes.NewPresence(session(t, ctx, c.Member(0)), "/here/me", nil)
 		done := started(1, func(int) error { return second.Start(ctx) })
 		time.Sleep(15 * time.Second)
-		if log.has("/here/me") {
+		if log.Has("/here/me") {
 			t.Error("it was told too early")
 		}
-		eventually(t, "nobody is told", func() bool { return log.has("path=/here/me") })
+		eventually(t, "nobody is told", func() bool { return log.Has("path=/here/me") })
 		must(t, first.Stop(ctx))
 		must(t, soon(t, "it waits forever", done))
 		must(t, second.Stop(ctx))
@@ -726,12 +726,12 @@ func TestLongWaitsAreLogged(t *testing.T) {
 		_, err := session(t, ctx, c.Member(0)).Create(ctx, "/services/web", nil, zk.Persistent|zk.Parents)
 		must(t, err)
 		wants(t, recipes.NewBarrier(source(ctx, c.Member(0)), "/services").Wait(some), context.DeadlineExceeded)
-		if !log.has("path=/services") {
+		if !log.Has("path=/services") {
 			t.Error("it waits at the parent of others without a word")
 		}
 		in, err := recipes.NewRegistry[int](source(ctx, c.Member(0)), "/services").Register(ctx, recipes.Instance[int]{Name: "web", ID: "1"})
 		must(t, err)
-		if !log.has("/services/web/1") {
+		if !log.Has("/services/web/1") {
 			t.Error("an instance that nobody picks is registered without a word")
 		}
 		must(t, in.Deregister(ctx))

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -65,12 +64,6 @@ func (x *caller) call(n int, pause time.Duration, fails func(id string) bool) ma
 
 func noCallFails(string) bool    { return false }
 func everyCallFails(string) bool { return true }
-
-func (l *logged) times(part string) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return strings.Count(l.text.String(), part)
-}
 
 func TestFewErrorsLeaveTheLoadSpread(t *testing.T) {
 	for _, rate := range []int{10, 100, 1000} {
@@ -163,7 +156,7 @@ func TestDoGoesOnWhileAllInstancesFail(t *testing.T) {
 		x := newCaller(t, ctx, c, 3)
 		x.call(100, time.Millisecond, everyCallFails)
 		wants(t, failureOf(x.Pick(ctx)), recipes.ErrNoInstance)
-		if n := log.times("keeps failing"); n != 1 || !log.has(errCall.Error()) {
+		if n := log.Count("keeps failing"); n != 1 || !log.Has(errCall.Error()) {
 			t.Errorf("%d warnings, want one with the call's error", n)
 		}
 
@@ -219,7 +212,7 @@ func TestNewPayloadTypeIsIgnoredOrLoggedOnce(t *testing.T) {
 				must(t, k.Update(ctx, recipes.Instance[string]{Port: port, Enabled: true}))
 				read()
 			}
-			if n := log.times("/r/web/" + k.Instance().ID); n != i+1 {
+			if n := log.Count("/r/web/" + k.Instance().ID); n != i+1 {
 				t.Errorf("%d warnings, want %d", n, i+1)
 			}
 		}

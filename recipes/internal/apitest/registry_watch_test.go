@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -51,14 +50,6 @@ func webRegistry(t *testing.T, ctx context.Context, s *zk.Session, n int) (*reci
 	return r, codec
 }
 
-func allocatedBy(fn func()) uint64 {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	fn()
-	runtime.ReadMemStats(&after)
-	return after.TotalAlloc - before.TotalAlloc
-}
-
 // REG-L3.
 func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 	measure := func(n int) (picks, changes uint64) {
@@ -82,7 +73,7 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 					}
 				})
 			})
-			if idle.reads != 0 {
+			if idle.Reads != 0 {
 				t.Errorf("picks among %d cost %+v, want no reads", n, idle)
 			}
 			change := func(i int) {
@@ -100,7 +91,7 @@ func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 			lists := follow(t, r.Watch(following, "web"))
 			lists.next()
 			codec.decodes.Store(0)
-			if cost := spendOn(c.Member(0), func() { change(50); lists.next() }); cost.scanned > 10 || codec.decodes.Load() != 4 {
+			if cost := spendOn(c.Member(0), func() { change(50); lists.next() }); cost.Scanned > 10 || codec.decodes.Load() != 4 {
 				t.Errorf("a change among %d costs %+v and %d decodes, want at most 10 scanned and 4 decodes", n, cost, codec.decodes.Load())
 			}
 		})

@@ -537,7 +537,7 @@ func TestTwoPhaseCost(t *testing.T) {
 		costs := func(what string, entries, watches int64, fn func()) {
 			t.Helper()
 			must(t, c.Quiesce(ctx))
-			if p := spendOn(m, fn); p.entries != entries || p.rounds != 0 || p.watches != watches {
+			if p := spendOn(m, fn); p.Entries != entries || p.Rounds != 0 || p.Watches != watches {
 				t.Errorf("%s: %+v, want %d entries, no round, %d watches", what, p, entries, watches)
 			}
 		}

@@ -4,7 +4,6 @@ package apitest
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -44,18 +43,6 @@ func appendOne(ctx context.Context, v *recipes.Value[string]) error {
 		err = fmt.Errorf("it has become %q", x)
 	}
 	return err
-}
-
-// dataOf is a znode as a member has it, or an empty one.
-func dataOf(t *testing.T, ctx context.Context, m *zk.Member, path string) (z zk.Znode) {
-	t.Helper()
-	must(t, m.View(ctx, func(v *zk.View) (err error) {
-		if z, err = v.Get(path); errors.Is(err, zk.ErrNoNode) {
-			return nil
-		}
-		return err
-	}))
-	return z
 }
 
 // The reply to a write is lost. The value is written once, and the call reports

@@ -99,7 +99,7 @@ func TestNewSettingHasItsDefaultAndIsLoggedOnce(t *testing.T) {
 		must(t, failureOf(conf().Update(ctx, func(c config) (config, error) { c.Workers++; return c, nil })))
 		holds(t, ctx, s, "/conf", `{"Workers":7,"MaxUploads":100,"Unset":0}`)
 	})
-	if lines := log.linesWith("lacks fields"); len(lines) != 1 || !log.has("path=/conf fields=MaxUploads\n") {
+	if lines := log.LinesWith("lacks fields"); len(lines) != 1 || !log.Has("path=/conf fields=MaxUploads\n") {
 		t.Errorf("got the log %q, want one line with the path and MaxUploads", lines)
 	}
 }

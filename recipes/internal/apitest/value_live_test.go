@@ -42,8 +42,8 @@ func TestLiveKeepsLastGood(t *testing.T) {
 				t.Fatalf("%s: got %v, %v, want %d workers and %v", step.name, got, live.Err(), step.workers, step.err)
 			}
 		}
-		if !log.has("keeping the last good one") || !log.has("no workers") || log.has("no longer followed") {
-			t.Errorf("log: %s, want \"keeping the last good one\" and \"no workers\", but not \"no longer followed\"", &log.text)
+		if !log.Has("keeping the last good one") || !log.Has("no workers") || log.Has("no longer followed") {
+			t.Errorf("log: %s, want \"keeping the last good one\" and \"no workers\", but not \"no longer followed\"", log.String())
 		}
 	})
 }

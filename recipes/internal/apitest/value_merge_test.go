@@ -127,13 +127,13 @@ func TestLiveLogsThatDefaultIsBack(t *testing.T) {
 		must(t, err)
 		must(t, v.Set(ctx, 5))
 		eventually(t, "not followed", func() bool { return live.Get() == 5 })
-		if log.has("using the default") {
-			t.Errorf("before the deletion: %s, want no mention of the default", &log.text)
+		if log.Has("using the default") {
+			t.Errorf("before the deletion: %s, want no mention of the default", log.String())
 		}
 		must(t, s.Delete(ctx, "/conf", zk.AnyVersion))
 		eventually(t, "the default is not back", func() bool { return live.Get() == 4 })
-		if !log.has("using the default") || !log.has("path=/conf") {
-			t.Errorf("log: %s, want \"using the default\" and path=/conf", &log.text)
+		if !log.Has("using the default") || !log.Has("path=/conf") {
+			t.Errorf("log: %s, want \"using the default\" and path=/conf", log.String())
 		}
 	})
 }

@@ -42,7 +42,7 @@ func TestRetryStoresLittleOfItsError(t *testing.T) {
 				if got != row.text[:row.kept] {
 					t.Errorf("got %d bytes: %.20q, want the first %d", len(got), got, row.kept)
 				}
-				eventually(t, "the log lacks the whole error", func() bool { return log.has(row.text) })
+				eventually(t, "the log lacks the whole error", func() bool { return log.Has(row.text) })
 			})
 		})
 	}

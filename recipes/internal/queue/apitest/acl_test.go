@@ -195,7 +195,7 @@ func TestDelayThatAnACLDeniesIsLogged(t *testing.T) {
 			stop()
 			var warnings []string
 			eventually(t, "no warning names the ACL", func() bool {
-				warnings = log.linesWith("without its delay, because an ACL")
+				warnings = log.LinesWith("without its delay, because an ACL")
 				return len(warnings) >= round
 			})
 			if n := runs.Swap(0); n != 6 || len(warnings) != round || !strings.Contains(warnings[0], "create") {

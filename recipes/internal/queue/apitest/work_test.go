@@ -147,7 +147,7 @@ func TestWorkLogsFailures(t *testing.T) {
 			})
 		})
 		for _, want := range []string{"job failed", "wrong password", "entry-100-0000000000", "claim lost"} {
-			if !log.has(want) {
+			if !log.Has(want) {
 				t.Errorf("%q is not logged", want)
 			}
 		}

@@ -89,10 +89,10 @@ func TestQueueClaimedCost(t *testing.T) {
 		_, none := cost(1)
 		claiming, many := cost(1000)
 		t.Logf("%d items: %+v where one is claimed, %+v where 1000 are; to claim those %+v", items, none, many, claiming)
-		if many.writes != none.writes || many.reads > none.reads+items || many.scanned > none.scanned+20*items { // a page or two of names more
+		if many.Writes != none.Writes || many.Reads > none.Reads+items || many.Scanned > none.Scanned+20*items { // a page or two of names more
 			t.Errorf("%d items cost %+v, and %+v where 1000 are claimed, want the same writes, and at most 1 read and 20 scanned more for each", items, none, many)
 		}
-		if claiming.reads > 25*1000 || claiming.scanned > 40*1000 {
+		if claiming.Reads > 25*1000 || claiming.Scanned > 40*1000 {
 			t.Errorf("to claim 1000 cost %+v, want at most 25 reads and 40 scanned for each", claiming)
 		}
 	})

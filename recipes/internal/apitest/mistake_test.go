@@ -53,7 +53,7 @@ func TestLockAndRWLockWaitForEachOtherAndWarn(t *testing.T) {
 				cancel()
 				wants(t, err, recipes.ErrNotAcquired)
 			}
-			if n := log.times(mixedLocksWarning); n != i+1 || !log.has("path="+path) || !log.has("a new path") {
+			if n := log.Count(mixedLocksWarning); n != i+1 || !log.Has("path="+path) || !log.Has("a new path") {
 				t.Fatalf("%+v: got %d warnings, want %d, with the path and the remedy", row, n, i+1)
 			}
 			must(t, holder.Release(ctx))
@@ -89,7 +89,7 @@ func TestLocksThatExcludeEachOtherGetNoWarning(t *testing.T) {
 			}
 			holders.Wait()
 		}
-		if log.has(mixedLocksWarning) {
+		if log.Has(mixedLocksWarning) {
 			t.Error("got a warning, want none")
 		}
 	})

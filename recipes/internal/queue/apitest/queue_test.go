@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,8 +22,6 @@ import (
 
 type intQueue = recipes.Queue[int]
 
-func newQueue(s zk.SessionSource) *intQueue { return recipes.NewQueue[int](s, "/q") }
-
 // take takes n jobs that are already in the queue.
 func take(t *testing.T, ctx context.Context, q *intQueue, n int) (items []int) {
 	t.Helper()
@@ -37,13 +34,6 @@ func take(t *testing.T, ctx context.Context, q *intQueue, n int) (items []int) {
 		items = append(items, v)
 	}
 	return items
-}
-
-func same(t *testing.T, what string, got []int, want ...int) {
-	t.Helper()
-	if !slices.Equal(got, want) {
-		t.Fatalf("%s: %v, want %v", what, got, want)
-	}
 }
 
 func empty(t *testing.T, ctx context.Context, q *intQueue) {
@@ -1010,7 +1000,7 @@ func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 }
 
 func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
-	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, 1, func(t *testing.T, ctx context.Context, sc *scene) {
 		q := recipes.NewQueue[int](sc.s[0], "/jobs")
 		_, err := q.Enqueue(ctx, 1, recipes.EnqueueOptions{Delay: time.Hour})
 		must(t, err)
@@ -1018,11 +1008,6 @@ func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
 			t.Errorf("%d were removed, %v; want none", n, err)
 		}
 	})
-}
-
-func putAfter[T any](ctx context.Context, q *recipes.Queue[T], item T, d time.Duration) error {
-	_, err := q.Enqueue(ctx, item, recipes.EnqueueOptions{Delay: d})
-	return err
 }
 
 func putAt[T any](ctx context.Context, q *recipes.Queue[T], item T, at time.Time) error {

@@ -71,7 +71,7 @@ func TestOnlyTheNewestGivenUpJobsAreKept(t *testing.T) {
 		if want := []string{"", "job1", "job2"}; !slices.Equal(ids, want) {
 			t.Errorf("got the IDs %q, want %q", ids, want)
 		}
-		dropped := log.linesWith("given-up job dropped")
+		dropped := log.LinesWith("given-up job dropped")
 		if len(dropped) != 2 || !strings.Contains(dropped[0], "job0") || !strings.Contains(dropped[1], "job3") {
 			t.Errorf("got %q, want the oldest job and the one that is too large", dropped)
 		}
@@ -100,7 +100,7 @@ func TestGivenUpJobsUseNoHardQuota(t *testing.T) {
 						dead = giveUpAll(t, ctx, q)
 					}
 					counts(t, kept)(dead.Len(ctx))
-					if n := log.times("a hard quota applies"); n != 30-kept {
+					if n := log.Count("a hard quota applies"); n != 30-kept {
 						t.Errorf("%d jobs are logged as dropped, want %d", n, 30-kept)
 					}
 				})
@@ -132,7 +132,7 @@ func TestGivenUpJobThatCannotBeKeptDoesNotRunAgain(t *testing.T) {
 		must(t, q.Put(ctx, "x"))
 		must(t, failureOf(s.Do(ctx, zk.OpCreate("/app/q/zk-given-up", nil, 0).WithACL(zk.ReadACL()...))))
 		giveUpAll(t, ctx, q)
-		if runs, dropped := log.times("job failed"), log.times("given-up job dropped"); runs != 1 || dropped != 1 {
+		if runs, dropped := log.Count("job failed"), log.Count("given-up job dropped"); runs != 1 || dropped != 1 {
 			t.Errorf("the job ran %d times, and was logged as dropped %d times, want 1 and 1", runs, dropped)
 		}
 	})
@@ -143,7 +143,7 @@ func TestGivenUpJobsExpire(t *testing.T) {
 	withGivenUp(t, func(ctx context.Context, c *zktest.Cluster, _ *zk.Session, q *textQueue, log *logged) {
 		must(t, q.PutAll(ctx, "ada", "bob"))
 		kept := giveUpAll(t, ctx, q)
-		if n := log.times("keep=168h"); n != 2 {
+		if n := log.Count("keep=168h"); n != 2 {
 			t.Errorf("%d lines of the log say how long a job is kept, want 2", n)
 		}
 		wantValues(t, ctx, kept, recipes.JobFailed, "ada", "bob")

@@ -52,8 +52,8 @@ func TestStuckJobIsLoggedAndCounted(t *testing.T) {
 					t.Helper()
 					synctest.Wait()
 					got := recipes.StuckJobs(m)
-					if (got["/mail"] == 1) != counted || (len(got) > 0) != counted || log.has("job is stuck") != logged {
-						t.Errorf("%s: got %v and the log %q, want it counted: %v, and logged: %v", when, got, &log.text, counted, logged)
+					if (got["/mail"] == 1) != counted || (len(got) > 0) != counted || log.Has("job is stuck") != logged {
+						t.Errorf("%s: got %v and the log %q, want it counted: %v, and logged: %v", when, got, log.String(), counted, logged)
 					}
 				}
 				time.Sleep(limit + 4*time.Second)
@@ -61,8 +61,8 @@ func TestStuckJobIsLoggedAndCounted(t *testing.T) {
 				time.Sleep(2 * time.Second)
 				stuck := row.cause != ""
 				wantStuck("after that", stuck, stuck)
-				if stuck && !(log.has("queue=/mail") && log.has("ada") && log.has(row.cause)) {
-					t.Errorf("got the log %q, want the queue, the id and %q", &log.text, row.cause)
+				if stuck && !(log.Has("queue=/mail") && log.Has("ada") && log.Has(row.cause)) {
+					t.Errorf("got the log %q, want the queue, the id and %q", log.String(), row.cause)
 				}
 				close(finish)
 				shutDown()

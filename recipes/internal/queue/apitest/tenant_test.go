@@ -228,7 +228,7 @@ func TestTenantStaysWithItsJob(t *testing.T) {
 		wantJob(other, "", "")
 		if s.Member() != nil {
 			eventually(t, "the log does not name the tenant", func() bool {
-				return strings.Contains(strings.Join(log.linesWith("job failed"), ""), `tenant="`+tenant)
+				return strings.Contains(strings.Join(log.LinesWith("job failed"), ""), `tenant="`+tenant)
 			})
 		}
 	})

@@ -261,7 +261,7 @@ func TestAckWithIsRefusedIfItsOperationsHaveNoRoom(t *testing.T) {
 		if err != nil || job.Status != recipes.JobDone || !strings.Contains(job.Error, "the result was not stored") {
 			t.Errorf("got %+v, %v, want a job that is done, and says that its result was not stored", job, err)
 		}
-		if want := "result or outcome cannot be stored"; !log.has(want) {
+		if want := "result or outcome cannot be stored"; !log.Has(want) {
 			t.Errorf("got no log line, want %q", want)
 		}
 	})
@@ -281,7 +281,7 @@ func TestWorkOutlastsAHardQuota(t *testing.T) {
 			zk.OpCreate(quota+"/zookeeper_stats", nil, 0))
 		must(t, err)
 		defer startWork(t, ctx, jobs, 1, recipes.Retry[string]{}, func(context.Context, *textMessage) error { return nil })()
-		eventually(t, "the refused claim is not logged", func() bool { return log.has("no room to claim a job") })
+		eventually(t, "the refused claim is not logged", func() bool { return log.Has("no room to claim a job") })
 		must(t, s.Delete(ctx, quota+"/zookeeper_limits", zk.AnyVersion))
 		must(t, jobs.Put(ctx, "x"))
 		eventually(t, "the job stays", func() bool { return len(names(t, ctx, s, "/jobs/entries")) == 0 })

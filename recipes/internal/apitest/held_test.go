@@ -481,7 +481,7 @@ func TestLossReachesAllHandles(t *testing.T) {
 
 // HELD-L2
 func TestReleaseOutlastsTheContextThatItEnds(t *testing.T) {
-	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, _, _ *textQueue) {
+	onScene(t, zktest.Config{}, func(t *testing.T, ctx context.Context, sc *scene) {
 		sc.c.Network().Latency(time.Millisecond, time.Millisecond)
 		lock := recipes.NewLock(sc.s[0], "/app/lock")
 		must(t, recipes.Do(ctx, lock.Acquire, func(ctx context.Context, h *recipes.Held) error { return h.Release(ctx) }))
@@ -494,31 +494,6 @@ func TestReleaseOutlastsTheContextThatItEnds(t *testing.T) {
 			}
 			return read.Close()
 		}))
-	})
-}
-
-func TestJobEndsItselfWithItsOwnContext(t *testing.T) {
-	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, _ *textQueue) {
-		n := testsize.Pick(60, 1000)
-		for i := range n {
-			enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: fmt.Sprint(i)}, true)
-		}
-		errs := make(chan error, 3*n)
-		retry := recipes.Retry[string]{Timeout: time.Second}
-		defer startWork(t, ctx, jobs, 4, retry, func(ctx context.Context, m *textMessage) (err error) {
-			switch m.Deliveries() {
-			case 1:
-				err = m.Nack(ctx, time.Millisecond)
-			case 2:
-				<-ctx.Done()
-				err = m.Nack(ctx, 0)
-			default:
-				err = m.AckWith(ctx, zk.OpCreate("/results/"+m.ID(), nil, zk.Parents))
-			}
-			errs <- err
-			return err
-		})()
-		all(t, "Nack and AckWith", 3*n, errs)
 	})
 }
 
@@ -557,7 +532,7 @@ func TestFencedRecipesFailAfterLoss(t *testing.T) {
 				for name, use := range uses() {
 					began, err := time.Now(), error(nil)
 					cost := spend(t, ctx, c, func() { err = use(ctx, fenced, "/"+name) })
-					if took := time.Since(began); cost.writes != 0 || took > 10*time.Second {
+					if took := time.Since(began); cost.Writes != 0 || took > 10*time.Second {
 						t.Errorf("%s has cost %+v and %v, want no writes and at most 10s", name, cost, took)
 					}
 					if reads[name] && fenced.Err() == nil {

@@ -46,7 +46,7 @@ func TestJobsDrainAtTheRatesPace(t *testing.T) {
 		if took, want := time.Since(began), time.Duration(n-burst)*each; (took - want).Abs() > each {
 			t.Errorf("%d jobs took %v, want %v", n, took, want)
 		}
-		if left, err := jobs.Len(ctx); left > 0 || err != nil || log.has("job failed") {
+		if left, err := jobs.Len(ctx); left > 0 || err != nil || log.Has("job failed") {
 			t.Errorf("%d jobs are left, %v, or one has failed", left, err)
 		}
 		// A job needs one write, and so does its turn. The Rate keeps its znode with one in 30 s, and each worker

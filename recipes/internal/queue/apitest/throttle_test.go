@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -182,10 +181,8 @@ func (h *busyHost) wantWithin(d time.Duration, what string, n *atomic.Int64, lea
 
 func (h *busyHost) wantWarnings(n int) {
 	h.t.Helper()
-	h.log.mu.Lock()
-	defer h.log.mu.Unlock()
-	if got := strings.Count(h.log.text.String(), heldBack); got != n {
-		h.t.Fatalf("got %d warnings, want %d:\n%s", got, n, h.log.text.String())
+	if got := h.log.Count(heldBack); got != n {
+		h.t.Fatalf("got %d warnings, want %d:\n%s", got, n, h.log.String())
 	}
 }
 
@@ -441,10 +438,10 @@ func TestWorkSettlesAtWhatTheSessionBears(t *testing.T) {
 		h.wantFor(15*time.Second, "computing", &h.computing, 0, 66)
 		h.want("done in 15 s", &h.done, 110, 190) // 150, give or take those under way
 		h.wantWarnings(1)
-		if !h.log.has("tolerated=50ms") || !h.log.has("queue=/q") {
+		if !h.log.Has("tolerated=50ms") || !h.log.Has("queue=/q") {
 			h.t.Error("the warning does not name the queue and the tolerated delay")
 		}
-		if !h.log.has("DisableThrottle") || !h.log.has("a queue of their own") {
+		if !h.log.Has("DisableThrottle") || !h.log.Has("a queue of their own") {
 			h.t.Error("the warning does not name both remedies")
 		}
 	})

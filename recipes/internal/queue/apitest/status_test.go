@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,29 +16,6 @@ import (
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
-
-// startWork runs Work until stop is called, which waits for it.
-func startWork[T any](t *testing.T, ctx context.Context, q *recipes.Queue[T], n int, retry recipes.Retry[T],
-	do func(context.Context, *recipes.Message[T]) error,
-) (stop func()) {
-	working, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	go func() { done <- q.Work(working, n, retry, do) }()
-	return sync.OnceFunc(func() {
-		cancel()
-		if err := <-done; !recipes.Ended(working, err) {
-			t.Errorf("Work: %v, want the end of its context", err)
-		}
-	})
-}
-
-// enqueue fails unless the job is added, or dropped, as wanted.
-func enqueue(t *testing.T, ctx context.Context, q *textQueue, job string, opt recipes.EnqueueOptions, want bool) {
-	t.Helper()
-	if added, err := q.Enqueue(ctx, job, opt); added != want || err != nil {
-		t.Fatalf("%s with %+v: added %v, %v, want %v", job, opt, added, err, want)
-	}
-}
 
 // awaitJob returns the job once it has a status.
 func awaitJob(t *testing.T, ctx context.Context, q *textQueue, id string, want recipes.JobStatus) (job recipes.Job[string]) {

@@ -1,32 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package apitest
+package recipetest
 
 import (
 	"context"
-	"flag"
-	"os"
 	"regexp"
 	"sync"
 	"testing"
 	"testing/synctest"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/zktest"
 )
-
-// The tests run a second time on the sessions of processes that are not
-// members, and whose connections keep breaking (see movesClients):
-//
-//	go test ./recipes -recipes.clients
-var onClients = flag.Bool("recipes.clients", false, "give the tests sessions of processes that are not members")
 
 // onMembersOnly has the tests that assume what holds only for a member's own
 // session, and says what that is.
 var onMembersOnly = map[string]*regexp.Regexp{
 	"the session ends with its member, and a client's does not": regexp.MustCompile(
-		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|^TestLockHolderCrashes|` +
-			`member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts|` +
+		`^TestBarrierEvents/waiter's_process_dies|^TestDoubleBarrierEvents/process_dies_before|` +
+			`^TestLockHolderCrashes|member_closes|/the_member_dies|^TestGrantReactions/.*whole_ensemble_restarts|` +
 			`^TestPresenceReactions/.*/process_(dies|ends)$`),
 	"it uses only members, so this run would be the same": regexp.MustCompile(
 		`^Test(CookbookSnippetsRun|TimingsRecordOutcomes)(/|$)`),
@@ -43,46 +36,37 @@ var onMembersOnly = map[string]*regexp.Regexp{
 
 func skipOnClients(t *testing.T) {
 	for why, tests := range onMembersOnly {
-		if *onClients && tests.MatchString(t.Name()) {
+		if *OnClients && tests.MatchString(t.Name()) {
 			t.Skip(why)
 		}
 	}
 }
 
-// graceWatches returns how many more watches than a member a client has that is
-// next in the wait queue of n locks: it watches the record of each one's grace.
-func graceWatches(n int64) int64 {
-	if *onClients {
-		return n
-	}
-	return 0
-}
-
-// everyEvent watches a subtree for a checker that must miss nothing. For a client
+// EveryEvent watches a subtree for a checker that must miss nothing. For a client
 // it does so on its member, because a move replaces events with an overflow.
-func everyEvent(t *testing.T, ctx context.Context, s *zk.Session, dir string) *zk.Watch {
+func EveryEvent(t *testing.T, ctx context.Context, s *zk.Session, dir string) *zk.Watch {
 	t.Helper()
 	if s.Member() == nil {
 		var err error
-		s, err = memberOf(ctx, s).Session(ctx)
-		must(t, err)
+		s, err = MemberOf(ctx, s).Session(ctx)
+		testkit.Must(t, err)
 	}
 	w, err := s.Watch(ctx, dir, zk.WatchSubtree)
-	must(t, err)
+	testkit.Must(t, err)
 	return w
 }
 
-// clusterKey finds a bubble's cluster in its context.
-type clusterKey struct{}
+// ClusterKey finds a bubble's cluster in its context.
+type ClusterKey struct{}
 
-// newSession opens a session on m. With -recipes.clients it belongs to a client
+// NewSession opens a session on m. With -recipes.clients it belongs to a client
 // that knows only m, so a fault of m hits it as it hits m's own sessions.
-func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Session, error) {
-	c, ok := ctx.Value(clusterKey{}).(*zktest.Cluster)
-	if !ok || !*onClients {
+func NewSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Session, error) {
+	c, ok := ctx.Value(ClusterKey{}).(*zktest.Cluster)
+	if !ok || !*OnClients {
 		return m.NewSession(ctx, cfg)
 	}
-	r, err := clientOf(ctx, c, m)
+	r, err := ClientOf(ctx, c, m)
 	if err != nil {
 		return nil, err
 	}
@@ -96,8 +80,8 @@ func newSession(ctx context.Context, m *zk.Member, cfg zk.SessionConfig) (*zk.Se
 	return r.NewSession(ctx, cfg)
 }
 
-// clientOf opens a client that knows only m.
-func clientOf(ctx context.Context, c *zktest.Cluster, m *zk.Member) (*zk.Remote, error) {
+// ClientOf opens a client that knows only m.
+func ClientOf(ctx context.Context, c *zktest.Cluster, m *zk.Member) (*zk.Remote, error) {
 	at := 0
 	for zktest.Name(at) != m.ID() {
 		at++
@@ -105,13 +89,13 @@ func clientOf(ctx context.Context, c *zktest.Cluster, m *zk.Member) (*zk.Remote,
 	return c.Client(ctx, "client of "+m.ID(), at)
 }
 
-// memberOf returns the member that hosts a session, or the first one if the
+// MemberOf returns the member that hosts a session, or the first one if the
 // session is over.
-func memberOf(ctx context.Context, s *zk.Session) *zk.Member {
+func MemberOf(ctx context.Context, s *zk.Session) *zk.Member {
 	if m := s.Member(); m != nil {
 		return m
 	}
-	c := ctx.Value(clusterKey{}).(*zktest.Cluster)
+	c := ctx.Value(ClusterKey{}).(*zktest.Cluster)
 	for i := range c.Len() {
 		list, _ := c.Member(i).Sessions(ctx)
 		for _, info := range list {
@@ -123,18 +107,9 @@ func memberOf(ctx context.Context, s *zk.Session) *zk.Member {
 	return c.Member(0)
 }
 
-// hostName returns what the default data of a session's znodes begins with.
-func hostName(s *zk.Session) string {
-	if m := s.Member(); m != nil {
-		return m.ID()
-	}
-	name, _ := os.Hostname()
-	return name
-}
-
-// source returns what the process of m gives to its recipes. That is m, or with
+// Source returns what the process of m gives to its recipes. That is m, or with
 // -recipes.clients a client that knows only m, and is closed when m stops.
-func source(ctx context.Context, m *zk.Member) zk.SessionSource {
+func Source(ctx context.Context, m *zk.Member) zk.SessionSource {
 	all, ok := ctx.Value(sourcesKey{}).(*sources)
 	if !ok {
 		return m
@@ -145,7 +120,7 @@ func source(ctx context.Context, m *zk.Member) zk.SessionSource {
 
 type sourcesKey struct{}
 
-// sources has the clients that source returns in one bubble.
+// sources has the clients that Source returns in one bubble.
 type sources struct {
 	cluster  *zktest.Cluster
 	byMember sync.Map
@@ -153,7 +128,7 @@ type sources struct {
 	running  sync.WaitGroup
 }
 
-// withSources returns a context in which source returns clients.
+// withSources returns a context in which Source returns clients.
 func withSources(t *testing.T, ctx context.Context, c *zktest.Cluster) context.Context {
 	life, end := context.WithCancel(context.Background())
 	all := &sources{cluster: c, life: life}
@@ -208,7 +183,7 @@ func (mc *memberClient) open(ctx context.Context) (*zk.Remote, error) {
 	opening, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(life, cancel)()
-	r, err := clientOf(opening, mc.cluster, mc.member)
+	r, err := ClientOf(opening, mc.cluster, mc.member)
 	if err != nil {
 		if life.Err() != nil {
 			err = &zk.Error{Op: "session", Code: zk.ErrClosed}
@@ -225,49 +200,51 @@ func (mc *memberClient) open(ctx context.Context) (*zk.Remote, error) {
 
 // With -recipes.clients the connections of all clients keep breaking, except in
 // these tests. Each key says why. A test that counts only in passing belongs not
-// here, but calls holdClients.
+// here, but calls HoldClients.
 var onSteadyClients = map[string]*regexp.Regexp{
 	"it counts log entries or reads, and a move adds to both": regexp.MustCompile(
-		`^Test(\w*Cost\w*|DoubleBarrierWakeups|CounterCombines|RWLockAmongManyReaders|CacheOnClientSkipsWhatIsTooDeep|` +
-			`TakersStopRacing|QueueWakesOne|QueueBacklog|ConsumersOfOneQueueDoNotCollide|` +
-			`DueBacklogBeforeAnIDIsScannedOnce|WaitingWriterDoesNotSpin|EnterDoesNotDisturbLeave)(/|$)`),
+		`^Test(\w*Cost\w*|DoubleBarrierWakeups|CounterCombines|RWLockAmongManyReaders|` +
+			`CacheOnClientSkipsWhatIsTooDeep|TakersStopRacing|QueueWakesOne|QueueBacklog|` +
+			`ConsumersOfOneQueueDoNotCollide|DueBacklogBeforeAnIDIsScannedOnce|WaitingWriterDoesNotSpin|` +
+			`EnterDoesNotDisturbLeave)(/|$)`),
 	"it counts round trips": regexp.MustCompile(
-		`^Test(ProviderServesManyCallersDuringChanges|CacheAndLiveKeepUpOnDistantClient|LockReachesClientWithoutRoundTrip)(/|$)`),
+		`^Test(ProviderServesManyCallersDuringChanges|CacheAndLiveKeepUpOnDistantClient|` +
+			`LockReachesClientWithoutRoundTrip)(/|$)`),
 	"it checks each read of a View or counts the runs, and a move ends the View and adds a run": regexp.MustCompile(
 		`^TestAtomically(CommitsAllOrNothing|Model|ObeysPrefixAndACLs|RetriesOnlyAfterConflict)(/|$)`),
 }
 
-// movesClients reports whether t has clients whose connections keep breaking.
-func movesClients(t *testing.T) bool {
+// MovesClients reports whether t has clients whose connections keep breaking.
+func MovesClients(t *testing.T) bool {
 	for _, tests := range onSteadyClients {
 		if tests.MatchString(t.Name()) {
 			return false
 		}
 	}
-	return *onClients
+	return *OnClients
 }
 
 // moving has the clusters of the running tests whose clients move.
 var moving sync.Map
 
 func startMoves(t *testing.T, c *zktest.Cluster) {
-	if movesClients(t) {
+	if MovesClients(t) {
 		moving.Store(c, true)
 		t.Cleanup(func() { moving.Delete(c) })
 		c.MoveClients(true)
 	}
 }
 
-// holdClients keeps the connections until moveClients, for a part of a test that
+// HoldClients keeps the connections until MoveClients, for a part of a test that
 // counts, or that stages a fault. Call it on the test's own goroutine.
-func holdClients(c *zktest.Cluster) {
+func HoldClients(c *zktest.Cluster) {
 	if _, ok := moving.Load(c); ok {
 		c.MoveClients(false)
 		synctest.Wait() // for a move that has begun
 	}
 }
 
-func moveClients(c *zktest.Cluster) {
+func MoveClients(c *zktest.Cluster) {
 	if _, ok := moving.Load(c); ok {
 		c.MoveClients(true)
 	}
@@ -275,17 +252,17 @@ func moveClients(c *zktest.Cluster) {
 
 // A client of these tests knows only one member, and cannot attach again while
 // that has no quorum. A break would then change the fault that the test has staged.
-// So tests use the functions below, which hold the clients until healCluster.
+// So tests use the functions below, which hold the clients until HealCluster.
 
-func isolateMember(c *zktest.Cluster, i int) {
-	holdClients(c)
+func IsolateMember(c *zktest.Cluster, i int) {
+	HoldClients(c)
 	c.Isolate(i)
 }
 
-// muteMember stalls what member i sends. If only the leader missed it, another
+// MuteMember stalls what member i sends. If only the leader missed it, another
 // member would take over.
-func muteMember(c *zktest.Cluster, i int) {
-	holdClients(c)
+func MuteMember(c *zktest.Cluster, i int) {
+	HoldClients(c)
 	for other := range c.Len() {
 		if other != i {
 			c.Network().Cut(zktest.Name(i), zktest.Name(other))
@@ -293,12 +270,12 @@ func muteMember(c *zktest.Cluster, i int) {
 	}
 }
 
-func partitionMembers(c *zktest.Cluster, groups ...[]int) {
-	holdClients(c)
+func PartitionMembers(c *zktest.Cluster, groups ...[]int) {
+	HoldClients(c)
 	c.Partition(groups...)
 }
 
-func crashMember(c *zktest.Cluster, i int) error {
+func CrashMember(c *zktest.Cluster, i int) error {
 	left := 0
 	for other := range c.Len() {
 		if other != i && c.Up(other) {
@@ -306,12 +283,12 @@ func crashMember(c *zktest.Cluster, i int) error {
 		}
 	}
 	if 0 < left && left <= c.Len()/2 {
-		holdClients(c)
+		HoldClients(c)
 	}
 	return c.Crash(i)
 }
 
-func healCluster(c *zktest.Cluster) {
+func HealCluster(c *zktest.Cluster) {
 	c.Heal()
-	moveClients(c)
+	MoveClients(c)
 }

@@ -21,10 +21,6 @@ import (
 
 type sharded = recipes.ShardedQueue[int]
 
-func newSharded(s zk.SessionSource, threshold, shards int) *sharded {
-	return &sharded{Session: s, Path: "/s", Threshold: threshold, MaxShards: shards}
-}
-
 // drain receives and acknowledges what is there.
 func drain(t *testing.T, ctx context.Context, q *sharded, n int) (items []int) {
 	t.Helper()

@@ -496,7 +496,7 @@ func TestPrefetchedJobsFailOneByOne(t *testing.T) {
 			return n == 1
 		})
 		stop()
-		if log.has("cannot be moved") {
+		if log.Has("cannot be moved") {
 			t.Error("got a refused dead letter, want each moved at once")
 		}
 		if left := names(t, ctx, s, "/dead/errors"); len(left) != 5 {

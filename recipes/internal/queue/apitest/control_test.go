@@ -329,7 +329,7 @@ func TestUndecodableJobReachesEveryIdleWorker(t *testing.T) {
 
 // Q-S16: without Times, only a job that gives up lets the next one start.
 func TestOrderKeyHoldsThroughAnOutage(t *testing.T) {
-	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+	onScene(t, 1, func(t *testing.T, ctx context.Context, sc *scene) {
 		jobs, dead := recipes.NewQueue[string](sc.s[0], "/jobs"), recipes.NewQueue[string](sc.s[0], "/dead")
 		for _, job := range []string{"open", "charge", "close"} {
 			enqueue(t, ctx, jobs, job, recipes.EnqueueOptions{OrderKey: "a/b"}, true)

@@ -5,10 +5,12 @@ package apitest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/zktest"
 )
@@ -148,5 +150,30 @@ func TestDeliveriesAroundTheirEnd(t *testing.T) {
 			}
 			must(t, job.Ack(ctx))
 		}
+	})
+}
+
+func TestJobEndsItselfWithItsOwnContext(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, _ *textQueue) {
+		n := testsize.Pick(60, 1000)
+		for i := range n {
+			enqueue(t, ctx, jobs, "x", recipes.EnqueueOptions{ID: fmt.Sprint(i)}, true)
+		}
+		errs := make(chan error, 3*n)
+		retry := recipes.Retry[string]{Timeout: time.Second}
+		defer startWork(t, ctx, jobs, 4, retry, func(ctx context.Context, m *textMessage) (err error) {
+			switch m.Deliveries() {
+			case 1:
+				err = m.Nack(ctx, time.Millisecond)
+			case 2:
+				<-ctx.Done()
+				err = m.Nack(ctx, 0)
+			default:
+				err = m.AckWith(ctx, zk.OpCreate("/results/"+m.ID(), nil, zk.Parents))
+			}
+			errs <- err
+			return err
+		})()
+		all(t, "Nack and AckWith", 3*n, errs)
 	})
 }

@@ -10,6 +10,6 @@
 //   - A program that imports zk links in only the expected packages.
 //   - The public API matches the listings in testdata/api.
 //   - Links and citations point to something that exists.
-//
-// The tests skip packages that do not exist.
+//   - The test commands in CI, in the manual and in comments name packages and
+//     tests that exist.
 package house

@@ -92,87 +92,96 @@ func TestBtreeIsMentionedWhereItBelongs(t *testing.T) {
 	mentionOnly(t, btreeFiles, "nothing ordered may come out of a map, and only the state is ordered", btreePath)
 }
 
-// TestImports checks who may know of whom.
+// TestImports checks who may know of whom. A name stands for that folder and all below it.
 func TestImports(t *testing.T) {
 	m := source(t)
-	root := func(f *file) bool { return f.dir == "." }
 	in := func(dirs ...string) func(*file) bool {
 		return func(f *file) bool {
 			return slices.ContainsFunc(dirs, func(d string) bool { return under(f.dir, d) })
 		}
 	}
+	only := func(dir string) func(*file) bool { return func(f *file) bool { return f.dir == dir } }
 	local := func(dirs ...string) func(string) bool {
 		return func(imported string) bool {
 			dir, ok := m.local(imported)
 			return ok && slices.ContainsFunc(dirs, func(d string) bool { return under(dir, d) })
 		}
 	}
-	// The packages on the public API may import these, which hold no state of a member.
-	common := local("internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile")
+	below := func(paths ...string) func(string) bool {
+		return func(imported string) bool {
+			return slices.ContainsFunc(paths, func(p string) bool { return under(imported, p) })
+		}
+	}
+	ours := below(m.path)
+	shared := local("internal/bridge", "internal/platform", "internal/util")
+	testSupport := []string{"internal/test", "recipes/internal/recipetest", "cmd/zkctl/internal/certs/certstest"}
 	for _, rule := range []struct {
 		why     string
 		of      func(*file) bool
-		imports func(string) bool
+		imports func(string) bool // what is forbidden
 	}{
-		{"the root has no idea that they exist", root, local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
-		{"the root knows nothing of HTTP", root, func(p string) bool { return under(p, "net/http") }},
-		{"what the root rests on does not know it", in("internal/backup", "internal/util/codec", "internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/state", "internal/raftnet", "internal/raftstore", "internal/ensemble", "internal/session/feed", "internal/session/remote", "internal/zkerr", "internal/session/watch", "internal/session/audit", "internal/session", "internal/session/hosted", "internal/platform/hostaddr", "internal/platform/hostclock", "internal/platform/hostmemory", "internal/util/logging", "internal/util/measure", "internal/util/subject"), func(p string) bool {
-			dir, ok := m.local(p)
-			return ok && !under(dir, "internal")
-		}},
-		{"they do not know who agrees through them", in("internal/util/codec", "internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
-		{"the layers are watch and audit, session, hosted, remote", in("internal/session/watch", "internal/session/audit"), func(p string) bool {
-			return p == m.path+"/internal/session" || local("internal/session/hosted", "internal/session/remote", "internal/ensemble")(p)
-		}},
-		{"a session is the same on a member and on a client", func(f *file) bool { return f.dir == "internal/session" }, local("internal/session/hosted", "internal/session/remote", "internal/ensemble")},
-		{"a member's sessions do not know who serves them", in("internal/session/hosted"), local("internal/session/remote")},
+		// The root, and the engine below it.
+		{"the root has no idea that they exist", only("."), local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
+		{"the root knows nothing of HTTP", only("."), below("net/http")},
+		{"what the root rests on does not know it",
+			except(in("internal"), in("internal/test", "internal/zkproto", "internal/bridge/jobjson", "internal/bridge/timings")),
+			except(ours, local("internal"))},
+		{"they do not know who agrees through them", in("internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
 		{"consensus knows neither watches nor live sessions", in("internal/ensemble"), local("internal/session")},
-		{"a transport imports nothing of ours but package transport, its own internal packages and the sockets", in("transport"), func(p string) bool {
-			dir, ours := m.local(p)
-			return ours && dir != "transport" && !under(dir, "transport/internal") && dir != "internal/platform/socket"
-		}},
-		{"it sees the public API alone", in("recipes", "wire", "admin", "examples", "zktest", "cmd"), func(p string) bool {
-			return local("internal")(p) && !common(p) && !local("internal/zkproto", "internal/backup", "internal/util/logging", "internal/bridge/jobjson", "internal/bridge/timings", "internal/util/subject", "internal/bridge/watchqueue", "internal/bridge/shutdown")(p)
-		}},
-		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler",
-			in("admin", "examples", "zktest"), local("internal/util/logging")},
-		{"only members and zkctl read backups",
-			in("recipes", "wire", "admin", "examples", "zktest"), local("internal/backup")},
-		{"only the console and zkctl show jobs", in("recipes", "wire", "examples", "zktest"), local("internal/bridge/jobjson")},
+		{"the layers are watch and audit, session, hosted, remote", in("internal/session/watch", "internal/session/audit"),
+			func(p string) bool { return p == m.path+"/internal/session" }},
+		{"a session is the same on a member and on a client", except(in("internal/session"), in("internal/session/hosted", "internal/session/remote")),
+			local("internal/session/hosted", "internal/session/remote", "internal/ensemble")},
+		{"a member's sessions do not know who serves them", in("internal/session/hosted"), local("internal/session/remote")},
+		{"a transport imports nothing of ours but package transport, its own internal packages and the sockets", in("transport"),
+			except(ours, func(p string) bool {
+				return p == m.path+"/transport" || local("transport/internal", "internal/platform/socket")(p)
+			})},
+
+		// The folders that the engine shares with the packages above the API.
+		{"a utility imports nothing of ours but other utilities", in("internal/util"), except(ours, local("internal/util"))},
+		{"it knows the machine, and nothing of zk", in("internal/platform"), except(ours, local("internal/platform", "internal/util"))},
+		{"a bridge is no way into the engine", in("internal/bridge"), except(local("internal"), shared)},
+		{"recipes and members share it, so it knows neither", in("internal/bridge/shutdown"), ours},
+		{"only the console and zkctl show jobs", except(product, in("admin", "cmd")), local("internal/bridge/jobjson")},
+		{"only the recipes and the console share timings", except(product, in("recipes", "admin")), local("internal/bridge/timings")},
+		{"only the recipes take part in a graceful shutdown, and only a Cache needs more room than a watch's channel has",
+			in("wire", "admin", "cmd"), local("internal/bridge/shutdown", "internal/bridge/watchqueue")},
+
+		// The packages above the API.
+		{"it reaches a member through the public API alone", in("wire", "admin", "cmd"),
+			except(except(local("internal"), shared), local("internal/zkproto", "internal/backup"))},
+		{"recipes know nothing but the root and the shared folders", except(in("recipes"), in(testSupport...)),
+			except(except(ours, shared), local(".", "recipes"))},
+		{"examples and zktest show what a program elsewhere can import", in("examples", "zktest"), local("internal")},
 		{"ZooKeeper's messages see the public API alone", in("internal/zkproto"), local("internal")},
-		{"only the recipes and the console share timings", in("wire", "examples", "zktest", "cmd"), local("internal/bridge/timings")},
-		{"only the recipes take part in a graceful shutdown", in("wire", "admin", "examples", "zktest", "cmd"), local("internal/bridge/shutdown")},
-		{"recipes and members share it, so it knows neither", in("internal/bridge/shutdown"), local(".", "internal", "recipes")},
-		{"only a Cache needs more room than a watch's channel has", in("wire", "admin", "examples", "zktest", "cmd"), local("internal/bridge/watchqueue")},
-		{"they see the public API and the common packages alone", in("internal/bridge/jobjson", "internal/bridge/timings"), func(p string) bool {
-			return local("internal")(p) && !common(p)
-		}},
-		{"examples show what a program elsewhere can import", in("examples"), local("internal/zkproto")},
-		{"the common packages bring in nothing else of ours", in("internal/bridge/layout", "internal/util/zkpath", "internal/util/wait", "internal/platform/hostaddr", "internal/platform/socket", "internal/platform/busyfile"), func(p string) bool {
-			_, ours := m.local(p)
-			return ours && !common(p)
-		}},
-		{"examples and the test kit use the public API alone", in("examples", "zktest"), common},
-		{"no importer is to link what the command line tool needs", func(f *file) bool { return !under(f.dir, "cmd") }, func(p string) bool {
-			return under(p, "github.com/spf13") || under(p, "github.com/peterh") ||
-				under(p, "github.com/magiconair") || under(p, "golang.org/x/text")
-		}},
-		{"the parts of zkctl know no command line", func(f *file) bool {
-			return under(f.dir, "cmd/zkctl/internal") && f.dir != "cmd/zkctl/internal/cli"
-		}, func(p string) bool {
-			return under(p, "github.com/spf13") || under(p, "github.com/peterh") || local("cmd/zkctl/internal/cli")(p)
-		}},
-		{"it belongs to tests: import it from _test.go", product, local("cmd/zkctl/internal/certs/certstest")},
+		{"only wire, zkctl and the recipes' workers choose how a record reaches the handler", in("admin"), local("internal/util/logging")},
+		{"only members and zkctl read backups", in("wire", "admin"), local("internal/backup")},
 		{"listener and console do not know each other", in("wire"), local("admin")},
 		{"listener and console do not know each other", in("admin"), local("wire")},
-		{"recipes know nothing but the root, the common packages, logging, timings, the watch queue and the shutdown's tracker", in("recipes"), func(p string) bool {
-			dir, ours := m.local(p)
-			return ours && dir != "." && !under(dir, "recipes") && !common(p) && !local("internal/util/logging", "internal/bridge/timings", "internal/bridge/watchqueue", "internal/bridge/shutdown")(p)
-		}},
-		{"it belongs to tests: import it from _test.go", product, func(p string) bool {
-			return under(p, "github.com/anishathalye/porcupine") || under(p, "pgregory.net/rapid") || under(p, "go.uber.org/goleak")
-		}},
+		{"no importer is to link what the command line tool needs", except(product, in("cmd")),
+			below("github.com/spf13", "github.com/peterh", "github.com/magiconair", "golang.org/x/text")},
+		{"the parts of zkctl know no command line", except(in("cmd/zkctl/internal"), in("cmd/zkctl/internal/cli")),
+			below("github.com/spf13", "github.com/peterh", m.path+"/cmd/zkctl/internal/cli")},
+
+		// The machinery of the recipes.
+		{"it serves particular recipes, so nothing is built on it but their public types", except(product, only("recipes")),
+			local("recipes/internal/queue", "recipes/internal/publish", "recipes/internal/jsonmerge")},
+		{"only the queue's workers are throttled", except(product, in("recipes/internal/queue")), local("recipes/internal/throttle")},
+		{"what every recipe rests on knows no waiting line",
+			except(in("recipes/internal"), in("recipes/internal/queue", "recipes/internal/publish", "recipes/internal/cas")),
+			local("recipes/internal/cas", "recipes/internal/contend")},
+		{"kinds of job rest on the public API of Queue", in("recipes/jobs"), except(local("recipes/internal"), local("recipes/internal/payload"))},
+
+		// Tests.
+		{"it belongs to tests: import it from _test.go", except(product, in(testSupport...)), local(testSupport...)},
+		{"the simulator belongs to tests", except(product, in("internal/test/sim")), local("internal/test/sim")},
+		{"the product does not know that it is tested", except(except(product, in(testSupport...)), in("zktest")), below("testing")},
+		{"it belongs to tests: import it from _test.go", product, below("github.com/anishathalye/porcupine", "pgregory.net/rapid", "go.uber.org/goleak")},
 	} {
+		if !slices.ContainsFunc(m.own(product), rule.of) {
+			t.Errorf("no file falls under the rule %q", rule.why)
+		}
 		for _, f := range m.own(product) {
 			if !rule.of(f) {
 				continue
@@ -184,15 +193,33 @@ func TestImports(t *testing.T) {
 			}
 		}
 	}
-	for _, f := range m.own(product) {
-		for _, p := range f.imports() {
-			if dir, ok := m.local(p); ok && under(dir, "internal/test/sim") && !under(f.dir, "internal/test/sim") {
-				t.Errorf("%s imports %s: the simulator belongs to tests", f.name, p)
+}
+
+// except accepts what all accepts and some does not.
+func except[T any](all, some func(T) bool) func(T) bool {
+	return func(v T) bool { return all(v) && !some(v) }
+}
+
+// A package of the recipes' machinery takes its own locks, so that one can see
+// in that package alone whether they are used correctly.
+func TestNoLockCrossesABorder(t *testing.T) {
+	m := source(t)
+	for _, f := range m.own(func(f *file) bool { return product(f) && under(f.dir, "recipes/internal") }) {
+		ast.Inspect(f.ast, func(n ast.Node) bool {
+			spec, ok := n.(*ast.TypeSpec)
+			if !ok || !spec.Name.IsExported() {
+				return true
 			}
-			if under(p, "testing") && !in("internal/test/sim", "internal/test/testkit", "internal/test/testproc", "internal/test/testsize", "internal/test/zookeeper", "zktest")(f) {
-				t.Errorf("%s imports %s: the product does not know that it is tested", f.name, p)
+			if s, ok := spec.Type.(*ast.StructType); ok {
+				for _, field := range s.Fields.List {
+					exported := len(field.Names) == 0 || slices.ContainsFunc(field.Names, (*ast.Ident).IsExported)
+					if exported && strings.HasSuffix(types.ExprString(field.Type), "Mutex") {
+						t.Errorf("%s: %s exports a mutex: give it methods that take the lock", m.at(field), spec.Name)
+					}
+				}
 			}
-		}
+			return false
+		})
 	}
 }
 

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package bridge has no code. The packages below it hold what the recipes share
+// with the engine, the console and zkctl, and what does not belong in the
+// public API:
+//
+//   - layout names the recipes' znodes.
+//   - shutdown connects the recipes to their member's graceful shutdown.
+//   - watchqueue gives the watch of a Cache a larger event buffer.
+//   - timings carries the recipes' metrics to package admin.
+//   - jobjson is the JSON in which the REST API and zkctl show jobs.
+//
+// Of the other internal packages, they may import only those in util and
+// platform. The engine imports layout, shutdown and watchqueue, so these three
+// must not import the public packages either.
+package bridge

@@ -3,10 +3,8 @@
 // Package sim is zk's simulator. Its tests run whole ensembles in simulated
 // time, inside testing/synctest bubbles. They inject faults and generate a
 // workload, both from a random seed, and then check that zk has kept its
-// guarantees. One seed also runs on real files in real time. This command runs
-// a long simulation:
-//
-//	ZK_TEST_LONG=1 go test ./internal/test/sim -sim.seeds 1000 -sim.seconds 300
+// guarantees. One seed also runs on real files in real time. The commands for
+// longer runs are in docs/internals/testing.md.
 //
 // # Faults and workload
 //
@@ -51,13 +49,9 @@
 // in this test only write, and every member must end up with every write. The
 // test compares the members' whole trees at equal zxids, and again at the end.
 //
-//	ZK_TEST_LONG=1 go test ./internal/test/sim -run MembershipChanges -sim.members 500 -sim.events 10
-//
 // TestLastingFaults heals the faults of only a majority of the voters, and
 // leaves the other members degraded. The healthy members and a client must keep
 // making progress throughout.
-//
-//	go test ./internal/test/sim -run LastingFaults -sim.lasting 2000 -timeout 2h -v
 //
 // The tests in the files gray*_test.go slow down one disk or one network link
 // at a time, and measure the effect on the ensemble.
@@ -90,8 +84,6 @@
 // TestWholeFleetIsReplaced replaces all pods one by one. TestLeaderWork
 // compares the leader's cost for each member in a small ensemble with that cost
 // in a large ensemble.
-//
-//	ZK_TEST_LONG=1 go test ./internal/test/sim -run LargeFleet -sim.pods 300 -v
 //
 // In TestQuorumRecovery and the related tests, an ensemble loses a majority of
 // its voters, and a new quorum is formed from the surviving members. During the

@@ -163,14 +163,6 @@ func TestImports(t *testing.T) {
 			below("github.com/spf13", "github.com/peterh", "github.com/magiconair", "golang.org/x/text")},
 		{"the parts of zkctl know no command line", except(in("cmd/zkctl/internal"), in("cmd/zkctl/internal/cli")),
 			below("github.com/spf13", "github.com/peterh", m.path+"/cmd/zkctl/internal/cli")},
-
-		// The machinery of the recipes.
-		{"it serves particular recipes, so nothing is built on it but their public types", except(product, only("recipes")),
-			local("recipes/internal/queue", "recipes/internal/publish", "recipes/internal/jsonmerge")},
-		{"only the queue's workers are throttled", except(product, in("recipes/internal/queue")), local("recipes/internal/throttle")},
-		{"what every recipe rests on knows no waiting line",
-			except(in("recipes/internal"), in("recipes/internal/queue", "recipes/internal/publish", "recipes/internal/cas")),
-			local("recipes/internal/cas", "recipes/internal/contend")},
 		{"kinds of job rest on the public API of Queue", in("recipes/jobs"), except(local("recipes/internal"), local("recipes/internal/payload"))},
 
 		// Tests.
@@ -198,6 +190,42 @@ func TestImports(t *testing.T) {
 // except accepts what all accepts and some does not.
 func except[T any](all, some func(T) bool) func(T) bool {
 	return func(v T) bool { return all(v) && !some(v) }
+}
+
+// machinery has the packages in recipes/internal, and which of them each may import.
+var machinery = map[string][]string{
+	"clock":     nil,
+	"fault":     nil,
+	"payload":   nil,
+	"subtree":   nil,
+	"call":      {"fault", "subtree"},
+	"jsonmerge": {"fault", "payload"},
+	"contend":   {"call", "fault"},
+	"jobrun":    {"call", "fault"},
+	"throttle":  {"call"},
+	"cas":       {"call", "contend", "fault"},
+	"publish":   {"call", "cas", "contend", "fault"},
+	"queue":     {"call", "cas", "clock", "contend", "fault", "jobrun", "payload", "throttle"},
+}
+
+func TestMachineryKeepsItsLayers(t *testing.T) {
+	m := source(t)
+	for _, f := range m.own(product) {
+		name, ok := strings.CutPrefix(f.dir, "recipes/internal/")
+		if !ok || name == "recipetest" || strings.HasSuffix(name, "apitest") {
+			continue
+		}
+		allowed, known := machinery[name]
+		if !known {
+			t.Errorf("%s is in a new package: add %s to machinery", f.name, name)
+			continue
+		}
+		for _, p := range f.imports() {
+			if other, ok := strings.CutPrefix(p, m.path+"/recipes/internal/"); ok && !slices.Contains(allowed, other) {
+				t.Errorf("%s imports %s: of recipes/internal, %s may import only %q", f.name, other, name, allowed)
+			}
+		}
+	}
 }
 
 // A package of the recipes' machinery takes its own locks, so that one can see

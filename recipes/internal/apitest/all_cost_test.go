@@ -67,8 +67,8 @@ func spendOn(m *zk.Member, fn func()) price {
 	synctest.Wait()
 	after := m.Stats()
 	return price{
-		int64(m.Applied() - zxid), after.Writes - before.Writes, after.LinearReads - before.LinearReads,
-		after.Watches - before.Watches, after.Reads - before.Reads, after.Scanned - before.Scanned,
+		Entries: int64(m.Applied() - zxid), Writes: after.Writes - before.Writes, Rounds: after.LinearReads - before.LinearReads,
+		Watches: after.Watches - before.Watches, Reads: after.Reads - before.Reads, Scanned: after.Scanned - before.Scanned,
 	}
 }
 

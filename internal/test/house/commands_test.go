@@ -17,7 +17,7 @@ var (
 	goCommand   = regexp.MustCompile(`\bgo (-C \S+ )?(test|run|doc)\b`)
 	workingDir  = regexp.MustCompile(`\b(?:cd|go -C) ([\w/]+) `)
 	packageArg  = regexp.MustCompile(`^\.(/[\w/{},.]+)?$`)
-	testFilter  = regexp.MustCompile(`(?:^|[ (])-(run|skip|bench|fuzz) ('[^']*'|[\w./]+)`)
+	testFilter  = regexp.MustCompile(`(?:^|[ (])-(run|skip|bench|fuzz) ('[^']*'|[\w/]+|\.)`)
 	placeholder = regexp.MustCompile(`^(X|NAME|FuzzName|\./PACKAGE|\^\$)$`)
 )
 

@@ -92,7 +92,7 @@ func (f *fsm) Apply(w *ensemble.Work) (err error) {
 		// Decode the backup before taking the write lock. Decoding is slow, and
 		// changes nothing that readers can see.
 		var st *state.State
-		f.Read(func(now *state.State) { st = now })
+		f.ReadAny(func(now *state.State) { st = now })
 		if err := st.Prepare(); err != nil {
 			return err
 		}
@@ -134,6 +134,9 @@ func (f *fsm) beginBatch(l hosted.Locked, w *ensemble.Work, now time.Time) error
 	}
 	if !st.Begin(w.Batch) {
 		w.Own, w.Over = false, true
+	}
+	if w.Own {
+		l.StampIsRecent()
 	}
 	return nil
 }

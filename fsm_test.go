@@ -24,7 +24,7 @@ func TestChangesAreFreedAfterDelivery(t *testing.T) {
 	if _, err := s.Txn(ctx, ops...); err != nil {
 		t.Fatal(err)
 	}
-	m.replica.Read(func(st *state.State) {
+	m.replica.ReadAny(func(st *state.State) {
 		if n := cap(st.Changes); n > changesKept {
 			t.Errorf("room for %d changes is left, want at most %d", n, changesKept)
 		}

@@ -70,7 +70,7 @@ func threeMembers(t *testing.T, ctx context.Context, network *memnet.Network) (a
 
 // stateOf returns the state of a state machine that applies nothing meanwhile.
 func stateOf(f *fsm) (st *state.State) {
-	f.Read(func(now *state.State) { st = now })
+	f.ReadAny(func(now *state.State) { st = now })
 	return st
 }
 

@@ -102,10 +102,11 @@ func (m *Member) Warnings() (list []Warning) {
 // prove that a clock is wrong, because the member may merely be catching up,
 // and know only an old timestamp.
 func (m *Member) timeAhead() time.Duration {
-	if m.ClusterID() == "" {
+	now, ok := m.replica.ContinuedStamp()
+	if !ok {
 		return 0
 	}
-	return max(time.UnixMilli(m.replica.Now()).Sub(m.cfg.Now()), 0)
+	return max(time.UnixMilli(now).Sub(m.cfg.Now()), 0)
 }
 
 // needsRenewal reports whether c expires so soon that the member should warn

@@ -55,10 +55,14 @@ func (m *Member) View(ctx context.Context, fn func(*View) error) error {
 	if ctx != nil && fn == nil {
 		return badFunction("view", "")
 	}
-	if err := m.awaitReadable(ctx, "view"); err != nil {
+	if err := m.checkCall(ctx, "view"); err != nil {
 		return err
 	}
-	return (&View{source: m.replica.Pin()}).run(fn)
+	source, err := m.sessions.Pin(ctx)
+	if err != nil {
+		return public(err)
+	}
+	return (&View{source: source}).run(fn)
 }
 
 func (v *View) run(fn func(*View) error) error {

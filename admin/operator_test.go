@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,15 +66,40 @@ func TestSessionTotalCountsMatches(t *testing.T) {
 	})
 }
 
-func TestBackupNeedsALeaderOnlyAfterARestart(t *testing.T) {
+func TestOldBackupMustBeAskedFor(t *testing.T) {
 	three(t, func(t *testing.T, c *zktest.Cluster, _ int) {
+		const local = "/api/v1/backup?consistency=local"
 		must(t, c.Member(0).Ready(t.Context()))
-		must(t, errors.Join(c.Crash(1), c.Crash(2)))
-		time.Sleep(2 * leaderTimeout)
-		ask(&Handler{Member: c.Member(0), Auth: Local(Operate)}, "GET", "/api/v1/backup", "").wants(t, 200, "")
-		must(t, c.Crash(0))
-		must(t, c.Restart(t.Context(), 0))
-		ask(&Handler{Member: c.Member(0), Auth: Local(Operate)}, "GET", "/api/v1/backup", "").wants(t, 504, "Timeout")
+		c.Isolate(0)
+		time.Sleep(10 * time.Minute)
+		h := &Handler{Member: c.Member(0), Auth: Local(Operate)}
+		for _, route := range []string{"/api/v1/backup", "/api/v1/backup?consistency=linearizable", "/commands/snapshot"} {
+			if r := ask(h, "GET", route, ""); r.StatusCode != 504 || !strings.Contains(r.body, "?consistency=local") {
+				t.Errorf("GET %s: %d %.200q, want 504 with the remedy", route, r.StatusCode, r.body)
+			}
+		}
+		ask(h, "GET", local, "").wants(t, 200, "")
+		must(t, errors.Join(c.Crash(0), c.Restart(t.Context(), 0)))
+		ask(&Handler{Member: c.Member(0), Auth: Local(Operate)}, "GET", local, "").wants(t, 504, "Timeout")
+	})
+}
+
+func TestRestoreNeedsItsConfirmationAfterARestart(t *testing.T) {
+	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+		backup := ask(&Handler{Member: c.Member(leader), Auth: Local(Operate)}, "GET", "/api/v1/backup", "").wants(t, 200, "")
+		id := c.Member(leader).ClusterID()
+		for _, try := range []struct {
+			query  string
+			status int
+		}{{"", 400}, {"?ensemble=" + id, 204}} {
+			query, status := try.query, try.status
+			must(t, errors.Join(c.Crash(0), c.Crash(1), c.Crash(2)))
+			must(t, errors.Join(c.Restart(t.Context(), 1), c.Restart(t.Context(), 2), c.Restart(t.Context(), 0)))
+			h := &Handler{Member: c.Member(0), Auth: Local(Operate)}
+			if r := ask(h, "POST", "/api/v1/restore"+query, backup.body); r.StatusCode != status {
+				t.Errorf("POST restore%s: %d %s, want %d", query, r.StatusCode, r.body, status)
+			}
+		}
 	})
 }
 

@@ -104,7 +104,8 @@ const watchEvery = 500 * time.Millisecond
 //     and then stops serving.
 //   - If Server.ReadOnly is set and the member stays without a leader, the
 //     server resumes in read-only mode. This happens once both LeaderGrace and
-//     readOnlyAfter have passed since the leader was lost.
+//     readOnlyAfter have passed since the leader was lost, and only if the
+//     member can serve reads.
 func (s *Server) trackLeader() {
 	grace := s.LeaderGrace
 	if grace == 0 {
@@ -184,7 +185,7 @@ func (s *Server) trackLeader() {
 				inGrace = false
 				s.setMode(servingNothing)
 				without.Reset(readOnlyAfter - min(max(grace, 0), readOnlyAfter))
-			case s.ReadOnly:
+			case s.ReadOnly && s.canRead():
 				s.setMode(servingReadOnly)
 			}
 		case <-poll.C:
@@ -198,6 +199,19 @@ func (s *Server) trackLeader() {
 			return
 		}
 	}
+}
+
+// canRead reports whether the member can serve reads without waiting. A member
+// that has restarted usually cannot until it has had a leader, so the answer
+// need not be checked again while there is none.
+func (s *Server) canRead() bool {
+	noWait, cancel := context.WithCancel(s.life)
+	cancel()
+	if s.Member.View(noWait, func(*zk.View) error { return nil }) != nil {
+		s.log.Warn("no read-only service: this member has not caught up since it started")
+		return false
+	}
+	return true
 }
 
 // Ready blocks until the server serves both reads and writes, which requires

@@ -46,12 +46,15 @@ func (c *conn) reconfigure(ctx context.Context, q *reconfigRequest) (self bool, 
 	if !c.srv.Reconfig {
 		return false, 0, zk.ErrReconfigDisabled
 	}
+	// The changes are computed from the configuration, so an old one would leave
+	// out a member that has just been added.
+	if err := c.session.Sync(ctx); err != nil {
+		return false, 0, reconfigError(c.srv.Member, err)
+	}
 	data, st, z, err := c.listener.Read(ctx, zkproto.ConfigPath, false)
 	switch {
 	case err != nil:
 		return false, z, err
-	case c.readOnly:
-		return false, z, zk.ErrNotReadOnly
 	case len(data) == 0 && c.srv.Member.Addr() == "":
 		return false, z, zk.ErrUnimplemented // The member is standalone, so no other member could reach it.
 	case q.version != -1 && q.version != int64(st.Mzxid):

@@ -131,8 +131,11 @@ func TestConsoleWithoutAQuorum(t *testing.T) {
 	b.open("#/members")
 	b.click("[data-backup]")
 	b.shows(".toast.pending", "Starting the backup")
-	b.shows(".toast.bad", "did not respond")
+	b.shows("dialog", "may lack recent writes")
+	b.submit()
+	b.shows("dialog .bad", "did not respond") // a member that has never caught up has no copy
 	b.fits("backup-without-quorum")
+	b.do(chromedp.KeyEvent(kb.Escape))
 	b.open("#/tree")
 	b.shows("#old", "not loaded yet")
 	testkit.Must(t, errors.Join(c.Restart(ctx, 1), c.Restart(ctx, 2)))

@@ -80,7 +80,7 @@ func (x *applierTest) batch(origin string, run, number uint64, paths ...string) 
 }
 
 func (x *applierTest) has(path string) (has bool) {
-	x.plainMachine.Read(func(st *state.State) { has = st.Find(path) != nil })
+	x.plainMachine.ReadAny(func(st *state.State) { has = st.Find(path) != nil })
 	return has
 }
 

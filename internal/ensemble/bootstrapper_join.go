@@ -41,7 +41,7 @@ func (b *bootstrapper) join(addrs func() []string) {
 	began := time.Now()
 	for attempt := 0; ; attempt++ {
 		votes := false
-		n.machine.Read(func(st *state.State) { votes = n.hasOwnVote(st) })
+		n.machine.ReadAny(func(st *state.State) { votes = n.hasOwnVote(st) })
 		// If this member already has its vote, an earlier request has succeeded
 		// and only the response was lost.
 		if votes {

@@ -48,14 +48,16 @@ func (n *node) loadIdleTime(started time.Time) *idleTime {
 }
 
 // countedStamp returns the ensemble's time as far as this member has counted it
-// by itself. It differs from presentStamp after a restart of this member, when
-// it includes two more periods: the ensemble's idle time before the restart,
-// and the wait for an election since the restart.
+// by itself, or 0 if the member has never had a timestamp. It differs from
+// Machine.ContinuedStamp after a restart of this member, when it includes two
+// more periods: the ensemble's idle time before the restart, and the wait for an
+// election since the restart.
 func (n *node) countedStamp() int64 {
 	if idle := n.idleAtStart.Load(); idle != nil && idle.newest != 0 && idle.newest >= n.appliedStamp() {
 		return idle.counted + time.Since(idle.at).Milliseconds()
 	}
-	return n.presentStamp()
+	now, _ := n.machine.ContinuedStamp()
+	return now
 }
 
 // keepIdleMarker periodically stores the idle time, and does so one last time
@@ -66,7 +68,7 @@ func (n *node) keepIdleMarker() {
 		running = wait.Sleep(n.life.ctx, idleMarkerEvery)
 		var applied int64
 		var aging bool
-		n.machine.Read(func(st *state.State) { applied, aging = st.Now, st.HasTTLs() })
+		n.machine.ReadAny(func(st *state.State) { applied, aging = st.Now, st.HasTTLs() })
 		if !aging || !n.isVoter(n.cfg.ID) {
 			continue
 		}

@@ -125,7 +125,7 @@ func TestTimestampsFollowMedianClock(t *testing.T) {
 			if err := b.write(ctx, "/x-"); err != nil {
 				t.Fatal(err)
 			}
-			b.plainMachine.Read(func(st *state.State) {
+			b.plainMachine.ReadAny(func(st *state.State) {
 				if ahead := st.Now - time.Now().UnixMilli(); st.Now < last || ahead > 62_000 {
 					t.Errorf("%s leads, and time is %d ms ahead; it was %d and is %d; want it not to go back, and at most 62000 ms ahead", to, ahead, last, st.Now)
 				}

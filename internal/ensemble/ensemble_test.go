@@ -165,7 +165,7 @@ func TestWritesSurviveFaults(t *testing.T) {
 					if err := m.Reads.Barrier(ctx); err != nil {
 						t.Fatal(err)
 					}
-					m.plainMachine.Read(func(st *state.State) {
+					m.plainMachine.ReadAny(func(st *state.State) {
 						if i == 0 {
 							digest = st.Digest()
 						} else if st.Digest() != digest {
@@ -176,7 +176,7 @@ func TestWritesSurviveFaults(t *testing.T) {
 				h.mu.Lock()
 				defer h.mu.Unlock()
 				sure, unknown := 0, 0
-				h.members[0].Load().plainMachine.Read(func(st *state.State) {
+				h.members[0].Load().plainMachine.ReadAny(func(st *state.State) {
 					for path, w := range h.writes {
 						n := st.Find(path)
 						switch {

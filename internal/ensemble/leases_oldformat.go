@@ -28,7 +28,7 @@ type oldFormatWait struct {
 }
 
 func (s *Leases) awaitsFormat() (old bool) {
-	s.node.machine.Read(func(st *state.State) { old = st.HasOldFormat() })
+	s.node.machine.ReadAny(func(st *state.State) { old = st.HasOldFormat() })
 	return old
 }
 

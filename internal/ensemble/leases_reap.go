@@ -48,7 +48,7 @@ func (s *Leases) awaitTTLs(l *leadership) bool {
 func (s *Leases) reapContainers(l *leadership) {
 	class, interval := state.ExpiringContainers, s.node.cfg.ReapInterval
 	pause := interval
-	s.node.machine.Read(func(st *state.State) {
+	s.node.machine.ReadAny(func(st *state.State) {
 		pause -= time.Duration(st.OldestDue(class, l.clock.effectiveNow(st.ClockSteps))) * time.Millisecond
 	})
 	for wait.Sleep(l.ctx, max(pause, lease.Tick)) {
@@ -68,10 +68,10 @@ func (s *Leases) reap(l *leadership, class state.Expiring) {
 	began := time.Now()
 	defer s.stats.reapingSince[class].CompareAndSwap(&began, nil)
 	var set int64
-	s.node.machine.Read(func(st *state.State) { set = st.DeadlinesSet(class) })
+	s.node.machine.ReadAny(func(st *state.State) { set = st.DeadlinesSet(class) })
 	for more := true; more && l.ctx.Err() == nil; {
 		var round []state.Request
-		s.node.machine.Read(func(st *state.State) {
+		s.node.machine.ReadAny(func(st *state.State) {
 			arrived := max(st.DeadlinesSet(class)-set, 0)
 			set = st.DeadlinesSet(class)
 			round, more = st.Reaps(class, reapRound+2*int(arrived), l.clock.effectiveNow(st.ClockSteps))

@@ -40,7 +40,7 @@ func TestLeaderReapsOverdueZnodes(t *testing.T) {
 			t.Fatalf("got %v, %v, want success", out.Code, err)
 		}
 		time.Sleep(time.Minute + 5*lease.Tick)
-		b.plainMachine.Read(func(st *state.State) {
+		b.plainMachine.ReadAny(func(st *state.State) {
 			if n := st.Size().Znodes; st.Find("/kept") == nil || st.Find("/c") != nil || st.Find("/t00") != nil || st.Find(fmt.Sprintf("/t%02d", reapRound+4)) != nil {
 				t.Errorf("%d znodes are left; want /kept, and neither /c nor those with a TTL", n)
 			}
@@ -66,7 +66,7 @@ func TestContainersAreReapedUnderShortLeaderships(t *testing.T) {
 		}
 		for i, want := range []bool{true, true, false} {
 			time.Sleep(a.cfg.ReapInterval * 2 / 5)
-			a.plainMachine.Read(func(st *state.State) {
+			a.plainMachine.ReadAny(func(st *state.State) {
 				if used, unused := st.Find("/used") != nil, st.Find("/unused") != nil; used != want || !unused {
 					t.Errorf("leadership %d: /used is there: %t, /unused: %t; want %t, true", i, used, unused, want)
 				}

@@ -38,12 +38,12 @@ func (m *member) sessions(t *testing.T, n int, timeout time.Duration) (ids []sta
 }
 
 func (m *member) expired(l *leadership, now time.Time) (list []state.Request) {
-	m.plainMachine.Read(func(st *state.State) { list = l.leases.Expired(st, now, l.term) })
+	m.plainMachine.ReadAny(func(st *state.State) { list = l.leases.Expired(st, now, l.term) })
 	return list
 }
 
 func (m *member) renew(l *leadership, ids []state.SessionID, now time.Time) (rejected []state.SessionID) {
-	m.plainMachine.Read(func(st *state.State) { rejected = l.leases.Renew(st, ids, now) })
+	m.plainMachine.ReadAny(func(st *state.State) { rejected = l.leases.Renew(st, ids, now) })
 	return rejected
 }
 
@@ -57,7 +57,7 @@ func TestMassExpiryIsSpreadOut(t *testing.T) {
 		l := m.leadership.Load()
 		ids := m.sessions(t, lease.MaxExpiries+100, timeout)
 		now := time.Now()
-		m.plainMachine.Read(func(st *state.State) { l.leases.Grant(st, now) })
+		m.plainMachine.ReadAny(func(st *state.State) { l.leases.Grant(st, now) })
 		if list := m.expired(l, now.Add(timeout)); len(list) != 0 {
 			t.Errorf("%d sessions expire before their timeout, want 0", len(list))
 		}
@@ -345,7 +345,7 @@ func TestHeartbeatsRenewSessions(t *testing.T) {
 		const timeout = 4 * time.Second
 		live, silent, killed := b.session(t, timeout), b.session(t, timeout), b.session(t, timeout)
 		there := func(id state.SessionID) (is bool) {
-			b.plainMachine.Read(func(st *state.State) { is = st.Session(id) != nil })
+			b.plainMachine.ReadAny(func(st *state.State) { is = st.Session(id) != nil })
 			return is
 		}
 		if _, err := a.Writes.Request(ctx, "kill", &state.Request{Kind: state.ReqKill, Session: killed}); err != nil { // the leader's answer: it has applied it

@@ -38,7 +38,7 @@ func (m *Membership) countLags(ctx context.Context, ahead string, q lagRequest) 
 // changed in that range, but it never makes a lagging member look up to date.
 func (m *Membership) knownLags(q lagRequest) []int64 {
 	lags := make([]int64, len(q.applied))
-	m.node.machine.Read(func(st *state.State) {
+	m.node.machine.ReadAny(func(st *state.State) {
 		for i, applied := range q.applied {
 			lags[i] = st.Requests(applied, q.newest) + int64(max(q.newest-max(st.Zxid, applied), 0))
 		}

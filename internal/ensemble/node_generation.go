@@ -57,7 +57,7 @@ func (n *node) generation() uint64 { return generationOf(n.store.Term()) }
 // serving before it has succeeded.
 func (n *node) committedGeneration() uint64 {
 	var term uint64
-	n.machine.Read(func(st *state.State) { term = st.Term })
+	n.machine.ReadAny(func(st *state.State) { term = st.Term })
 	if !isElected(term) || generationOf(term) == generationIn(n.markers.unfinished.get()) {
 		return 0
 	}

@@ -29,7 +29,7 @@ func TestRestartedMemberResumes(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range []*member{a, b} {
-			m.plainMachine.Read(func(st *state.State) {
+			m.plainMachine.ReadAny(func(st *state.State) {
 				for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/6"} {
 					if st.Find(path) == nil {
 						t.Errorf("%s has no %s", m.cfg.ID, path)

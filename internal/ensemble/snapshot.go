@@ -191,7 +191,7 @@ func (s *Snapshotter) logLimit(first bool) int64 {
 // memory again.
 func (s *Snapshotter) shrunk() bool {
 	var now int64
-	s.node.machine.Read(func(st *state.State) { now = st.Memory() })
+	s.node.machine.ReadAny(func(st *state.State) { now = st.Memory() })
 	peak := s.peak.Load()
 	if now > peak {
 		s.peak.CompareAndSwap(peak, now)
@@ -279,8 +279,10 @@ func (s *Snapshotter) awaitNoRestore() error {
 			return state.ErrClosed
 		}
 		var id uint64
-		stalled, now := false, n.machine.Now()
-		n.machine.Read(func(st *state.State) { id, stalled = st.Abandoned(now) })
+		var stalled bool
+		if now, ok := n.machine.ContinuedStamp(); ok {
+			n.machine.ReadAny(func(st *state.State) { id, stalled = st.Abandoned(now) })
+		}
 		if stalled {
 			s.writes.AbandonRestore(id)
 		}
@@ -297,7 +299,7 @@ func (s *Snapshotter) awaitNoRestore() error {
 //   - freeze fails while a restore is in progress, because the parts of the
 //     backup that have arrived so far are stored only in the log.
 func (s *Snapshotter) freeze() (_ raft.FSMSnapshot, err error) {
-	s.node.machine.Read(func(st *state.State) {
+	s.node.machine.ReadAny(func(st *state.State) {
 		if st.Cluster == "" {
 			err = raft.ErrNothingNewToSnapshot
 		} else if st.Restoring() {
@@ -346,7 +348,7 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 
 func (s *snapshot) encode(w io.Writer) (bytes int64, err error) {
 	n := s.owner.node
-	locked := func(fn func()) { n.machine.Read(func(*state.State) { fn() }) }
+	locked := func(fn func()) { n.machine.ReadAny(func(*state.State) { fn() }) }
 	return s.frozen.Write(&stoppable{w, n.life.done()}, locked)
 }
 

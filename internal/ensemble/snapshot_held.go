@@ -174,7 +174,7 @@ func (h *heldSnapshots) due(limit int64) bool {
 	}
 	var old int64
 	if frozen != nil {
-		n.machine.Read(func(st *state.State) { old = frozen.Retained(st) })
+		n.machine.ReadAny(func(st *state.State) { old = frozen.Retained(st) })
 	}
 	return old > limit || h.log.Tail(covered+1, limit) > covered+1
 }

@@ -50,7 +50,7 @@ func sameDigests(t *testing.T, members ...*member) {
 	time.Sleep(10 * time.Second)
 	digests := map[uint64][]string{}
 	for _, m := range members {
-		m.plainMachine.Read(func(st *state.State) { digests[st.Digest()] = append(digests[st.Digest()], m.cfg.ID) })
+		m.plainMachine.ReadAny(func(st *state.State) { digests[st.Digest()] = append(digests[st.Digest()], m.cfg.ID) })
 	}
 	if len(digests) != 1 {
 		t.Fatalf("the states differ: %v", digests)
@@ -117,7 +117,7 @@ func TestHeldSnapshotOutlivesItsSuccessor(t *testing.T) {
 		m := several(t, t.Context(), memnet.New(1), "a", withoutDisk)[0]
 		m.fill(t, "/a", 4)
 		var want uint64
-		m.plainMachine.Read(func(st *state.State) { want = st.Digest() })
+		m.plainMachine.ReadAny(func(st *state.State) { want = st.Digest() })
 		if err := m.Snapshots.Take(); err != nil {
 			t.Fatal(err)
 		}

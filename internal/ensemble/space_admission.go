@@ -143,7 +143,7 @@ func (g *admission) Admit(calls []*Call) (n int, err error) {
 	fits := a.size+int64(maxWriters*len(calls[0].Raw)) <= a.room
 	var wait bool
 	for ; n < len(calls); n++ {
-		g.node.machine.Read(func(st *state.State) { wait, err = a.charge(st, calls[n].Raw) })
+		g.node.machine.ReadAny(func(st *state.State) { wait, err = a.charge(st, calls[n].Raw) })
 		if err != nil || wait && timeout > 0 {
 			break
 		}

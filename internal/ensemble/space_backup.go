@@ -111,7 +111,7 @@ func (g *BackupGate) Tree(c state.Cost) error {
 }
 
 func (g *BackupGate) present() (c state.Cost) {
-	g.space.node.machine.Read(func(st *state.State) { c = st.Cost() })
+	g.space.node.machine.ReadAny(func(st *state.State) { c = st.Cost() })
 	return c
 }
 

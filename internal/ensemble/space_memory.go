@@ -74,7 +74,7 @@ func (s *Space) memoryBudget() budget {
 	// memory are read under one lock, because the tree changes quickly while
 	// the log is being replayed.
 	var size, memory int64
-	s.node.machine.Read(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
+	s.node.machine.ReadAny(func(st *state.State) { size, memory = st.Footprint(), st.Memory() })
 	sizePerByte := float64(size+s.unmeasured.Load()+neutralBytes) / float64(memory+neutralBytes)
 	b.limit = int64(float64(room) * sizePerByte)
 	b.why = s.describe(s.memory)

@@ -39,7 +39,7 @@ func (m *member) grow(t *testing.T) error {
 }
 
 func (m *member) treeMemory() (bytes int64) {
-	m.machine.Read(func(st *state.State) { bytes = st.Memory() })
+	m.machine.ReadAny(func(st *state.State) { bytes = st.Memory() })
 	return bytes
 }
 

@@ -246,7 +246,7 @@ func (t *transferer) choose(ctx context.Context, id string) (string, error) {
 // sorted so that the voter with the longest log comes first.
 func (t *transferer) candidates() []string {
 	ids := t.node.voters()
-	t.node.machine.Read(func(st *state.State) {
+	t.node.machine.ReadAny(func(st *state.State) {
 		ids = slices.DeleteFunc(ids, func(id string) bool {
 			voter, _ := st.Server(id)
 			return !voter || id == t.node.cfg.ID

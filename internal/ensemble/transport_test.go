@@ -174,7 +174,7 @@ func TestAcknowledgedWriteIsVisibleEverywhere(t *testing.T) {
 				}
 				time.Sleep(trip + trip/10)
 				for _, m := range members {
-					m.plainMachine.Read(func(st *state.State) {
+					m.plainMachine.ReadAny(func(st *state.State) {
 						if st.Zxid < out.Zxid {
 							t.Logf("the disk of %c is slow: %s has acknowledged a write that %s lacks a message later", 'a'+slow, by.cfg.ID, m.cfg.ID)
 							late++
@@ -224,7 +224,7 @@ func TestCatchUpWaitsBriefly(t *testing.T) {
 				time.Sleep(trip + time.Microsecond)
 			}
 			catchUp(c.what, c.answer)
-			b.plainMachine.Read(func(st *state.State) {
+			b.plainMachine.ReadAny(func(st *state.State) {
 				if has := st.Zxid >= out.Zxid; has != c.has {
 					t.Errorf("%s: the write is visible: %v, want %v", c.what, has, c.has)
 				}

@@ -190,7 +190,7 @@ func TestOverlappingBatchesApplyOnceAndInOrder(t *testing.T) {
 			farApart(t, farTrip/4, func(t *testing.T, network *memnet.Network, a, b, _ *member) {
 				redrives, kept := b.stats.Redrives.Load(), 0
 				errs := b.stream(t, 200, 0, func() {
-					b.plainMachine.Read(func(st *state.State) { kept = len(st.Origin("b").Kept) })
+					b.plainMachine.ReadAny(func(st *state.State) { kept = len(st.Origin("b").Kept) })
 					if fault != nil {
 						fault(network, a, b)
 					}
@@ -211,7 +211,7 @@ func TestOverlappingBatchesApplyOnceAndInOrder(t *testing.T) {
 func TestLeaderAppendsNoBatchAfterAGap(t *testing.T) {
 	inBubble(t, func(t *testing.T, _ context.Context, _ *memnet.Network, a, b, _ *member) {
 		var last state.Batch
-		a.plainMachine.Read(func(st *state.State) {
+		a.plainMachine.ReadAny(func(st *state.State) {
 			o := st.Origin("b")
 			last = state.Batch{Origin: "b", Incarnation: o.Incarnation, Joined: o.Joined, Acked: o.Last}
 		})

@@ -90,7 +90,7 @@ func (s *Session) AddAuth(ctx context.Context, auth []session.Auth) error {
 		had := len(s.Identities())
 		out, err = s.addIdentities(ctx, ids)
 		if len(s.Identities()) > had {
-			s.m.Replica.Read(func(t *state.State) { s.m.Watches.IdentitiesChanged(&s.watcher, t.Zxid) })
+			s.m.Replica.ReadAny(func(t *state.State) { s.m.Watches.IdentitiesChanged(&s.watcher, t.Zxid) })
 		}
 	}
 	s.Audit.Auth(s.Caller(), joinSchemes(auth), ids, out, err)

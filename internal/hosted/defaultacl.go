@@ -21,7 +21,7 @@ func (s *Session) fillInDefaultACLs(steps []state.Op) {
 	if !slices.ContainsFunc(steps, asksForDefaultACL) {
 		return
 	}
-	s.m.Replica.Read(func(t *state.State) {
+	s.m.Replica.ReadAny(func(t *state.State) {
 		acls := pendingACLs{t, map[string][]state.ACL{}}
 		for i := range steps {
 			o := &steps[i]

@@ -7,9 +7,11 @@
 // The main parts are:
 //
 //   - [Replica] owns the state, the lock that guards it, and the table of live
-//     sessions (replica.go, checkpoints.go).
+//     sessions (replica.go, checkpoints.go). It also estimates the ensemble's
+//     time (clock.go).
 //   - [Manager] opens, attaches and ends sessions (manager.go, local.go,
-//     auth.go).
+//     auth.go), and waits until the state is recent enough for a caller
+//     (need.go).
 //   - heartbeater renews the sessions' leases with the leader (heartbeat.go).
 //   - [Session] implements session.Backend for one session (session.go,
 //     read.go, write.go and others).

@@ -33,7 +33,7 @@ func (s *Session) Changes(ctx context.Context, at session.Target, q feed.Query) 
 	if ring == nil {
 		return feed.Page{}, at.Reject(state.ErrUnimplemented, "the member keeps no feed (Config.FeedBytes)")
 	}
-	if err := s.m.AwaitReadable(ctx, at.Op, at.Path); err != nil {
+	if err := s.m.Await(ctx, Loaded, at.Op, at.Path); err != nil {
 		return feed.Page{}, err
 	}
 	s.m.Replica.countRead()
@@ -88,7 +88,7 @@ func (s *Session) checkCursor(ctx context.Context, at session.Target, cursor sta
 		return false, &zkerr.Error{Op: at.Op, Path: at.Path, Code: state.ErrCompacted, Err: state.NotOurs(cursor)}
 	}
 	var forgotten bool
-	s.m.Replica.Read(func(t *state.State) { forgotten = t.Forgotten(cursor) })
+	s.m.Replica.ReadAny(func(t *state.State) { forgotten = t.Forgotten(cursor) })
 	if forgotten {
 		return false, at.Reject(state.ErrCompacted, "zxid "+cursor.String()+" is too many leaders ago")
 	}

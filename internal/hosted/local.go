@@ -116,7 +116,7 @@ func (m *Manager) unlessStopped(op string, s *Session) (*Session, error) {
 func (m *Manager) newLocal(who credentials, cfg session.Config) *Session {
 	cfg.External = true
 	s := m.newSession(who, 0, cfg, time.Now())
-	s.created = m.Replica.Time().UnixMilli()
+	s.created = m.now().UnixMilli()
 	s.scope.Store(scopeMember)
 	return s
 }
@@ -135,7 +135,8 @@ func (m *Manager) AttachLocal(id state.SessionID, password []byte, cfg session.C
 	if s, here, err := m.attachLocal(credentials{id, string(password), ids}, cfg); here {
 		return s, err
 	}
-	if id&state.LocalID == 0 || m.Replica.live(id) != nil || m.Replica.record(id) != nil {
+	// The session may have been upgraded, which only a loaded state shows.
+	if id&state.LocalID == 0 || !m.Ensemble.Reads.Loaded() || m.Replica.live(id) != nil || m.Replica.record(id) != nil {
 		return nil, &zkerr.Error{Op: op, Code: state.ErrUnavailable}
 	}
 	return nil, &zkerr.Error{Op: op, Code: state.ErrSessionExpired}

@@ -23,7 +23,7 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 	case opt == session.Linearizable && s.ReadOnly:
 		return session.RejectReadOnly(at.Op, at.Path)
 	case opt == session.Linearizable:
-		return s.m.AwaitCommitted(ctx, at.Op, at.Path)
+		return s.m.Await(ctx, Current, at.Op, at.Path)
 	}
 	return nil
 }
@@ -31,7 +31,7 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 // Read calls fn with the state while holding the read lock. If fn returns a
 // nonzero code, Read converts the code to an error.
 func (s *Session) Read(ctx context.Context, op, path string, fn func(*state.State) state.Code) error {
-	if err := s.m.AwaitReadable(ctx, op, path); err != nil {
+	if err := s.m.Await(ctx, Loaded, op, path); err != nil {
 		return err
 	}
 	code := s.m.Replica.serveRead(func(t *state.State) state.Code {
@@ -175,7 +175,7 @@ func (l *lister) finish() []string {
 	if l.rest != nil {
 		l.names = make([]string, 0, l.rest.NumChildren())
 		for len(l.names) < cap(l.names) {
-			l.replica.Read(func(*state.State) { l.step(l.rest) })
+			l.replica.ReadAny(func(*state.State) { l.step(l.rest) })
 		}
 	}
 	l.replica.countScanned(len(l.names))

@@ -23,7 +23,7 @@ func TestLargeDirectoryIsListedInSteps(t *testing.T) {
 	}
 	begin := func() lister {
 		l := lister{replica: r}
-		r.Read(func(st *state.State) { l.begin(st.Find("/d")) })
+		r.ReadAny(func(st *state.State) { l.begin(st.Find("/d")) })
 		return l
 	}
 	for i := range stepSize + 1 {

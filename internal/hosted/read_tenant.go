@@ -12,8 +12,7 @@ import (
 // HasTenants reports whether this member's state has reached
 // state.FormatTenants.
 func (s *Session) HasTenants() bool {
-	_, format := s.m.Replica.Ensemble()
-	return format >= state.FormatTenants
+	return s.m.Replica.Format() >= state.FormatTenants
 }
 
 // RequireTenants implements session.Backend.

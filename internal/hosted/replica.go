@@ -16,6 +16,11 @@ import (
 // Replica is a member's copy of the replicated state. It is safe for concurrent
 // use.
 //
+// The copy is empty or partly replayed after the member has started, and can be
+// arbitrarily old while the member lags or is cut off. A Replica cannot tell.
+// Code that acts on what it reads therefore goes through [Manager.Read], and
+// states its [Need].
+//
 // The lock that guards the state also guards the table of live sessions. The
 // state machine can therefore end a live session atomically with applying the
 // request that closes the session or moves it to another owner.
@@ -23,14 +28,12 @@ import (
 // Replica is a concrete type rather than an interface, so that reads do not
 // allocate.
 type Replica struct {
-	shown          atomic.Int64 // the latest time that Time has returned, or would have if it had been called
-	heard          atomic.Pointer[knownTime]
+	clock          clock
 	reads, scanned atomic.Int64
 	detaching      sync.Mutex // serializes detachChildren; taken only while mu is held
 
 	mu       sync.RWMutex // guards the fields below
 	st       *state.State
-	stamped  knownTime // st.Now as of the last entry or snapshot, and when it was set
 	sessions map[state.SessionID]*Session
 	checks   checkpoints
 	turns    turns
@@ -45,14 +48,16 @@ func NewReplica() *Replica {
 	}
 }
 
-// Read calls fn under the read lock.
-func (r *Replica) Read(fn func(*state.State)) {
+// ReadAny calls fn under the read lock, with whatever state the member has. It
+// is for callers that describe this member's copy, or that already know the
+// copy to be recent enough, for example because they have just written to it.
+func (r *Replica) ReadAny(fn func(*state.State)) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	fn(r.st)
 }
 
-// serveRead is like Read, but for a read that a session makes. It counts the
+// serveRead is like ReadAny, but for a read that a session makes. It counts the
 // read in the metrics, and returns fn's code.
 func (r *Replica) serveRead(fn func(*state.State) state.Code) state.Code {
 	r.countRead()
@@ -140,12 +145,19 @@ func (r *Replica) Applied() state.Zxid {
 	return r.st.Zxid
 }
 
-// Ensemble returns the ensemble's ID and the data format of its state. The ID
-// is "" until the ensemble's first leader has chosen it.
-func (r *Replica) Ensemble() (id string, format uint64) {
+// ClusterID returns the ensemble's ID. It is known once the member has applied a
+// snapshot or the first leader's first entry.
+func (r *Replica) ClusterID() (id string, known bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.st.Cluster, r.st.Format
+	return r.st.Cluster, r.st.Cluster != ""
+}
+
+// Format returns the data format that this member's state has reached.
+func (r *Replica) Format() uint64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.st.Format
 }
 
 // Skipped reports whether the ensemble has moved past zxid z without ever
@@ -154,62 +166,6 @@ func (r *Replica) Skipped(z state.Zxid) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.st.Skipped(z)
-}
-
-// Now estimates the ensemble's time in milliseconds. It returns the timestamp
-// of the last applied entry plus the time that has since passed on the local
-// clock.
-func (r *Replica) Now() int64 {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.st.Now + time.Since(r.stamped.at).Milliseconds()
-}
-
-// knownTime pairs a reading of the ensemble's time, in milliseconds, with the
-// local time at which this member learned it. now is 0 if no reading was
-// available.
-type knownTime struct {
-	now int64
-	at  time.Time
-}
-
-// continued extrapolates the ensemble's time from k to the present, using the
-// local clock. It returns 0 if k is nil or holds no reading.
-func (k *knownTime) continued() int64 {
-	if k == nil || k.now == 0 {
-		return 0
-	}
-	return k.now + time.Since(k.at).Milliseconds()
-}
-
-// HeardTime implements ensemble.Machine.
-func (r *Replica) HeardTime(now int64) {
-	r.show(r.heard.Load().continued())
-	r.heard.Store(&knownTime{now, time.Now()})
-}
-
-// Time returns the ensemble's time as it is shown to the host program. Unlike
-// Now, it also uses the time that the leader reports when it polls this member,
-// so it does not lag by the time that an entry takes to be applied.
-//
-// The results of Time never go backwards, although both of its sources can.
-// After an outage, the leader's next poll may report no time, and the next log
-// entry may carry a timestamp from before the outage. The Replica therefore
-// keeps a lower bound on the results (see Replica.show). It also raises that
-// bound just before it replaces the reading from either source, so that time
-// that passed without any call to Time is not lost.
-func (r *Replica) Time() time.Time {
-	return time.UnixMilli(r.show(max(r.Now(), r.heard.Load().continued())))
-}
-
-// show raises the lower bound on the results of Time to now, unless the bound
-// is already higher. It returns the new bound.
-func (r *Replica) show(now int64) int64 {
-	shown := r.shown.Load()
-	for now > shown && !r.shown.CompareAndSwap(shown, now) {
-		shown = r.shown.Load()
-	}
-	return max(now, shown)
 }
 
 // Checkpoint returns the digest of the state after the last batch.
@@ -302,21 +258,20 @@ func (l Locked) State() *state.State { return l.r.st }
 
 // Stamped records that the state's timestamp was updated at the local time at.
 func (l Locked) Stamped(at time.Time) {
-	l.restamp(at)
+	l.r.clock.stamp(l.r.st.Now, at)
 	l.r.turns.stamped(l.r.st.Now, at)
 }
 
-func (l Locked) restamp(at time.Time) {
-	l.r.show(l.r.stamped.continued())
-	l.r.stamped = knownTime{l.r.st.Now, at}
-}
+// StampIsRecent records that the state's timestamp was issued after this member
+// started, so that it tells the ensemble's present time.
+func (l Locked) StampIsRecent() { l.r.clock.confirm() }
 
 // Replace installs the state that was loaded from a snapshot, and returns the
 // previous state.
 func (l Locked) Replace(st *state.State) (old *state.State) {
 	old = l.r.st
 	l.r.st, l.r.checks = st, checkpoints{}
-	l.restamp(time.Now())
+	l.r.clock.stamp(st.Now, time.Now())
 	return old
 }
 

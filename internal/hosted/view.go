@@ -37,11 +37,11 @@ func (s *Session) OpenView(ctx context.Context) (session.View, error) {
 // Pin is like OpenView, but returns the concrete type, for callers that need
 // direct access to the tree.
 func (s *Session) Pin(ctx context.Context) (*View, error) {
-	if err := s.m.AwaitReadable(ctx, "view", ""); err != nil {
+	v, err := s.m.Pin(ctx)
+	if err != nil {
 		return nil, err
 	}
 	s.m.Replica.countRead()
-	v := s.m.Replica.Pin()
 	if s.hasExpired() {
 		v.Release()
 		return nil, s.RejectRead("view", "", state.ErrSessionExpired)
@@ -50,12 +50,15 @@ func (s *Session) Pin(ctx context.Context) (*View, error) {
 	return v, nil
 }
 
-// Pin returns a View of the current state, which stays pinned until the View is
-// released. The View does not check permissions.
-func (r *Replica) Pin() *View {
-	v := &View{replica: r}
-	r.Update(func(l Locked) { l.State().OpenViewIn(&v.pinned) })
-	return v
+// Pin waits until the member's state is [Loaded], and returns a View of it,
+// which stays pinned until it is released. The View does not check permissions.
+func (m *Manager) Pin(ctx context.Context) (*View, error) {
+	if err := m.Await(ctx, Loaded, "view", ""); err != nil {
+		return nil, err
+	}
+	v := &View{replica: m.Replica}
+	m.Replica.Update(func(l Locked) { l.State().OpenViewIn(&v.pinned) })
+	return v, nil
 }
 
 // Zxid implements session.View.
@@ -68,7 +71,7 @@ func (v *View) Release() { v.replica.Release(&v.pinned) }
 // returns a nonzero code, Read converts the code to an error.
 func (v *View) Read(op, path string, fn func(*state.View) state.Code) error {
 	code := state.ErrViewExpired
-	v.replica.Read(func(*state.State) {
+	v.replica.ReadAny(func(*state.State) {
 		if !v.pinned.Expired {
 			code = fn(&v.pinned)
 		}

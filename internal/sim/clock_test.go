@@ -23,6 +23,8 @@ type clocks struct {
 	rand *rand.Rand
 	most time.Duration // the largest initial error
 	off  map[int]time.Duration
+
+	jumped time.Duration // the sum of the sizes of all jumps
 }
 
 func newClocks(seed uint64, most time.Duration) *clocks {
@@ -49,6 +51,15 @@ func (c *clocks) jump(i int, by time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.off[i] += by
+	c.jumped += by.Abs()
+}
+
+// explain reports whether the errors and jumps of the clocks so far can account
+// for a member that believes the time to be now.
+func (c *clocks) explain(now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Until(now).Abs() <= c.most+c.jumped+time.Minute
 }
 
 // timestampCheck collects the timestamp of each zxid.

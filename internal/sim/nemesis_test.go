@@ -206,7 +206,10 @@ func (n *nemesis) change(ctx context.Context, i int) error {
 		n.joined++
 		voter := n.rand.IntN(3) > 0
 		n.r.struck("add a member", "voter: %v", voter)
-		_, err := n.c.Add(ctx, voter)
+		added, err := n.c.Add(ctx, voter)
+		if err == nil {
+			n.r.opened(added)
+		}
 		return err
 	case n.left < 0:
 		n.left = i
@@ -248,6 +251,7 @@ func (n *nemesis) heal(ctx context.Context) error {
 		if err := n.c.Restart(ctx, i); err != nil {
 			return fmt.Errorf("restart %s: %w", zktest.Name(i), err)
 		}
+		n.r.opened(i)
 	}
 	return nil
 }

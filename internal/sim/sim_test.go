@@ -141,6 +141,8 @@ type run struct {
 
 	bottlenecks bottlenecks // only where faults last
 
+	asksEarly bool // see beginAskingEarly
+
 	taps    *taps
 	outside remotes
 	killed  sync.Map     // has the ids of the sessions that the nemesis has killed
@@ -214,6 +216,9 @@ func withRun(t *testing.T, sh shape, play func(*run)) {
 // playAllParts runs all clients under faults, and makes all checks.
 func (r *run) playAllParts() {
 	t, sh, whole, ctx := r.t, r.shape, r.whole, context.Background()
+	if r.degradedFor == 0 { // lasting faults are measured by the members' traffic and waits
+		r.beginAskingEarly()
+	}
 	r.parts = r.chosen()
 	for i, p := range r.parts {
 		for client := range p.clients {
@@ -449,6 +454,7 @@ func (r *run) check() {
 		r.t.Error(err)
 	}
 	r.same(ctx)
+	r.sameTime()
 	sessions, err := s.Member().Sessions(ctx)
 	if err != nil {
 		r.t.Error(err)

@@ -8,17 +8,20 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"go.uber.org/goleak"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/admin"
 	"github.com/zk/zk/internal/raftstore"
 	"github.com/zk/zk/internal/testkit"
 	"github.com/zk/zk/internal/testproc"
@@ -38,9 +41,9 @@ var (
 
 type settings struct {
 	zk.Peer
-	Peers     []zk.Peer
-	Dir, Port string
-	CanStall  bool
+	Peers              []zk.Peer
+	Dir, Port, Console string
+	CanStall           bool
 }
 
 // disk has a member's usual files. Writes hang while stall is locked.
@@ -95,6 +98,11 @@ func runMember(s settings) (err error) {
 		return err
 	}
 	go (&wire.Server{Member: p.Member}).Serve(port)
+	console, err := net.Listen("tcp", s.Console)
+	if err != nil {
+		return err
+	}
+	go http.Serve(console, &admin.Handler{Member: p.Member, Auth: admin.Local(admin.Read)})
 	orders := bufio.NewScanner(os.Stdin)
 	for orders.Scan() {
 		verb, arg, _ := strings.Cut(orders.Text(), " ")
@@ -131,6 +139,11 @@ func (p *program) obey(ctx context.Context, verb, arg string) (err error) {
 		err = p.enqueue(ctx, arg)
 	case "work":
 		err = p.work(ctx)
+	case "delay":
+		jobs := recipes.NewQueue[string](p.Member, arg)
+		if _, err = jobs.Enqueue(ctx, "soon", recipes.EnqueueOptions{Delay: 10 * time.Millisecond}); err == nil {
+			_, err = jobs.Take(ctx)
+		}
 	case "release":
 		err = p.held[arg].Release(ctx)
 	case "holds", "lost":
@@ -158,7 +171,7 @@ func startThree(tb testing.TB, canStall bool) (all []*member) {
 		peers = append(peers, zk.Peer{ID: id, Addr: testproc.FreeAddr(tb)})
 	}
 	for _, p := range peers {
-		m := &member{tb: tb, settings: settings{p, peers, tb.TempDir(), testproc.FreeAddr(tb), canStall}}
+		m := &member{tb: tb, settings: settings{p, peers, tb.TempDir(), testproc.FreeAddr(tb), testproc.FreeAddr(tb), canStall}}
 		m.start(memberCommand(m.settings))
 		all = append(all, m)
 	}

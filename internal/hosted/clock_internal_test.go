@@ -14,6 +14,36 @@ func applyStamp(r *Replica, now int64) {
 	r.Update(func(l Locked) {
 		l.State().Advance(state.Stamp{Now: now})
 		l.Stamped(time.Now())
+		l.StampIsRecent()
+	})
+}
+
+func timeOf(t *testing.T, r *Replica) time.Time {
+	t.Helper()
+	now, known := r.Time()
+	if !known {
+		t.Fatal("the time is unknown, want it known")
+	}
+	return now
+}
+
+func TestReplayedStampsDoNotTellTheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewReplica()
+		if now, ok := r.ContinuedStamp(); ok {
+			t.Errorf("an empty replica has the stamp %d, want none", now)
+		}
+		yesterday := state.New()
+		yesterday.Advance(state.Stamp{Now: time.Now().Add(-24 * time.Hour).UnixMilli()})
+		r.Update(func(l Locked) { l.Replace(yesterday) })
+		r.HeardTime(0)
+		if now, known := r.Time(); known {
+			t.Errorf("the time is %v after an old snapshot, want it unknown", now)
+		}
+		r.HeardTime(time.Now().UnixMilli())
+		if lag := time.Since(timeOf(t, r)); lag != 0 {
+			t.Errorf("the time is behind by %v after a poll, want 0", lag)
+		}
 	})
 }
 
@@ -54,7 +84,7 @@ func TestOutageDoesNotSetTimeBack(t *testing.T) {
 				r, before := NewReplica(), time.Now().UnixMilli()
 				applyStamp(r, before)
 				outage(r, before)
-				if lag := time.Since(r.Time()); lag != 0 {
+				if lag := time.Since(timeOf(t, r)); lag != 0 {
 					t.Errorf("the time is behind by %v, want 0", lag)
 				}
 			})
@@ -72,7 +102,7 @@ func TestTimeWaitsForASlowerLeader(t *testing.T) {
 			r.HeardTime(now)
 			applyStamp(r, now)
 		}
-		if ahead := r.Time().UnixMilli() - now; ahead != 100 {
+		if ahead := timeOf(t, r).UnixMilli() - now; ahead != 100 {
 			t.Errorf("the time is ahead by %d ms, want the 100 of the last second", ahead)
 		}
 	})

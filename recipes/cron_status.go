@@ -72,7 +72,7 @@ type cronRecord struct {
 	// Cursor is the time up to which every tick has been either started or
 	// skipped. It moves backwards only after the voters' clocks were set back,
 	// and never to before a tick that has started. This guarantees that no tick
-	// is started as a new run twice.
+	// is started as a new run twice. The only exception is the repair method.
 	Cursor time.Time `json:"cursor"`
 
 	// Rewound is where Cursor was before it moved backwards. It is zero unless

@@ -123,6 +123,10 @@ const (
 	leaseVersion = 1
 	leaseTime    = "2006-01-02T15:04:05"
 
+	// leaseSlack is the most that rounding and delayStart can add to the end of
+	// a lease.
+	leaseSlack = time.Second + maxTimeLag
+
 	// leaseExtension is the name of a child of the lease_holder znode. A
 	// renewal creates this child if the TimedLease's For field has grown beyond
 	// the TTL that lease_holder was created with. A znode with a child does not
@@ -319,6 +323,9 @@ func (t *TimedLease) readSlot(ctx context.Context, s *zk.Session, dir string) (*
 	if err != nil {
 		return nil, &DecodeError{Path: p.path, Zxid: st.Mzxid, Err: fmt.Errorf("%w: %w", ErrMismatch, err)}
 	}
+	if end, ok := repairEnd(p.end, t.For, st.Mtime, s.Now()); ok {
+		p.end = end.Add(leaseSlack) // a holder with the damaged clock relies on the lease for that much longer
+	}
 	return p, nil
 }
 
@@ -382,8 +389,7 @@ func (t *TimedLease) get(ctx context.Context, s *zk.Session, p *slot) (*Held, er
 	//
 	// Cap the duration at about t.For. If s.Now is far ahead of st.Mtime, the
 	// stored end time is too late, and the znode's TTL expires before it.
-	const slack = time.Second + maxTimeLag // the most that rounding and delayStart can add to end
-	left := min(end.Sub(st.Mtime)-slack, t.For) + slack - time.Millisecond - time.Since(sent)
+	left := min(end.Sub(st.Mtime)-leaseSlack, t.For) + leaseSlack - time.Millisecond - time.Since(sent)
 	if renews {
 		if t.current.extend(s, st.Mzxid, end, left) {
 			return t.current.held, nil

@@ -50,6 +50,9 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	if past.Count <= 0 {
 		past = postponements{Since: now.UnixMilli()}
 	}
+	if damagedTime(time.UnixMilli(past.Since), m.stored.Stat.Mtime, now) { // the history was written with the entry
+		past.Since = now.UnixMilli()
+	}
 	m.postponed = postponements{Count: past.Count + 1, Since: past.Since}
 	delay = nthPostponement(past.Count)
 	over = past.Count >= minPostponements && now.Sub(time.UnixMilli(past.Since)) >= maxPostponement

@@ -4,7 +4,7 @@ import { attempt, confirmAction, outcomeOf } from "./action.js";
 import { at, call, get, orNull, Problem } from "./api.js";
 import { count, h, many } from "./dom.js";
 import { pathInput } from "./enqueue.js";
-import { jobRoute, jobsOf, keyOf, shorten, shownArgs } from "./jobs.js";
+import { jobRoute, keyOf, shorten, shownArgs } from "./jobs.js";
 
 /** @typedef {import("./api.js").Job} Job */
 /** Asks whether to change some jobs of the queue at path, and returns true if they were changed. which describes the jobs. @typedef {(path: string, jobs: Job[], which?: string) => Promise<boolean>} Action */
@@ -95,7 +95,7 @@ export async function forAll(action, path, filters, signal) {
     do {
       /** @type {import("./api.js").JobPage} */
       const page = await get(`${at(path, "queues")}?${new URLSearchParams({ ...filters, after, limit: "1000" })}`, signal);
-      for (const job of jobsOf(page, filters)) jobs.push(jobs.length < listed ? job : { ...job, data: "", error: "" }); // the dialog shows only the first ones
+      for (const job of page.jobs) jobs.push(jobs.length < listed ? job : { ...job, data: "", error: "" }); // the dialog shows only the first ones
       after = page.next ?? "";
     } while (after);
     if (!jobs.length) return `There are no ${noun}s.`;

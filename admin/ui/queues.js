@@ -5,7 +5,7 @@ import { at, call, get, orNull } from "./api.js";
 import { count, duration, errorText, h, href, many, moment, render, since, znodeLink } from "./dom.js";
 import { enqueue } from "./enqueue.js";
 import { cancel, forAll, isQueue, purge, redrive, runNow } from "./jobactions.js";
-import { jobFinder, jobsOf, keyOf, options, queueLink, runner, shorten, shownArgs, state } from "./jobs.js";
+import { jobFinder, keyOf, options, queueLink, runner, shorten, shownArgs, state } from "./jobs.js";
 import { pagedTable, total } from "./table.js";
 
 /** @typedef {import("./app.js").Context} Context */
@@ -98,7 +98,7 @@ function queueNotes(ctx, path) {
 /** Describes how many jobs a queue has, and how many of them match the filters. @param {JobPage} q @param {Asked} asked */
 function jobCounts(q, { filters, after }) {
   const all = `${many(q.items ?? 0, "job")}, ${count(q.taken ?? 0)} running, ${q.retrying ? `${count(q.retrying)} retrying, ` : ""}${many(q.deadLetters ?? 0, "dead letter")} here${q.outcomes ? `, ${many(q.outcomes, "kept outcome")}` : ""}`;
-  return Object.keys(filters).length ? `${many(jobsOf(q, filters).length, "match", "matches")}${q.next || after ? " on this page" : ""}. Whole queue: ${all}` : all;
+  return Object.keys(filters).length ? `${many(q.jobs.length, "match", "matches")}${q.next || after ? " on this page" : ""}. Whole queue: ${all}` : all;
 }
 
 /** Shows the jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
@@ -180,7 +180,7 @@ function queue(page, ctx, path) {
     empty: "There are no jobs.",
     rows: (q, asked) => {
       reselect(q, asked);
-      return jobsOf(q, asked.filters).map((job) => row(job, q, asked));
+      return q.jobs.map((job) => row(job, q, asked));
     },
   });
   const finder = jobFinder(ctx, path, (queue, job) => jobButtons(queue, [job])), notes = queueNotes(ctx, path);

@@ -377,16 +377,9 @@ func TestConsoleFiltersByTenant(t *testing.T) {
 	b.confirm()
 	wantJobs(t, q, "g 1", "none", "a later")
 
-	proxy.breaks("GET /write/api/v1/queues/", func(w http.ResponseWriter, r *http.Request, member http.Handler) {
-		query := r.URL.Query()
-		query.Del("tenant") // as a member of an earlier release does
-		r.URL.RawQuery = query.Encode()
-		member.ServeHTTP(w, r)
-	})
 	b.click("[data-run-all]")
 	b.shows("dialog", "Run 1 scheduled job of the tenant")
 	b.confirm()
-	proxy.heal()
 
 	b.open("/write/#/queues/dead")
 	b.until(`[...document.querySelectorAll("[data-label=tenant] a")].find((a) => a.innerText === "globex" && (a.click(), true)) !== undefined`)

@@ -50,7 +50,6 @@ func webRegistry(t *testing.T, ctx context.Context, s *zk.Session, n int) (*reci
 	return r, codec
 }
 
-// REG-L3.
 func TestRegistryCostsDoNotGrowWithInstances(t *testing.T) {
 	measure := func(n int) (picks, changes uint64) {
 		quietBubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {

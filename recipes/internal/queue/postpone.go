@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/clock"
 )
 
 const (
@@ -51,6 +52,10 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	past := m.stored.history.Undecodable
 	if past.Count <= 0 {
 		past = postponements{Since: now.UnixMilli()}
+	}
+	// The history was written together with the entry, so they have one Mtime.
+	if clock.DamagedTime(time.UnixMilli(past.Since), m.stored.Stat.Mtime, now) {
+		past.Since = now.UnixMilli()
 	}
 	m.postponed = postponements{Count: past.Count + 1, Since: past.Since}
 	delay = nthPostponement(past.Count)

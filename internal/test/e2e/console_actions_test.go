@@ -345,7 +345,7 @@ func TestConsoleKeepsItsPlace(t *testing.T) {
 func TestConsoleFiltersByTenant(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	m, b, proxy := consoleBehindProxy(t)
+	m, b, _ := consoleBehindProxy(t)
 	const acme = "<b>acme</b> & co"
 	q, dead := recipes.NewQueue[string](m, "/mail"), recipes.NewQueue[string](m, "/dead")
 	add := func(job, tenant string, delay time.Duration) {

@@ -124,7 +124,7 @@ func TestDamagedClockSchedulesContinueFromThePresent(t *testing.T) {
 				if got := ticks(); got != row.ticks {
 					t.Errorf("got ticks %q, want %q", got, row.ticks)
 				}
-				if got := log.linesWith(repairWarning); len(got) != row.warnings {
+				if got := log.LinesWith(repairWarning); len(got) != row.warnings {
 					t.Errorf("got warnings %q, want %d", got, row.warnings)
 				}
 			})
@@ -171,7 +171,7 @@ func TestDamagedClockSparesDistantTick(t *testing.T) {
 		st, err := recipes.NewCron(s, "/cron/distant", nil).Status(ctx)
 		must(t, err)
 		if !st.Next.Equal(only) || log.has(repairWarning) {
-			t.Errorf("got next tick %v and warnings %q, want %v and none", st.Next, log.linesWith(repairWarning), only)
+			t.Errorf("got next tick %v and warnings %q, want %v and none", st.Next, log.LinesWith(repairWarning), only)
 		}
 	})
 }

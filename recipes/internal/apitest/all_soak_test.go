@@ -28,7 +28,7 @@ import (
 	"github.com/zk/zk/transport/memnet"
 )
 
-// holdData are the uses whose znodes the program has to delete, as docs/rare-cases.md says.
+// holdData are the uses whose znodes the program has to delete, as docs/recipes.md says.
 var holdData = []string{
 	"Migrate", "NewBarrier", "NewCounter", "NewCron", "NewLatch", "NewModel", "NewQueue", "NewShardedQueue", "NewTree", "NewTwoPhase",
 }

@@ -170,7 +170,7 @@ func TestDamagedClockSparesDistantTick(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		st, err := recipes.NewCron(s, "/cron/distant", nil).Status(ctx)
 		must(t, err)
-		if !st.Next.Equal(only) || log.has(repairWarning) {
+		if !st.Next.Equal(only) || log.Has(repairWarning) {
 			t.Errorf("got next tick %v and warnings %q, want %v and none", st.Next, log.LinesWith(repairWarning), only)
 		}
 	})

@@ -13,7 +13,8 @@
 // and their clocks are wrong and jump. With some seeds, members also join and
 // leave, or are observers. At the same time, simulated callers use znodes as
 // registers, and use transactions, sessions, TTL znodes, watches, change feeds
-// and the recipes.
+// and the recipes. Another caller asks each member everything that it can be
+// asked, from the moment at which Open returns (early_test.go).
 //
 // If the seed is an even number, half of the sessions belong to Go clients
 // instead of members. The clients' connections also break, stall and lose

@@ -140,7 +140,7 @@ func TestSecretFileMayHaveComments(t *testing.T) {
 		{"#" + old + "\n" + next + "\n", next, false},
 		{"\ufeff# renewed in May\r\n" + next + "\r\n# " + old, next, false},
 		{transport.Secret(utf16Of(string("# May\r\n"+next+"\r\n"), binary.LittleEndian)), next, false},
-		{"\ufeff" + old + "\r\n\ufeff" + next + "\xfc", old + " " + next + "\xfc", false},
+		{"\ufeff" + old + "\r\ufeff" + next + "\ufeff\xfc", old + " " + next + "\xfc", false},
 		{" #" + old + "\n" + next + "#\n", "#" + old + " " + next + "#", true},
 		{next + " #" + old, next + " #" + old, true},
 		{"#" + old + "\n", "#" + old, true},

@@ -3,10 +3,8 @@
 package textfile
 
 import (
-	"bufio"
 	"bytes"
 	"io"
-	"math"
 	"strings"
 	"sync"
 
@@ -28,8 +26,10 @@ func NewReader(r io.Reader) io.Reader {
 // two Files with == to detect a change.
 type File struct{ Name, Text string }
 
-// Read reads and decodes a file that contains settings or keys. The file's lines
-// may end in LF or CRLF, and all lines of the result end in LF.
+// Read reads and decodes a file that contains settings or keys. Byte-order
+// marks and carriage returns have no meaning in such a file, so the result
+// contains neither. A carriage return in the middle of a line becomes a line
+// feed.
 //
 // If name is a pipe, it is read only once, and later calls return the same
 // text.
@@ -39,22 +39,10 @@ func Read(name string) (File, error) {
 		return File{}, exit.AsUsage(err)
 	}
 	text, err := Decode(name, b)
-	if err != nil {
-		return File{}, err
-	}
-	var all strings.Builder
-	lines := bufio.NewScanner(strings.NewReader(text))
-	lines.Buffer(nil, math.MaxInt) // with no limit on a line, Scan cannot fail
-	for lines.Scan() {
-		if strings.Contains(lines.Text(), "\r") { // a comment would hide all the lines after it
-			return File{}, exit.Usagef("%s has a carriage return in the middle of a line: "+
-				"end lines with LF or CRLF", name)
-		}
-		// Files that were concatenated, such as the certificates of a bundle,
-		// leave their byte order marks at the start of a line.
-		all.WriteString(strings.TrimLeft(lines.Text(), "\ufeff") + "\n")
-	}
-	return File{name, all.String()}, nil
+	// The parsers cannot do this themselves. For example, the properties loader
+	// misreads a backslash before CRLF, and files that were concatenated have
+	// byte order marks in the middle.
+	return File{name, strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(text)}, err
 }
 
 // streams caches the contents of the pipes that Read has read, by name. zkctl

@@ -71,10 +71,16 @@ func ReadSettings(name string) ([]Setting, error) {
 }
 
 func parseSettings(f textfile.File) (list []Setting, err error) {
-	// ZooKeeper reads the file as Latin-1, but editors write UTF-8. Any bytes
-	// are valid Latin-1, so that choice would silently misread a path in UTF-8.
+	// ZooKeeper reads the file as Latin-1, but most editors write UTF-8. Use
+	// Latin-1 only if nothing outside ASCII is valid UTF-8, so that one comment
+	// in Latin-1 cannot change a path in UTF-8.
 	loader := properties.Loader{Encoding: properties.UTF8, DisableExpansion: true}
-	all, err := loader.LoadBytes([]byte(f.Text))
+	if valid := strings.ToValidUTF8(f.Text, ""); utf8.RuneCountInString(valid) == len(valid) {
+		loader.Encoding = properties.ISO_8859_1
+	}
+	// Java allows a backslash at the very end, but the loader needs a newline
+	// after it.
+	all, err := loader.LoadBytes([]byte(f.Text + "\n"))
 	if err != nil {
 		// The loader's own message may quote a password. These are the only two
 		// things that it rejects.
@@ -83,9 +89,9 @@ func parseSettings(f textfile.File) (list []Setting, err error) {
 	}
 	for _, key := range all.Keys() {
 		s := Setting{Key: trim(key), Value: trim(all.GetString(key, "")), File: f.Name}
-		// Decoding turns Latin-1 and damaged UTF-16 into U+FFFD, and also the
-		// two \u escapes of a surrogate pair. Reject that character, because a
-		// path that contains it would name the wrong directory.
+		// Decoding turns damaged UTF-8 and UTF-16 into U+FFFD, and also the two
+		// \u escapes of a surrogate pair. Reject that character, because a path
+		// that contains it would name the wrong directory.
 		if strings.ContainsRune(s.Key+s.Value, utf8.RuneError) {
 			return nil, s.Errorf(`a character cannot be decoded: save the file as UTF-8, and write it without \u`)
 		}

@@ -23,14 +23,15 @@ func TestPropertiesSyntax(t *testing.T) {
 		`a\ b\=c=D\:\\zk\data\tx`:                 "a b=c=D:\\zkdata\tx|",
 		`a=\u00fcü😀`:                              "a=üü😀|",
 		"# Z\xfcrich\nb=Zürich":                   "b=Zürich|",
+		"# Z\xfcrich\na=Z\xfcrich":                "a=Zürich|",
+		"# x\ra=1\rb=2\r":                         "a=1|b=2|",
 		"a=1\n\ufeffb=2":                          "a=1|b=2|",
 		"\xff\xfea\x00=\x001\x00":                 "a=1|",
 
 		"a=1\n# b\n\n  dataDir = C:\\users\nc=2": `zoo.cfg: a \u lacks`,
 		"a=1\\\n2\nb:3\\\n  \\u12":               `zoo.cfg: a \u lacks`,
 		"password\n  =hunter2":                   "a line has no key",
-		"a=1\rb=2\r":                             "end lines with LF or CRLF",
-		"a=Z\xfcrich":                            "zoo.cfg: a: a character cannot be decoded: save the file as UTF-8",
+		"a=Z\xfcrich\nb=Zürich":                  "zoo.cfg: a: a character cannot be decoded: save the file as UTF-8",
 		`a=\ud83d\ude00`:                         "zoo.cfg: a: a character cannot be decoded",
 	} {
 		list, err := ReadSettings(save(t, "zoo.cfg", text))

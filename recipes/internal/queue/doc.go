@@ -40,8 +40,8 @@
 // Files that share a prefix, such as enqueue.go and enqueue_key.go, belong
 // together.
 //
-//   - Adding jobs: enqueue.go and put.go, with full.go and room.go for producers
-//     that wait for room.
+//   - Adding jobs: enqueue.go and put.go, with full.go for producers that wait
+//     for room.
 //   - Receiving jobs: consume.go and claim.go, with idle.go for the loops of Work
 //     that have no job.
 //   - What is stored about a job: entry.go, record.go for a job with an ID, and

@@ -151,12 +151,15 @@ func message[T any](core *queue.Message[T], err error) (*Message[T], error) {
 	return m, err
 }
 
-// delivery is empty for a Message that the test of a handler has made.
+// delivery has no job for a Message that the test of a handler has made.
 func (m *Message[T]) delivery() *queue.Message[T] {
-	if m.core == nil {
-		return new(queue.Message[T])
+	switch {
+	case m.core != nil:
+		return m.core
+	case m.Held != nil:
+		return &queue.Message[T]{Handle: m.Held.core}
 	}
-	return m.core
+	return new(queue.Message[T])
 }
 
 // ID returns the job's [EnqueueOptions.ID], or "" if it has none. For a dead
@@ -221,7 +224,7 @@ func (m *Message[T]) Ack(ctx context.Context) error { return m.AckWith(ctx) }
 // same as if you had committed the operations in a transaction of their own.
 // The message's Result counts towards the size of the transaction.
 func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
-	return m.core.AckWith(ctx, m.Result, steps...)
+	return m.delivery().AckWith(ctx, m.Result, steps...)
 }
 
 // Nack requeues the job, so that it can be received again once the given delay

@@ -15,6 +15,22 @@ import (
 	"github.com/zk/zk/zktest"
 )
 
+// The test of a handler may make a Message itself, with a lock in place of the claim.
+func TestHandMadeMessage(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := &recipes.Message[int]{Value: 1}
+		if got := m.ID() + m.OrderKey() + m.Tenant() + m.LastError(); got != "" || m.Attempt()+m.Deliveries() != 0 {
+			t.Errorf("got %q, attempt %d and %d deliveries, want zero values", got, m.Attempt(), m.Deliveries())
+		}
+		h, err := recipes.NewLock(session(t, ctx, c.Member(0)), "/lock").Acquire(ctx)
+		must(t, err)
+		m.Held = h
+		wants(t, m.Ack(ctx), zk.ErrBadArguments)
+		must(t, m.Nack(ctx, 0))
+		wants(t, h.Err(), recipes.ErrReleased)
+	})
+}
+
 func TestQueueMessage(t *testing.T) {
 	bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

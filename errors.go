@@ -125,9 +125,9 @@ const (
 	ErrSuspended Code = -1001
 	// ErrClusterMismatch means that members of two different ensembles have
 	// met. Either a peer belongs to another ensemble, or this ensemble has
-	// discovered a second, larger one (see Member.Health). In addition, if
-	// Member.RecoverQuorum has rebuilt the ensemble without a member, writes on
-	// that member fail with this code.
+	// discovered a second, larger one (see Member.Health) and rejects writes.
+	// In addition, if Member.RecoverQuorum has rebuilt the ensemble without a
+	// member, writes on that member fail with this code.
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, ACL or transaction exceeds its limit.
 	ErrTooLarge Code = -1003

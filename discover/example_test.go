@@ -16,11 +16,12 @@ import (
 // they share a process and an in-memory network.
 func ExampleFunc() {
 	ctx, network := context.Background(), memnet.New(1)
+	addrs := []string{"localhost:7001", "localhost:7002", "localhost:7003"}
 	instances := discover.Func(func(context.Context) ([]string, error) { // this would normally query a registry
-		return []string{"a:7000", "b:7000", "c:7000"}, nil
+		return addrs, nil
 	})
 	var members []*zk.Member
-	for _, addr := range []string{"a:7000", "b:7000", "c:7000"} {
+	for _, addr := range addrs {
 		m, err := zk.Open(ctx, zk.Config{Transport: network.Host(addr), Discover: instances})
 		if err != nil {
 			log.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
@@ -25,14 +26,15 @@ func TestClusterNeedsNoSettingsForRealAddresses(t *testing.T) {
 		}},
 		"InMemory on a disk": {Base: zk.Config{InMemory: true}, OnDisk: t.TempDir()},
 	} {
-		c, err := zktest.Open(t.Context(), 1, cfg)
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
-		}
-		if err := c.Close(); err != nil {
-			t.Errorf("%s: %v", name, err)
-		}
+		synctest.Test(t, func(t *testing.T) { // a member without Peers waits before it serves
+			c, err := zktest.Open(t.Context(), 1, cfg)
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			if err := c.Close(); err != nil {
+				t.Errorf("%s: %v", name, err)
+			}
+		})
 	}
 }
 

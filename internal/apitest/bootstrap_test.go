@@ -543,8 +543,8 @@ func TestDiscoverBootstrapsJoinsAndReplaces(t *testing.T) {
 		for _, m := range members {
 			must(t, m.Ready(ctx))
 		}
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("it took them %v, want at most 2s", took)
+		if took := time.Since(began); took > 7*time.Second { // without disks they wait 5 s
+			t.Errorf("it took them %v, want at most 7s", took)
 		}
 		rig.Create(t, ctx, rig.Session(t, ctx, members["1"]), "/kept", zk.Persistent)
 		for i, old := range []string{"1", "2", "3", "4"} {

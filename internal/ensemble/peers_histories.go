@@ -32,7 +32,7 @@ func (p *peers) addresses(ctx context.Context) addresses {
 	cfg := p.node.cfg
 	a := addresses{given: cfg.givenAddrs(), leftOut: p.node.markers.leftOut.get()}
 	if cfg.Discover != nil {
-		found, _ := cfg.Discover(ctx) // if Discover fails, the search uses the other addresses
+		found, _ := p.discover(ctx) // if Discover fails, the search uses the other addresses
 		a.given = append(a.given, found...)
 	}
 	a.members = p.memberAddrs(ctx, p.others())

@@ -222,6 +222,9 @@ func (t *RoleTracker) explainWait(ctx context.Context) error {
 	if why := t.Leaderless(); why != "" {
 		return fmt.Errorf("%w; %s", err, why)
 	}
+	if t.node.founding.pending() {
+		return fmt.Errorf("%w; %s", err, awaitsOldEnsemble)
+	}
 	if has, all := t.node.applied.Load(), t.node.leaderCommit.Load(); has+maxLag < all {
 		err = fmt.Errorf("%w; this member is catching up: it has applied %d of %d entries of the log", err, has, all)
 	}

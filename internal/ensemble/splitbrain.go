@@ -25,9 +25,10 @@ import (
 //
 // Both ensembles keep their data, because only an operator can decide which
 // data to keep. Once the smaller ensemble knows of the larger one, it yields:
-// it reports that it is not ready, and gives no session a lease (see
-// Leases.Withheld). Because only the smaller ensemble yields, a single stray
-// instance never takes a healthy service out of rotation.
+// it reports that it is not ready, gives no session a lease (see
+// Leases.Withheld), and rejects writes (see Writer.checkYield). Because only
+// the smaller ensemble yields, a single stray instance never takes a healthy
+// service out of rotation.
 
 // splitBrain is the part that looks for other ensembles while this member
 // leads, and that describes this ensemble to members of another one.
@@ -83,20 +84,15 @@ func (b *splitBrain) watchHistories(l *leadership) {
 	// previous leader may have seen one just before this leadership began.
 	outnumberedAt := time.Now()
 	for {
-		members, sizes := b.probeEnsembles(l)
+		why, hasRival := b.compare(l)
 		if l.ctx.Err() != nil {
 			return
 		}
-		text := ""
-		if len(members) > 1 {
-			logSplitBrain(b.node.log, &b.warnedSplitBrain, members)
-			if larger := bootstrap.Largest(members, sizes); larger != b.peers.cluster() {
-				text = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
-				outnumberedAt = time.Now()
-			}
+		if why != "" {
+			outnumberedAt = time.Now()
 		}
-		if text != "" || len(members) == 1 || time.Since(outnumberedAt) > resumeAfter {
-			b.health.setSplitBrain(text)
+		if (why != "" || !hasRival || time.Since(outnumberedAt) > resumeAfter) && b.health.setSplitBrain(why) {
+			b.health.poll(l.ctx) // the followers acknowledge writes until a poll tells them
 		}
 		select {
 		case <-time.After(splitBrainEvery):
@@ -107,6 +103,31 @@ func (b *splitBrain) watchHistories(l *leadership) {
 			return
 		}
 	}
+}
+
+// compare looks for rivals once, and logs those that it finds. If one of them
+// is larger than this ensemble, compare returns the reason for yielding to it.
+func (b *splitBrain) compare(l *leadership) (why string, hasRival bool) {
+	members, sizes := b.probeEnsembles(l)
+	if len(members) == 1 || l.ctx.Err() != nil {
+		return "", false
+	}
+	logSplitBrain(b.node.log, &b.warnedSplitBrain, members)
+	if larger := bootstrap.Largest(members, sizes); larger != b.peers.cluster() {
+		why = fmt.Sprintf("%s; the other one is at %q; %s", twoEnsembles, union(members[larger]), whichToKeep)
+	}
+	return why, true
+}
+
+// answering returns the IDs of this member and of the members that have
+// answered its last health poll, by address.
+func (b *splitBrain) answering() map[string]string {
+	ids := map[string]string{}
+	for id := range b.health.roster.answers() {
+		ids[b.peers.lastAddr(id)] = id
+	}
+	ids[b.node.cfg.Advertise] = b.node.cfg.ID
+	return ids
 }
 
 // probeEnsembles looks for other ensembles of this installation. It calls only
@@ -140,16 +161,17 @@ func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string,
 			callers = b.health.strangers.every(staleFor)
 		}
 	}
-	own, seen := []string{cfg.Advertise}, map[string]bool{b.node.store.StorageID: true}
-	for id := range b.health.roster.answers() {
-		own, seen[b.peers.storageOf(id)] = append(own, b.peers.lastAddr(id)), true
+	answering, seen := b.answering(), map[string]bool{b.node.store.StorageID: true}
+	for _, id := range answering {
+		seen[b.peers.storageOf(id)] = true
 	}
+	own := slices.Sorted(maps.Keys(answering))
 	members, sizes = map[string][]string{b.peers.cluster(): slices.Clone(own)}, map[string]int{}
 	found := map[string]map[string]sighting{} // by ensemble ID, then by address
 	mutual := map[string]bool{}
 	sightings := b.peers.search(ctx, without(append(at.all(), callers...), own))
 	if cfg.Discover != nil {
-		b.callLostSeeds(l.ctx, listed, own, sightings)
+		b.callLostSeeds(l, listed, answering, sightings)
 		l.seeds.update(listed, own, sightings)
 	}
 	for addr, s := range sightings {

@@ -3,11 +3,12 @@
 package ensemble
 
 import (
-	"context"
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/ensemble/bootstrap"
+	"github.com/zk/zk/internal/wait"
 )
 
 // Discover may return only a few fixed instances, called seeds, instead of all
@@ -24,22 +25,85 @@ import (
 // Both cases take a minute, because the discovered addresses may be stale and
 // lead to another installation.
 
+// lostSeedsEvery is how often a leader calls its seeds while none of them
+// belongs to an ensemble.
+const lostSeedsEvery = time.Second
+
+// seedsCalledWithin returns the time in which an ensemble calls seeds that have
+// restarted with empty directories. A health poll has to show that the old
+// seeds are gone, and a round of watchSeeds has to follow. If the leader was
+// one of the seeds, the other members have to notice that it is gone, and a
+// round of discovery.search has to follow.
+func (c *Config) seedsCalledWithin() time.Duration {
+	return max(pollEvery+pollTimeout, 2*c.Heartbeat) + lostSeedsEvery + probeTimeout
+}
+
+// watchSeeds calls the seeds while none of them belongs to an ensemble, so that
+// seeds that return empty hear of this ensemble before they bootstrap another
+// (see discovery.bootstrapDelay). As long as one seed answers the health polls,
+// watchSeeds makes no lookups and no calls. It returns when the leadership
+// ends.
+func (b *splitBrain) watchSeeds(l *leadership) {
+	answers := func(id string) bool { return id == b.node.cfg.ID || b.health.roster.get(id).answer != nil }
+	for b.node.cfg.Discover != nil && wait.Tick(l.ctx, lostSeedsEvery) {
+		// If Discover has never returned an address, this member is itself the
+		// only seed, and Discover leaves it out.
+		ids := l.seedMembers.Load()
+		if !b.peers.discovered.Load() || ids != nil && slices.ContainsFunc(*ids, answers) {
+			continue
+		}
+		if b.lookForSeeds(l) {
+			wait.Sleep(l.ctx, splitBrainEvery) // it is too late to hurry, and watchHistories takes over
+		}
+	}
+}
+
+// lookForSeeds runs one round of watchSeeds. It reports whether it has found a
+// seed that is in another ensemble.
+func (b *splitBrain) lookForSeeds(l *leadership) (taken bool) {
+	seeds, _ := b.peers.discover(l.ctx) // if the lookup fails, the next round tries again
+	answering := b.answering()
+	var sightings map[string]sighting
+	if !slices.ContainsFunc(seeds, func(addr string) bool { return answering[addr] != "" }) {
+		ctx, cancel := b.node.load.WithTimeout(l.ctx, probeTimeout)
+		defer cancel()
+		sightings = b.peers.search(ctx, seeds)
+	}
+	for _, s := range sightings {
+		if s.who.Cluster != "" && s.who.Cluster != b.peers.cluster() {
+			return true
+		}
+	}
+	b.callLostSeeds(l, seeds, answering, sightings)
+	return false
+}
+
 // callLostSeeds handles the case in which none of the discovered addresses, the
 // seeds, belongs to a member of this ensemble. It probes each seed that has no
 // ensemble yet. If a seed is in another ensemble, it records that ensemble in
-// b.withSeeds.
+// b.withSeeds. In any case, it records the IDs of the seeds that are members in
+// l.seedMembers.
 //
-// The seeds argument must be sorted. The own argument holds the addresses of
-// this ensemble's members that answer, and the sightings argument says what was
-// found at the other addresses.
-func (b *splitBrain) callLostSeeds(ctx context.Context, seeds, own []string, sightings map[string]sighting) {
-	isMember := func(addr string) bool {
-		return slices.Contains(own, addr) || sightings[addr].who.Cluster == b.peers.cluster()
-	}
-	if slices.ContainsFunc(seeds, isMember) {
+// The seeds argument must be sorted. The own argument is the result of
+// answering, and the sightings argument says what was found at the other
+// addresses.
+func (b *splitBrain) callLostSeeds(
+	l *leadership, seeds []string, own map[string]string, sightings map[string]sighting,
+) {
+	if len(seeds) == 0 {
 		return
 	}
-	ctx, cancel := b.node.load.WithTimeout(ctx, 5*time.Second)
+	var members []string
+	for _, addr := range seeds {
+		if who := sightings[addr].who; own[addr] != "" || who.Cluster == b.peers.cluster() {
+			members = append(members, cmp.Or(own[addr], who.ID))
+		}
+	}
+	l.seedMembers.Store(&members)
+	if len(members) > 0 {
+		return
+	}
+	ctx, cancel := b.node.load.WithTimeout(l.ctx, 5*time.Second)
 	defer cancel()
 	request := appendDiscoveryRequest(nil, discoveryRequest{seeds: listDigest(seeds)})
 	for _, addr := range seeds {
@@ -65,8 +129,9 @@ type partialList struct {
 	since   time.Time // since when Discover has returned addrs and has left out members
 }
 
-// update records the result of one search. Its arguments are the same as those
-// of callLostSeeds.
+// update records the result of one search. Its arguments are the sorted result
+// of Discover, the addresses of the members that answer, and what was found at
+// the other addresses.
 func (l *partialList) update(addrs, own []string, sightings map[string]sighting) {
 	reached := slices.Clone(addrs)
 	for _, addr := range addrs {

@@ -50,6 +50,10 @@ func IsTxn(raw []byte) bool {
 	return kind == ReqTxn || kind == ReqLocal || kind == ReqNumbered
 }
 
+// WritesTree reports whether an encoded request is a transaction, or uploads or
+// restores a backup.
+func WritesTree(raw []byte) bool { return IsTxn(raw) || kindOf(raw) == ReqPart || Restores(raw) }
+
 // kindOf returns the kind of an encoded request, or 0 if it is empty.
 func kindOf(raw []byte) RequestKind {
 	if len(raw) == 0 {

@@ -4,6 +4,7 @@ package wire
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
 	"log/slog"
@@ -22,7 +23,9 @@ func everywhere(l net.Listener) net.Listener {
 
 func TestPortBeyondLoopbackNeedsALogin(t *testing.T) {
 	users := map[string]string{"ops": "password"}
-	mutual := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert}
+	mutual := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool()}
+	systemRoots := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert, RootCAs: x509.NewCertPool()}
+	pinned := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert, VerifyPeerCertificate: func([][]byte, [][]*x509.Certificate) error { return nil }}
 	byCallback := &tls.Config{ClientAuth: tls.RequireAnyClientCert, VerifyConnection: func(tls.ConnectionState) error { return nil }}
 	for name, row := range map[string]struct {
 		server       *Server
@@ -33,6 +36,8 @@ func TestPortBeyondLoopbackNeedsALogin(t *testing.T) {
 		"TLS alone":              {&Server{TLS: &tls.Config{}}, true, true},
 		"optional certificate":   {&Server{TLS: &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven}}, true, true},
 		"unverified certificate": {&Server{TLS: &tls.Config{ClientAuth: tls.RequireAnyClientCert}}, true, true},
+		"the system's roots":     {&Server{TLS: systemRoots}, true, true},
+		"roots and a callback":   {&Server{TLS: pinned}, true, false},
 		"plain too":              {&Server{TLS: mutual, OnePort: true}, false, true},
 		"TLS on another port":    {&Server{TLS: mutual}, false, true},
 		"required SASL":          {&Server{SASL: SASL{Users: users, Required: true}}, false, false},
@@ -81,6 +86,28 @@ func TestCallbackCannotDropTheOnlyLogin(t *testing.T) {
 		c, err := a.dial(t, addr, a.issue(pkix.Name{CommonName: "alice"}))
 		if got := err == nil && c.connect(zkproto.ConnectRequest{Timeout: 10_000}); got != want {
 			t.Errorf("%v: connected: %v (%v), want %v", auth, got, err, want)
+		}
+	}
+}
+
+func TestCallbackCannotChooseTheSystemsRoots(t *testing.T) {
+	own := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool()}
+	systemRoots := &tls.Config{ClientAuth: tls.RequireAndVerifyClientCert}
+	for name, row := range map[string]struct {
+		outer, picked *tls.Config
+		want          error
+	}{
+		"picks its own CAs":        {systemRoots, own, nil},
+		"keeps its own CAs":        {own, nil, nil},
+		"picks the system's roots": {own, systemRoots, errNoCertificate},
+		"keeps the system's roots": {systemRoots, nil, errNoCertificate},
+	} {
+		s := &Server{TLS: row.outer.Clone()}
+		s.TLS.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return row.picked, nil }
+		cfg, err := s.checkExposure(addrListener{nil, &net.TCPAddr{IP: net.IPv6unspecified, Port: 2181}}, portTLS)
+		must(t, err)
+		if _, err := cfg.GetConfigForClient(nil); !errors.Is(err, row.want) {
+			t.Errorf("%s: got %v, want %v", name, err, row.want)
 		}
 	}
 }

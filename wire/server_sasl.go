@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/util/logging"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -46,6 +47,14 @@ type SASL struct {
 	// must not be empty.
 	Required bool
 }
+
+// LogValue implements [slog.LogValuer], so that a SASL can be logged safely. It
+// returns the fields that are set, and redacts Users.
+func (s SASL) LogValue() slog.Value { return logging.Config(s, "Users") }
+
+// Format implements [fmt.Formatter], so that a SASL can be printed safely.
+// Whatever the verb, it prints what [SASL.LogValue] returns.
+func (s SASL) Format(f fmt.State, _ rune) { fmt.Fprint(f, s.LogValue()) }
 
 var (
 	errNoUsers = errors.New("wire: Server.SASL.Required is set, but there are no Users")

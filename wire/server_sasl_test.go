@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/zkproto"
+	"github.com/zk/zk/transport"
 	"github.com/zk/zk/zktest"
 )
 
@@ -158,4 +160,22 @@ func FuzzSASLResponse(f *testing.F) {
 			t.Errorf("%q has passed", token)
 		}
 	})
+}
+
+func TestOnlyJSONShowsSASLPasswords(t *testing.T) {
+	const password = "hunter2"
+	sasl := SASL{Users: map[string]string{"ops": password}, Required: true}
+	var out strings.Builder
+	for _, v := range []any{sasl, &sasl, &Server{SASL: sasl}} {
+		fmt.Fprintf(&out, "%v %+[1]v %#[1]v\n", v)
+		slog.New(slog.NewTextHandler(&out, nil)).Info("starting", "with", v)
+		slog.New(slog.NewJSONHandler(&out, nil)).Info("starting", "with", v)
+	}
+	if got := out.String(); strings.Contains(got, password) || !strings.Contains(got, "Required=true") {
+		t.Errorf("got %s, want the settings without the password", got)
+	}
+	stored, err := json.Marshal([]any{sasl, transport.Secret(password)})
+	if err != nil || strings.Count(string(stored), password) != 2 {
+		t.Errorf("got %s (%v), want the password and the secret", stored, err)
+	}
 }

@@ -7,20 +7,27 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/util/zkpath"
+	"github.com/zk/zk/recipes"
 )
 
 // This file implements the Idempotency-Key header. If a caller gets no response
 // to a write request, it can send the request again with the same key to the
 // same member. The handler then replays the first response instead of making
-// the write twice.
+// the write twice. An enqueue also stores the key in the tree, so that it can be
+// retried on any member.
 
 const (
 	// responseTTL is how long a response is stored after it was first sent.
@@ -214,4 +221,74 @@ func serveFirst(c *call, a *response, data []byte) error {
 	}
 	a.writeTo(c.w)
 	return nil
+}
+
+// enqueueOnce enqueues a job. Unless the job has a deduplication key of its own,
+// it gets one that stands for the request's Idempotency-Key.
+//
+// The header must not make an enqueue fail, so the job gets no such key if the
+// key would use up a quota, or if the ensemble or an ACL rejects it.
+func enqueueOnce(c *call, q *rawQueue, data []byte, opt recipes.EnqueueOptions) (added bool, err error) {
+	ctx := c.r.Context()
+	if c.r.Header.Get("Idempotency-Key") == "" || opt.Key != "" || opt.Window != 0 {
+		return q.Enqueue(ctx, data, opt)
+	}
+	limited, err := hasQuota(ctx, q)
+	if err != nil {
+		return false, err
+	}
+	if !limited {
+		keyed := opt
+		keyed.Key, keyed.Window = jobKey(c, q.Path, data), responseTTL
+		added, err = q.Enqueue(ctx, data, keyed)
+		if !errors.Is(err, zk.ErrNoAuth) && !errors.Is(err, zk.ErrUnimplemented) {
+			return added, err
+		}
+	}
+	return q.Enqueue(ctx, data, opt)
+}
+
+// jobKey derives a deduplication key from an enqueue's Idempotency-Key. The key
+// also covers the caller and the job, so that it matches only a retry. Members
+// of different releases must derive the same key.
+func jobKey(c *call, queue string, data []byte) string {
+	sum := sha256.New()
+	add := func(fields ...string) {
+		for _, field := range fields {
+			sum.Write(binary.BigEndian.AppendUint64(nil, uint64(len(field))))
+			sum.Write([]byte(field))
+		}
+	}
+	add(c.r.Header.Get("Idempotency-Key"), queue, string(data), c.caller.Name)
+	// Leave unknown parameters out, because they may hold a credential that changes.
+	for _, name := range slices.Sorted(slices.Values(c.route.parameters())) {
+		if c.query.Has(name) {
+			add(name, c.query.Get(name))
+		}
+	}
+	for _, a := range c.caller.Auth {
+		id := a.Cred
+		if a.Scheme == "digest" { // leave the password out, because others can read the key
+			id, _, _ = bytes.Cut(id, []byte(":"))
+		}
+		add(a.Scheme, string(id))
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:16])
+}
+
+// hasQuota reports whether a quota covers the queue (DM-73).
+func hasQuota(ctx context.Context, q *rawQueue) (bool, error) {
+	s, err := q.Session.Session(ctx)
+	if err != nil {
+		return false, err
+	}
+	for path := q.Path; path != "/"; path = zkpath.Parent(path) {
+		switch _, found, err := s.Exists(ctx, reservedPath+"/quota"+path+"/zookeeper_limits"); {
+		case found || errors.Is(err, zk.ErrNoAuth): // only a znode that exists has an ACL
+			return true, nil
+		case err != nil:
+			return false, err
+		}
+	}
+	return false, nil
 }

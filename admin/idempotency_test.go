@@ -5,7 +5,10 @@ package admin
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
+	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +16,8 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
 )
 
 // For ten minutes, a request that is repeated with the same key gets the first
@@ -97,4 +102,79 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 			t.Error("a later retry gets the same rejection")
 		}
 	})
+}
+
+// asUser accepts every request, from the user in its User header.
+func asUser(r *http.Request) (Caller, error) {
+	return Caller{Access: Write, Auth: []zk.Auth{{Scheme: "digest", Cred: []byte(r.Header.Get("User"))}}}, nil
+}
+
+func TestEnqueueRetriedOnAnotherMemberAddsOneJob(t *testing.T) {
+	three(t, func(t *testing.T, c *zktest.Cluster, _ int) {
+		post := func(member int, query, job, user string, want int) {
+			t.Helper()
+			h := &Handler{Member: c.Member(member), Auth: asUser} // a new Handler remembers no response
+			ask(h, "POST", "/api/v1/queues/pay"+query, job, "Idempotency-Key", "1", "User", user).wants(t, want, "")
+		}
+		post(0, "", "7", "alice:a", 201)
+		must(t, c.Crash(0))
+		post(1, "", "7", "alice:a", 200)
+		post(2, "?_=1", "7", "alice:new", 200)
+		if n, err := recipes.NewQueue[int](c.Member(1), "/pay").Len(t.Context()); n != 1 || err != nil {
+			t.Errorf("got %d jobs (%v), want 1", n, err)
+		}
+
+		// None of these is a retry.
+		post(1, "", "7", "bob:b", 201)
+		post(1, "", "8", "alice:a", 201)
+		post(1, "?priority=1", "7", "alice:a", 201)
+		post(1, "?key=own", "7", "alice:a", 201)
+		post(1, "?key=own", "8", "alice:a", 200)
+		time.Sleep(responseTTL + time.Second)
+		post(2, "", "7", "alice:a", 201)
+	})
+}
+
+func TestJobKeyIsTheSameInEveryRelease(t *testing.T) {
+	c := &call{r: httptest.NewRequest("POST", "/", nil), query: url.Values{"id": {"x"}}}
+	c.match("api/v1/queues/pay")
+	c.r.Header.Set("Idempotency-Key", "1")
+	c.caller = Caller{Name: "alice", Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("alice:a")}}}
+	if got, want := jobKey(c, "/pay", []byte("7")), "98da3349c0a1de7f44dcd3910f8d57d0"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestIdempotencyKeyMakesNoEnqueueFail(t *testing.T) {
+	owner := []zk.Auth{{Scheme: "sasl", Cred: []byte("app")}}
+	quota := func(acl ...zk.ACL) []zk.Op {
+		return []zk.Op{
+			opPut("/shop", ""), opPut("/zookeeper/quota/shop", ""),
+			opPut("/zookeeper/quota/shop/zookeeper_limits", "count=-1,bytes=-1=;countHardLimit=15").WithACL(acl...),
+			opPut("/zookeeper/quota/shop/zookeeper_stats", "count=0,bytes=0"),
+		}
+	}
+	for name, row := range map[string]struct {
+		cfg   zk.Config
+		setup []zk.Op
+		query string
+	}{
+		"no TTL znodes":    {cfg: zk.Config{RefuseTTL: true}},
+		"Curator's layout": {query: "?layout=curator"},
+		"quota":            {cfg: zk.Config{EnforceQuota: true}, setup: quota(zk.OpenACL()...)},
+		"unreadable quota": {cfg: zk.Config{EnforceQuota: true, Auth: owner}, setup: quota(zk.CreatorACL()...)},
+		"only jobs may be created": {cfg: zk.Config{Auth: owner}, setup: []zk.Op{
+			opPut("/shop/mail/entries", ""), opPut("/shop/mail/taken", ""),
+			zk.OpSetACL("/shop/mail", append(zk.CreatorACL(), zk.ReadACL()...), zk.AnyVersion),
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, m, s := single(t, row.cfg)
+			commit(t, ctx, s, row.setup...)
+			h := &Handler{Member: m, Auth: Local(Write)}
+			for i := range 10 {
+				ask(h, "POST", "/api/v1/queues/shop/mail"+row.query, "7", "Idempotency-Key", strconv.Itoa(i)).wants(t, 201, "")
+			}
+		})
+	}
 }

@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) { goleak.VerifyTestMain(documentedRun{m}) }
 
 var must = testkit.Must
 
@@ -78,10 +78,14 @@ func ask(h http.Handler, method, target, body string, headers ...string) reply {
 	}
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, r)
-	return read(w.Result())
+	result := w.Result()
+	result.Request = r
+	return read(result)
 }
 
+// read reads a response's body, and compares the response with openapi.json.
 func read(r *http.Response) reply {
+	checkDocumented(r)
 	b, _ := io.ReadAll(r.Body)
 	r.Body.Close()
 	return reply{r, string(b)}

@@ -4,8 +4,13 @@ package admin
 
 import (
 	"encoding/json"
+	"fmt"
+	"mime"
+	"net/http"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/zk/zk"
@@ -90,4 +95,64 @@ func TestOpenAPIListsEveryParameter(t *testing.T) {
 			}
 		}
 	}
+}
+
+// documentedResponses returns the responses in openapi.json, by path, method
+// and status.
+var documentedResponses = sync.OnceValue(func() map[string]map[string]documentedOperation {
+	var api struct {
+		Paths map[string]map[string]documentedOperation
+	}
+	if err := json.Unmarshal(openapi, &api); err != nil {
+		panic(err)
+	}
+	return api.Paths
+})
+
+type documentedOperation struct {
+	Responses map[string]struct{ Content map[string]any }
+}
+
+// undocumented has a key for each kind of response that a test has received,
+// and that openapi.json does not list.
+var undocumented sync.Map
+
+// checkDocumented records r in undocumented, unless openapi.json lists its
+// status and its media type.
+func checkDocumented(r *http.Response) {
+	if r.Request == nil || r.Header.Get("Referrer-Policy") == "" { // a router has answered, and not a Handler
+		return
+	}
+	_, path, _ := strings.Cut(r.Request.URL.EscapedPath(), "/api/v1/")
+	c := &call{r: r.Request}
+	if c.match("api/v1/" + path); c.route == nil {
+		return
+	}
+	method, path, _ := strings.Cut(openAPIName(*c.route), " ")
+	listed, ok := documentedResponses()[path][strings.ToLower(method)].Responses[strconv.Itoa(r.StatusCode)]
+	media, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	switch {
+	case !ok: // the default response
+		ok = r.StatusCode >= 400 && media == "application/problem+json"
+	case len(listed.Content) == 0:
+		ok = media == ""
+	default:
+		_, ok = listed.Content[media]
+	}
+	if !ok {
+		undocumented.Store(fmt.Sprintf("status %d with the media type %q for %s %s", r.StatusCode, media, method, path), nil)
+	}
+}
+
+// documentedRun runs the tests, and fails if any of them has received a response
+// that openapi.json does not list.
+type documentedRun struct{ *testing.M }
+
+func (m documentedRun) Run() int {
+	code := m.M.Run()
+	for response := range undocumented.Range {
+		fmt.Println("FAIL: openapi.json lacks", response)
+		code = 1
+	}
+	return code
 }

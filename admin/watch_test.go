@@ -34,8 +34,9 @@ func openStream(t *testing.T, m *zk.Member, target, lastID string) *eventStream 
 	ours, theirs := net.Pipe()
 	listener <- theirs
 	fmt.Fprintf(ours, "GET /api/v1/watch%s HTTP/1.1\r\nHost: zk\r\nLast-Event-ID: %s\r\n\r\n", target, lastID)
-	r, err := http.ReadResponse(bufio.NewReader(ours), nil)
+	r, err := http.ReadResponse(bufio.NewReader(ours), httptest.NewRequest("GET", "/api/v1/watch"+target, nil))
 	must(t, err)
+	checkDocumented(r)
 	return &eventStream{t: t, lines: bufio.NewScanner(r.Body)}
 }
 

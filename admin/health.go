@@ -4,6 +4,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -22,6 +23,12 @@ type check struct {
 }
 
 func newCheck(name string, err error) check {
+	// A member reports a misconfigured client port as ErrUnavailable, whose text
+	// would blame the leader.
+	e, ok := errors.AsType[*zk.Error](err)
+	if ok && e.Code == zk.ErrUnavailable && errors.Is(e.Err, zk.ErrBadArguments) {
+		err = e.Err
+	}
 	if err != nil {
 		return check{name, "failed", err.Error()}
 	}
@@ -68,7 +75,7 @@ func serveReadyz(c *call) error {
 }
 
 // writeHealth responds with the results of the checks. The body is JSON if the
-// caller accepts it. Otherwise it has one line for each check, or just "ok" if
+// caller prefers it. Otherwise it has one line for each check, or just "ok" if
 // all checks have passed and ?verbose is not given.
 //
 // If m is not nil, the JSON body and the body with one line per check also list
@@ -93,7 +100,7 @@ func writeHealth(c *call, m *zk.Member, checks ...check) error {
 	for _, w := range warnings {
 		fmt.Fprintf(&text, "[!]%s\n", w)
 	}
-	if c.accepts("application/json") {
+	if c.negotiate("text/plain", mediaJSON) == mediaJSON {
 		about := struct {
 			Status    string     `json:"status"`
 			Role      zk.Role    `json:"role"`

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -15,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/test/testsize"
+	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
 
@@ -265,4 +267,24 @@ func TestStalledMemberIsLiveButNotReady(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		ask(h, "GET", "/readyz", "").wants(t, 200, "")
 	})
+}
+
+// publicListener claims to listen on all interfaces.
+type publicListener struct{ pipeListener }
+
+func (publicListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4zero, Port: 2181} }
+
+func TestHealthBlamesTheClosedClientPort(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	server := &wire.Server{Member: m, Logger: quiet.Base.Logger}
+	defer server.Close()
+	if err := server.Serve(publicListener{make(pipeListener)}); !errors.Is(err, zk.ErrBadArguments) {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+	for _, path := range []string{"/readyz", "/joinedz"} {
+		got := ask(&Handler{Member: m}, "GET", path, "").wants(t, 503, "").body
+		if !strings.Contains(got, "failed: the client port is closed: ") || strings.Contains(got, "leader") {
+			t.Errorf("%s: got %q, want only the client port as the reason", path, got)
+		}
+	}
 }

@@ -237,18 +237,41 @@ func (c *call) pathAndSession() (path string, s *zk.Session, err error) {
 	return path, s, err
 }
 
-// accepts reports whether the request's Accept header names mediaType
-// explicitly. An entry with the weight q=0 does not count, because it excludes
-// the type.
-func (c *call) accepts(mediaType string) bool {
+// negotiate returns the media type to which the request's Accept header gives
+// the highest weight. Its first argument is the route's default. The other
+// types count only if the header names them explicitly, and the last type wins
+// a tie.
+func (c *call) negotiate(usual string, others ...string) string {
+	weights := map[string]float64{}
 	for item := range strings.SplitSeq(strings.Join(c.r.Header.Values("Accept"), ","), ",") {
-		if name, params, _ := mime.ParseMediaType(item); name == mediaType {
-			weight, err := strconv.ParseFloat(params["q"], 64)
-			return err != nil || weight > 0
+		name, params, _ := mime.ParseMediaType(item)
+		weight, err := strconv.ParseFloat(params["q"], 64)
+		if err != nil {
+			weight = 1
+		}
+		weights[name] = weight
+	}
+	best, highest := usual, 0.0
+	family, _, _ := strings.Cut(usual, "/")
+	for _, name := range [...]string{"*/*", family + "/*", usual} { // the most specific entry counts
+		if weight, ok := weights[name]; ok {
+			highest = weight
 		}
 	}
-	return false
+	for _, name := range others {
+		if weight := weights[name]; weight > 0 && weight >= highest {
+			best, highest = name, weight
+		}
+	}
+	return best
 }
+
+// The media types among which routes choose.
+const (
+	mediaJSON  = "application/json"
+	mediaXML   = "application/xml"
+	mediaBytes = "application/octet-stream"
+)
 
 // writeNoContent responds with status 204 if err is nil. It returns err.
 func (c *call) writeNoContent(err error) error {

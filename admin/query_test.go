@@ -110,3 +110,26 @@ func TestOnlyADelayMayBeNegative(t *testing.T) {
 		}
 	}
 }
+
+func TestAcceptChoosesByWeight(t *testing.T) {
+	ctx, m, s := single(t, zk.Config{})
+	commit(t, ctx, s, opPut("/a", "x"))
+	h := &Handler{Member: m, Auth: Local(Read)}
+	const json, xml, bytes = "application/json", "application/xml", "application/octet-stream"
+	for _, row := range []struct{ path, accept, want string }{
+		{"/api/v1/znodes/a", "*/*", json},
+		{"/api/v1/znodes/a", json + ", " + bytes, bytes},
+		{"/api/v1/znodes/a", json + ", " + bytes + ";q=0.1", json},
+		{"/api/v1/znodes/a", "application/*, " + bytes + ";q=0.1", json},
+		{"/api/v1/znodes/a", json + ";q=0.1, " + bytes + ";q=0.5, */*", bytes},
+		{"/znodes/v1/a", json + ", " + xml + ";q=0.9", json},
+		{"/znodes/v1/a", xml + ", " + bytes + ";q=0.9", xml},
+		{"/znodes/v1/a", "text/html, " + xml + ";q=0.9, */*;q=0.8", xml},
+		{"/livez", json + ", text/plain, */*", json},
+		{"/livez", json + ";q=0.5, text/plain", "text/plain; charset=utf-8"},
+	} {
+		if got := ask(h, "GET", row.path, "", "Accept", row.accept).wants(t, 200, "").Header.Get("Content-Type"); got != row.want {
+			t.Errorf("%s with Accept: %s: got %s, want %s", row.path, row.accept, got, row.want)
+		}
+	}
+}

@@ -131,7 +131,7 @@ func getData(c *call, s *zk.Session, path, encoding string) error {
 	if err != nil {
 		return err
 	}
-	raw := c.accepts("application/octet-stream") || c.has("raw")
+	raw := c.negotiate(mediaJSON, mediaBytes) == mediaBytes || c.has("raw")
 	if !raw && encoding == "utf8" && !utf8.ValidString(data) {
 		return errNotText
 	}

@@ -28,8 +28,8 @@ func TestHandlerWorksUnderAnyPrefix(t *testing.T) {
 		ask(mux, "GET", at+"nothing", "", "Host", strings.TrimSuffix(strings.TrimPrefix(at, "http://"), "/")).wants(t, 404, "NoRoute")
 		ask(mux, "GET", at+"x/livez", "", "Host", strings.TrimSuffix(strings.TrimPrefix(at, "http://"), "/")).wants(t, 404, "NoRoute")
 	}
-	if got := ask(mux, "POST", "/zk/livez", "").wants(t, 405, "MethodNotAllowed").Header.Get("Allow"); got != "GET" {
-		t.Errorf("Allow: %s, want GET", got)
+	if got := ask(mux, "POST", "/zk/livez", "").wants(t, 405, "MethodNotAllowed").Header.Get("Allow"); got != "GET, HEAD" {
+		t.Errorf("Allow: %s, want GET, HEAD", got)
 	}
 }
 
@@ -129,6 +129,49 @@ func TestPasswordFromAFileIsAcceptedAsTyped(t *testing.T) {
 		r.SetBasicAuth("alice", row.given)
 		if _, err := Password("alice", row.set, Caller{})(r); (err == nil) != row.ok {
 			t.Errorf("%q for %q: %v, want accepted: %t", row.given, row.set, err, row.ok)
+		}
+	}
+}
+
+func TestMetricsNeedALoginFromAPublicAddress(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	h := &Handler{Member: m, Auth: Password("scraper", "password", Caller{})}
+	for header, public := range map[string]bool{
+		"From: 203.0.113.7:4000":                      false, // no proxy
+		"X-Forwarded-For: 10.0.0.9":                   false,
+		"X-Forwarded-For: 100.64.3.4, 127.0.0.1":      false,
+		"X-Forwarded-For: ::ffff:100.64.3.4, fd00::1": false,
+		"Forwarded: for=10.0.0.9;by=203.0.113.1":      false,
+		"X-Forwarded-For: 203.0.113.7":                true,
+		"X-Forwarded-For: 10.0.0.9, 203.0.113.7:4000": true,
+		"X-Forwarded-For: 2001:db8::7, 10.0.0.9":      true,
+		"X-Real-IP: 203.0.113.7":                      true,
+		`Forwarded: for=_a, For="[2001:db8::7]:4000"`: true,
+		`Forwarded: proto=https;for="[2001:db8::7]"`:  true,
+	} {
+		t.Run(header, func(t *testing.T) {
+			name, value, _ := strings.Cut(header, ": ")
+			ask(h, "GET", "/readyz", "", name, value).wants(t, 200, "")
+			ask(h, "GET", "/metrics", "", name, value, "Authorization", "Basic c2NyYXBlcjpwYXNzd29yZA==").wants(t, 200, "")
+			r, withoutAuth := ask(h, "GET", "/metrics", "", name, value), ask(&Handler{Member: m}, "GET", "/metrics", "", name, value)
+			if !public {
+				r.wants(t, 200, "")
+				withoutAuth.wants(t, 200, "")
+				return
+			}
+			for _, r := range []reply{r.wants(t, 401, "AuthFailed"), withoutAuth.wants(t, 403, "NoAuth")} {
+				if !strings.Contains(r.body, "give the scraper a login") {
+					t.Errorf("got %s, want the remedy", r.body)
+				}
+			}
+		})
+	}
+}
+
+func TestAllowListsEachMethodOnce(t *testing.T) {
+	for path, want := range map[string]string{"/commands": "GET, HEAD, POST", "/api/v1/txn": "POST"} {
+		if got := ask(&Handler{}, "PATCH", path, "").wants(t, 405, "MethodNotAllowed").Header.Get("Allow"); got != want {
+			t.Errorf("%s: got %q, want %q", path, got, want)
 		}
 	}
 }

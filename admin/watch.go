@@ -48,8 +48,8 @@ func serveWatch(c *call) error {
 	c.clearWriteDeadline()
 	ctx, cancel := c.untilShutdown()
 	defer cancel()
-	defer c.interruptWrites(ctx)()
-	return withHeartbeats(ctx, s, func(ctx context.Context) error {
+	follow := func(ctx context.Context) error {
+		defer c.interruptWrites(ctx)()
 		f := &follower{s: s, path: path, kind: watchKinds[mode], withData: c.has("data")}
 		defer f.close()
 		missed, err := f.open(ctx, after)
@@ -64,6 +64,12 @@ func serveWatch(c *call) error {
 			return errShutdown
 		}
 		return err
+	}
+	return withHeartbeats(ctx, s, func(ctx context.Context) error {
+		if c.query.Has("wait") && wait <= maxRefusals*keepAliveInterval { // too short to be worth checking again
+			return follow(ctx)
+		}
+		return c.whileAuthorized(ctx, follow)
 	})
 }
 
@@ -132,8 +138,8 @@ func answerPoll(ctx context.Context, c *call, f *follower, missed bool, wait tim
 var errNoStream = reject(http.StatusNotImplemented, "NoStream",
 	"what is around this handler does not let answers be written bit by bit")
 
-// streamEvents writes server-sent events until the caller disconnects or the
-// session ends. Besides changes to znodes, it sends these events:
+// streamEvents writes server-sent events until ctx is done or the session ends.
+// Besides changes to znodes, it sends these events:
 //
 //   - A "sync" event starts the stream, and promises that no change after its
 //     zxid will be missed.

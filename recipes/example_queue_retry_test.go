@@ -4,7 +4,6 @@ package recipes_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -30,7 +29,7 @@ func ExampleRetryAfter() {
 	err = mail.Work(ctx, 1, recipes.Retry[string]{}, func(_ context.Context, job *recipes.Message[string]) error {
 		fmt.Println("attempt", job.Attempt())
 		if job.Attempt() < 3 {
-			return recipes.RetryAfter(errors.New("mailbox is busy"), time.Duration(job.Attempt())*10*time.Millisecond)
+			return recipes.RetryAfter(time.Duration(job.Attempt())*10*time.Millisecond, "mailbox is busy")
 		}
 		stop()
 		return nil

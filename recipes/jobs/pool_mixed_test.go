@@ -61,7 +61,7 @@ func TestRemovedKindEndsAfterAnHour(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates a long rollout")
 	for name, again := range map[string]func(context.Context, *jobs.Job[int], time.Duration) error{
 		"attempts": func(_ context.Context, _ *jobs.Job[int], d time.Duration) error {
-			return recipes.RetryAfter(errors.New("closed"), d)
+			return recipes.RetryAfter(d, "closed")
 		},
 		"snoozes": func(ctx context.Context, job *jobs.Job[int], d time.Duration) error { return job.Nack(ctx, d) },
 	} {

@@ -168,7 +168,7 @@ func TestConsoleShowsWhyJobsWait(t *testing.T) {
 	m, b := consoleOf(t)
 	pool, charge := jobs.NewPool(m, "/shop/jobs"), jobs.Kind[int]{Name: "charge"}
 	charge.Handle(pool, func(context.Context, *jobs.Job[int]) error {
-		return recipes.RetryAfter(errors.New("payments: the API key has expired"), time.Hour)
+		return recipes.RetryAfter(time.Hour, "payments: the API key has expired")
 	})
 	for order := range 6 {
 		ok(pool.Queue.Put(ctx, charge.Payload(order)))

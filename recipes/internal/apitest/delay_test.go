@@ -61,7 +61,7 @@ func TestDelaysDoNotEndEarly(t *testing.T) {
 			must(t, m.Nack(ctx, oddDelay))
 			return began
 		},
-		"RetryAfter": failing(recipes.RetryAfter(errors.New("no"), oddDelay)),
+		"RetryAfter": failing(recipes.RetryAfter(oddDelay, "no")),
 	}
 	for _, disk := range []time.Duration{100 * time.Millisecond, 1200 * time.Millisecond} {
 		t.Run(disk.String(), func(t *testing.T) {

@@ -58,10 +58,7 @@ func (r *Retry[T]) after(attempts int) time.Duration {
 }
 
 // RetryAfter implements recipes.RetryAfter.
-func RetryAfter(err error, d time.Duration) error {
-	if err == nil {
-		return nil
-	}
+func RetryAfter(d time.Duration, err error) error {
 	// Use a delay of at least 1 ms, because only a delayed job moves to the end of
 	// the queue and has its error stored.
 	return &retryAfterError{err, max(d, time.Millisecond)}

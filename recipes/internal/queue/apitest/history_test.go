@@ -29,7 +29,7 @@ func withHistory(t *testing.T, fn func(t *testing.T, ctx context.Context, c *zkt
 // failDue fails the jobs that are due, which are then retried in a day.
 func failDue(t *testing.T, ctx context.Context, q *textQueue, text string) {
 	defer startWork(t, ctx, q, 4, recipes.Retry[string]{}, func(context.Context, *textMessage) error {
-		return recipes.RetryAfter(errors.New(text), 24*time.Hour)
+		return recipes.RetryAfter(24*time.Hour, "%s", text)
 	})()
 	time.Sleep(time.Second)
 }

@@ -245,7 +245,7 @@ func TestTenantsJobsAreListedAndCanceledDuringRetries(t *testing.T) {
 		enqueueFor(t, ctx, q, "b-")
 		defer startWork(t, ctx, q, 4, recipes.Retry[string]{}, func(context.Context, *textMessage) error {
 			time.Sleep(5 * time.Millisecond)
-			return recipes.RetryAfter(errors.New("down"), 100*time.Millisecond)
+			return recipes.RetryAfter(100*time.Millisecond, "down")
 		})()
 		for after, more := "", true; more; { // in pages of 30
 			more = false

@@ -422,9 +422,10 @@ func (q modelQueue) checkOutcomes(t *testing.T, ctx context.Context, jobs, dead 
 
 func TestRetryAfterChoosesTheDelayAndUsesAnAttempt(t *testing.T) {
 	down := errors.New("down")
-	if err := recipes.RetryAfter(nil, time.Second); err != nil || !errors.Is(recipes.RetryAfter(down, 0), down) {
-		t.Errorf("got %v for no error, want nil, and other errors wrapped", err)
+	if err := recipes.RetryAfter(time.Second, "status %d", 429); err == nil || err.Error() != "status 429" {
+		t.Errorf("got %v, want the error \"status 429\"", err)
 	}
+	wants(t, recipes.RetryAfter(0, "%w", down), down)
 	eachLayout(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, jobs, dead *textQueue) {
 		holdClients(c)
 		must(t, jobs.Put(ctx, "mail"))
@@ -434,7 +435,7 @@ func TestRetryAfterChoosesTheDelayAndUsesAnAttempt(t *testing.T) {
 			retry := recipes.Retry[string]{After: time.Minute, Times: 4, Failed: dead}
 			return jobs.Work(ctx, 1, retry, func(_ context.Context, m *textMessage) error {
 				at = append(at, time.Since(began).Round(time.Second))
-				return fmt.Errorf("smtp: %w", recipes.RetryAfter(down, delays[m.Attempt()-1]))
+				return fmt.Errorf("smtp: %w", recipes.RetryAfter(delays[m.Attempt()-1], "%w", down))
 			})
 		})
 		wantDeadLetter(t, got[0], `"mail"`, "smtp: down", 4)
@@ -453,7 +454,7 @@ func TestRetryAtOnceStarvesNoJob(t *testing.T) {
 			return jobs.Work(ctx, 1, recipes.Retry[string]{}, func(_ context.Context, m *textMessage) error {
 				got = append(got, m.Value)
 				if len(got) == 1 {
-					return recipes.RetryAfter(errors.New("conflict"), 0)
+					return recipes.RetryAfter(0, "conflict")
 				}
 				return nil
 			})

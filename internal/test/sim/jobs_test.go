@@ -142,7 +142,7 @@ func (c *jobsCheck) redrive(ctx context.Context, s *zk.Session, random *rand.Ran
 		if left < 0 || letter.Name == "" {
 			return
 		}
-		if moved, err := dead.Redrive(ctx, nil, letter.Name); moved > 0 || zk.MaybeApplied(err) {
+		if moved, err := dead.RedriveJobs(ctx, nil, letter.Name); moved > 0 || zk.MaybeApplied(err) {
 			job, _ := strconv.Atoi(string(letter.Data))
 			c.mu.Lock()
 			c.redrives[job]++

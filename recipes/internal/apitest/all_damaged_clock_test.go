@@ -321,7 +321,7 @@ func TestDamagedClockJobsStayUntilRunNow(t *testing.T) {
 				names = append(names, job.Name)
 			}
 		}
-		_, err := q.RunNow(ctx, recipes.JobDelayed, names...)
+		_, err := q.RunJobsNow(ctx, recipes.JobDelayed, names...)
 		must(t, err)
 		wantJobs("in a year", "soon", "waiting")
 	})

@@ -18,7 +18,20 @@ import (
 )
 
 // RunNow implements recipes.Queue.RunNow.
-func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus, names ...string) (int, error) {
+func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus) (int, error) {
+	return q.runNow(ctx, status, nil)
+}
+
+// RunJobsNow implements recipes.Queue.RunJobsNow.
+func (q *Queue[T]) RunJobsNow(ctx context.Context, status JobStatus, names []string) (int, error) {
+	if len(names) == 0 {
+		return 0, nil
+	}
+	return q.runNow(ctx, status, names)
+}
+
+// runNow changes the named jobs, or all jobs with the status if names is empty.
+func (q *Queue[T]) runNow(ctx context.Context, status JobStatus, names []string) (int, error) {
 	const op = "run now"
 	s, err := q.session(ctx, op)
 	switch {

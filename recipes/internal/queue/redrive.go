@@ -18,7 +18,20 @@ import (
 )
 
 // Redrive implements recipes.Queue.Redrive.
-func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T], names ...string) (moved int, err error) {
+func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T]) (moved int, err error) {
+	return q.redrive(ctx, to, nil)
+}
+
+// RedriveJobs implements recipes.Queue.RedriveJobs.
+func (q *Queue[T]) RedriveJobs(ctx context.Context, to *Queue[T], names []string) (moved int, err error) {
+	if len(names) == 0 {
+		return 0, nil
+	}
+	return q.redrive(ctx, to, names)
+}
+
+// redrive moves the named jobs, or all jobs if names is empty.
+func (q *Queue[T]) redrive(ctx context.Context, to *Queue[T], names []string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {
 		return 0, err

@@ -77,12 +77,12 @@ func TestRunNowKeepsAttemptsIDAndOrderKey(t *testing.T) {
 			t.Errorf("got %+v, %v, want it waiting with one attempt, key k and priority 7", job, err)
 		}
 		enqueue(t, ctx, q, "twin", recipes.EnqueueOptions{ID: "a/b"}, false)
-		counts(t, 0)(q.RunNow(ctx, recipes.JobDelayed, job.Name))
+		counts(t, 0)(q.RunJobsNow(ctx, recipes.JobDelayed, job.Name))
 
 		tuesday := withStatus(t, ctx, q, recipes.JobScheduled)[1].Name
-		counts(t, 0)(q.RunNow(ctx, recipes.JobRetrying, tuesday))
-		counts(t, 1)(q.RunNow(ctx, recipes.JobDelayed, tuesday, tuesday))
-		_, err = q.RunNow(ctx, recipes.JobDelayed, tuesday)
+		counts(t, 0)(q.RunJobsNow(ctx, recipes.JobRetrying, tuesday))
+		counts(t, 1)(q.RunJobsNow(ctx, recipes.JobDelayed, tuesday, tuesday))
+		_, err = q.RunJobsNow(ctx, recipes.JobDelayed, tuesday)
 		wants(t, err, zk.ErrNoNode)
 		for _, want := range []string{"tuesday", "retry", "behind"} {
 			if got, ok, err := q.TryTake(ctx); got != want {
@@ -201,7 +201,7 @@ func TestRunNowAndPurgeRefuseOtherStatuses(t *testing.T) {
 		}
 		_, err := q.RunNow(ctx, recipes.JobDone)
 		wants(t, err, zk.ErrBadArguments)
-		_, err = q.RunNow(ctx, recipes.JobDelayed, "../x")
+		_, err = q.RunJobsNow(ctx, recipes.JobDelayed, "../x")
 		wants(t, err, zk.ErrBadArguments)
 		q.Layout = recipes.Curator
 		_, err = q.RunNow(ctx, recipes.JobDelayed)
@@ -255,5 +255,20 @@ func TestPurgeOutrunsTheWorkers(t *testing.T) {
 		}
 		stop()
 		<-done
+	})
+}
+
+func TestEmptySelectionChangesNoJob(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
+		dead := recipes.NewQueue[string](s, "/dead")
+		must(t, q.PutAll(ctx, "a", "b"))
+		failAll(t, ctx, q, dead, 1, 1)
+		addRetry(t, ctx, q, "c", recipes.EnqueueOptions{})
+		for _, none := range [][]string{nil, {}} {
+			counts(t, 0)(dead.RedriveJobs(ctx, nil, none...))
+			counts(t, 0)(q.RunJobsNow(ctx, recipes.JobRetrying, none...))
+		}
+		counts(t, 2)(dead.Redrive(ctx, nil))
+		counts(t, 1)(q.RunNow(ctx, recipes.JobRetrying))
 	})
 }

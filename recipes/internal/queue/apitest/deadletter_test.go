@@ -274,7 +274,7 @@ func TestRedriveAndDeleteErrors(t *testing.T) {
 			got[0].Name: recipes.ErrNotAcquired, "entry-100-0000000099.1": zk.ErrNoNode,
 			"": zk.ErrBadArguments, "entry-100-=../x=-0000000001.1": zk.ErrBadArguments,
 		} {
-			_, err := dead.Redrive(ctx, nil, name)
+			_, err := dead.RedriveJobs(ctx, nil, name)
 			wants(t, err, want)
 			wants(t, dead.Delete(ctx, name), want)
 		}
@@ -289,7 +289,7 @@ func TestRedriveAndDeleteErrors(t *testing.T) {
 		if n != 1 {
 			t.Errorf("%d redriven past the job without a source, want 1", n)
 		}
-		if n, err = dead.Redrive(ctx, jobs, got[0].Name); n != 1 || err != nil || len(listJobs(t, ctx, jobs)) != 2 {
+		if n, err = dead.RedriveJobs(ctx, jobs, got[0].Name); n != 1 || err != nil || len(listJobs(t, ctx, jobs)) != 2 {
 			t.Errorf("%d redriven, %v, want 1, and then 2 jobs in the queue", n, err)
 		}
 		wantNoRecords(t, ctx, sc.c.Member(sc.at[0]))
@@ -474,7 +474,7 @@ func TestShardedQueueDeadLetters(t *testing.T) {
 		got := workUntil(t, ctx, dead, 2, func(ctx context.Context) error {
 			return q.Work(ctx, 2, recipes.Retry[string]{Times: 2, Failed: dead}, func(context.Context, *textMessage) error { return errors.New("no") })
 		})
-		if n, err := dead.Redrive(ctx, nil, got[0].Name); n != 1 || err != nil {
+		if n, err := dead.RedriveJobs(ctx, nil, got[0].Name); n != 1 || err != nil {
 			t.Fatalf("%d redriven, %v, want 1 and no error", n, err)
 		}
 		m, err := q.Receive(ctx)
@@ -521,7 +521,7 @@ func TestDeadLetterIsFoundByItsID(t *testing.T) {
 			if job.Value != want || job.Status != recipes.JobFailed || err != nil {
 				t.Fatalf("got %+v, %v, want the %s dead letter", job, err, want)
 			}
-			_, err = dead.Redrive(ctx, nil, job.Name)
+			_, err = dead.RedriveJobs(ctx, nil, job.Name)
 			must(t, err)
 		}
 		wantNoJob(t, ctx, dead, opt.ID)

@@ -248,8 +248,8 @@ func TestMissingNameDoesNotStopTheOthers(t *testing.T) {
 			}
 		}
 		addRetry(t, ctx, q, "x", recipes.EnqueueOptions{})
-		want(q.RunNow(ctx, recipes.JobDelayed, gone, listJobs(t, ctx, q)[0].Name))
+		want(q.RunJobsNow(ctx, recipes.JobDelayed, gone, listJobs(t, ctx, q)[0].Name))
 		dead := recipes.NewQueue[string](s, "/dead")
-		want(dead.Redrive(ctx, nil, gone, failAll(t, ctx, q, dead, 2, 1)[0].Name))
+		want(dead.RedriveJobs(ctx, nil, gone, failAll(t, ctx, q, dead, 2, 1)[0].Name))
 	})
 }

@@ -48,10 +48,10 @@ func TestStaleNameDoesNotAffectANewerJob(t *testing.T) {
 		}
 		for name, want := range map[string]error{stale: zk.ErrNoNode, znode: zk.ErrBadArguments, znode + ".0": zk.ErrBadArguments} {
 			wants(t, q.Delete(ctx, name), want)
-			wants(t, failureOf(q.RunNow(ctx, recipes.JobDelayed, name)), want)
-			wants(t, failureOf(q.Redrive(ctx, recipes.NewQueue[string](s, "/other"), name)), want)
+			wants(t, failureOf(q.RunJobsNow(ctx, recipes.JobDelayed, name)), want)
+			wants(t, failureOf(q.RedriveJobs(ctx, recipes.NewQueue[string](s, "/other"), name)), want)
 		}
-		if n, err := q.RunNow(ctx, recipes.JobDelayed, stale, fresh); n != 1 || !errors.Is(err, zk.ErrNoNode) {
+		if n, err := q.RunJobsNow(ctx, recipes.JobDelayed, stale, fresh); n != 1 || !errors.Is(err, zk.ErrNoNode) {
 			t.Errorf("got %d, %v, want the newer job made due, and ErrNoNode", n, err)
 		}
 	})

@@ -21,17 +21,21 @@ import (
 // old. The znode's TTL serves only to clean up. The TTL cannot mark the end of
 // the window, because the ensemble deletes expired znodes with some delay.
 //
-// The key of a pool's job counts only within the job's kind, but must also be
-// visible to producers whose jobs have no kind, which read only keys/key-KEY.
-// That znode is therefore called the shared znode. Its data has one of three
-// forms, all of which those producers parse as a duration:
+// The key of a pool's job counts only within the job's kind, and is stored in
+// keys/key-KEY,KIND. A key that contains the kind's name, such as "mail/42", is
+// stored in keys/key-KEY instead. Earlier releases keep such a key only there,
+// and a single create finds it without a read. That znode is called the shared
+// znode. Its data has one of three forms, all of which parse as a duration:
 //
-//   - WINDOW: the key counts for all kinds.
-//   - WINDOW followed by a kindSuffix: the key counts only for the kind whose
-//     name is a part of the key. Other kinds rarely use such a key, so the shared
-//     znode alone stores it, as for a job without a kind.
+//   - WINDOW: a job without a kind has the key, which counts for all kinds.
+//   - WINDOW followed by a kindSuffix: the key counts only for the kind that the
+//     suffix identifies.
 //   - perKind followed by WINDOW: each kind that uses the key has a znode of its
-//     own, keys/key-KEY,KIND. WINDOW covers the windows of all these kinds.
+//     own. WINDOW covers the windows of the kinds whose names the key contains.
+//     The previous release writes this form for the other kinds too.
+//
+// A kind whose name is not in the key never writes the shared znode. It could
+// not tell whether an earlier job in its transaction has stored a key there.
 //
 // A tenant's job stores its key only in keys/key-KEY;TENANT, or in
 // keys/key-KEY;TENANT,KIND if it has a kind.
@@ -74,6 +78,15 @@ func (k storedKey) replaceOps(create zk.Op) []zk.Op {
 		return []zk.Op{create}
 	}
 	return append(cas.DeleteOps(k.Path, zk.Token(k.Stat.Czxid), zk.AnyVersion), create)
+}
+
+// unchangedOp returns an operation that fails with a conflict if the znode has
+// changed since it was read.
+func (k storedKey) unchangedOp() zk.Op {
+	if k.Stat.Czxid == 0 {
+		return zk.OpCheckAbsent(k.Path)
+	}
+	return zk.OpCheckCreated(k.Path, zk.Token(k.Stat.Czxid))
 }
 
 func readKey(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOption) (k storedKey, err error) {
@@ -139,8 +152,11 @@ func (q store) reserveKeyOps(
 			return nil, err == nil, err
 		case job.keyNamesKind() && !shared.inUse():
 			return shared.replaceOps(q.soleKeyOp(job)), false, nil
+		case job.keyNamesKind():
+			ops = q.shareKeyOps(job, shared)
+		case job.alone:
+			ops = []zk.Op{shared.unchangedOp()}
 		}
-		ops = q.shareKeyOps(job, shared)
 	}
 	own, err := readKey(ctx, s, q.keyPath(job, job.kind))
 	if err != nil || own.inUse() {
@@ -151,7 +167,7 @@ func (q store) reserveKeyOps(
 
 // createKeyOps returns the operations that store a job's deduplication key.
 // They fail with zk.ErrNodeExists if the key is in use. If the key names the
-// job's kind, they also fail if another kind is using it.
+// job's kind, they also fail if it names another kind that is using it.
 func (q store) createKeyOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, error) {
 	switch {
 	case job.Key == "":
@@ -165,35 +181,29 @@ func (q store) createKeyOps(ctx context.Context, s *zk.Session, job newJob) ([]z
 	if shared.excludes(job) {
 		return []zk.Op{createKeyOp(shared.Path, "", job.window(), "")}, nil
 	}
-	return append([]zk.Op{q.ownKeyOp(job)}, q.shareKeyOps(job, shared)...), err
+	return []zk.Op{q.ownKeyOp(job)}, err
 }
 
-// overwritesSharedKey reports whether the job's operations must succeed even if
-// the shared znode has changed since it was read. This lets jobs of several
-// kinds use the same key in one transaction, in which each job's operations
-// change the shared znode before the next job's operations run.
-func (j newJob) overwritesSharedKey() bool { return !j.alone && !j.keyNamesKind() }
-
 // readSharedKey reads the shared znode of a job's key. The read is linearizable
-// if no conflict would reveal that it was stale.
+// if no conflict would reveal that it was stale. That is the case for a job that
+// does not write the znode, and cannot guard it either, because an earlier job
+// in the same transaction may write it.
 func (q store) readSharedKey(ctx context.Context, s *zk.Session, job newJob) (storedKey, error) {
-	if job.overwritesSharedKey() {
+	if !job.alone && !job.keyNamesKind() {
 		return readKey(ctx, s, q.keyPath(job, ""), zk.Linearizable)
 	}
 	return readKey(ctx, s, q.keyPath(job, ""))
 }
 
-// shareKeyOps returns the operations that create the shared znode anew in the
-// form with perKind. If that znode holds the key of one other kind, they move
-// that key to the kind's own znode.
-func (q store) shareKeyOps(job newJob, shared storedKey) (ops []zk.Op) {
-	overwrite := func(create zk.Op) []zk.Op { return append(clearOps(create.Path(), 0), create) }
-	if kind := shared.soleKind(job.Key); kind != "" && shared.inUse() {
-		ops = overwrite(createKeyOp(q.keyPath(job, kind), "", max(shared.left, time.Millisecond), ""))
+// shareKeyOps returns the operations that create the shared znode, which is in
+// use, anew in the form with perKind. If that znode holds the key of one other
+// kind, they move that key to the kind's own znode.
+func (q store) shareKeyOps(job newJob, shared storedKey) []zk.Op {
+	ops := shared.replaceOps(createKeyOp(shared.Path, perKind, max(job.window(), shared.left), ""))
+	if kind := shared.soleKind(job.Key); kind != "" {
+		own := q.keyPath(job, kind)
+		ops = append(ops, clearOps(own, 0)...)
+		ops = append(ops, createKeyOp(own, "", max(shared.left, time.Millisecond), ""))
 	}
-	create := createKeyOp(shared.Path, perKind, max(job.window(), shared.left), "")
-	if job.overwritesSharedKey() {
-		return append(ops, overwrite(create)...)
-	}
-	return append(shared.replaceOps(create), ops...)
+	return ops
 }

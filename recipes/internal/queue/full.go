@@ -94,6 +94,14 @@ type producer struct {
 	entries  int        // how many entries it adds
 	admitted bool       // whether its turn has come, so that it is writing or leaving
 	turn     chan error // receives nil when it may write, or the error that ends its wait
+
+	joined, deadline time.Time // deadline is zero if the call has none
+}
+
+// late reports whether p's deadline is near. That is the case in the last
+// quarter of its wait, and if only a few writes like the latest would still fit.
+func (p *producer) late(now time.Time, write time.Duration) bool {
+	return !p.deadline.IsZero() && p.deadline.Sub(now) < max(p.deadline.Sub(p.joined)/4, 4*write)
 }
 
 func dataBytes(ops []zk.Op) (n int) {
@@ -128,22 +136,23 @@ func (q store) knownFull(s *zk.Session, ops []zk.Op, n int) bool {
 // joinLine adds a producer to the queue's line. The producer's write consists of
 // ops, which add n entries, and took is how long its first attempt took. The
 // caller must call leave.
-func (q *Queue[T]) joinLine(s *zk.Session, ops []zk.Op, n int, took time.Duration) *producer {
+func (q *Queue[T]) joinLine(ctx context.Context, s *zk.Session, ops []zk.Op, n int, took time.Duration) *producer {
 	store := q.store()
 	key, bytes := lineKey{s, store.entries(), store.maxItems}, dataBytes(ops)
 	producerLines.Lock()
 	defer producerLines.Unlock()
 	l := producerLines.byKey[key]
 	if l == nil {
-		ctx, stop := context.WithCancel(context.Background())
+		serving, stop := context.WithCancel(context.Background())
 		l = &producerLine{key: key, names: store.names, path: store.path, stop: stop}
 		l.race = race{took: took, won: time.Now()}
 		producerLines.byKey[key] = l
-		go l.run(ctx)
+		go l.run(serving)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p := &producer{line: l, queue: q.State, entries: n, turn: make(chan error, 1)}
+	p := &producer{line: l, queue: q.State, entries: n, turn: make(chan error, 1), joined: time.Now()}
+	p.deadline, _ = ctx.Deadline()
 	p.place, l.largest = l.insertLocked(p), max(l.largest, bytes)
 	l.changed.Notify()
 	return p
@@ -253,6 +262,27 @@ func (l *producerLine) endWaits(err error, entries int) {
 	}
 }
 
+// candidatesLocked yields the waiting producers in the order in which they are
+// offered room. Producers that are late come last, in reverse order.
+//
+// In an overload, the front of the line is always about to reach its deadline.
+// If it got the room, nearly every write would outlast its context, and the job
+// would be added although its producer gets an error. A late producer still gets
+// room that no other wants, because its deadline may have been short all along.
+func (l *producerLine) candidatesLocked(yield func(*producer) bool) {
+	now := time.Now()
+	for e := l.producers.Front(); e != nil; e = e.Next() {
+		if p := e.Value.(*producer); !p.admitted && !p.late(now, l.race.took) && !yield(p) {
+			return
+		}
+	}
+	for e := l.producers.Back(); e != nil; e = e.Prev() {
+		if p := e.Value.(*producer); !p.admitted && p.late(now, l.race.took) && !yield(p) {
+			return
+		}
+	}
+}
+
 // share admits as many waiting producers as fit into the queue, which has room
 // for the given number of entries. It reports whether it admitted any.
 //
@@ -265,9 +295,11 @@ func (l *producerLine) share(room int) (some bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	heldUp := map[any]bool{}
-	for e := l.producers.Front(); e != nil && room > 0; e = e.Next() {
-		switch p := e.Value.(*producer); {
-		case p.admitted:
+	for p := range l.candidatesLocked {
+		if room <= 0 {
+			break
+		}
+		switch {
 		case p.entries > room || heldUp[p.queue]:
 			heldUp[p.queue] = true
 		case room < 2*p.entries && l.pausesLocked(p):

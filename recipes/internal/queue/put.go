@@ -136,7 +136,7 @@ func (q *Queue[T]) insert(ctx context.Context, s *zk.Session, before, ops []zk.O
 			return err
 		}
 	}
-	p := q.joinLine(s, ops, n, time.Since(began))
+	p := q.joinLine(ctx, s, ops, n, time.Since(began))
 	defer p.leave()
 	for {
 		if err := p.await(ctx); err != nil {

@@ -4,6 +4,7 @@ package apitest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync/atomic"
@@ -192,4 +193,63 @@ func TestProducersOfAllMembersShareAFullQueue(t *testing.T) {
 			t.Errorf("got %d writes to take and add %d jobs, want at most %d", got, jobs, want)
 		}
 	})
+}
+
+// Ten producers arrive for each job that leaves the queue.
+func TestOverloadedQueueReportsTheJobsThatItAccepts(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c)
+		const producers, taken = 500, 40
+		q := &textQueue{Session: session(t, ctx, c.Member(0)), Path: "/q", MaxItems: 3}
+		must(t, q.PutAll(ctx, "x", "x", "x"))
+		c.SlowDisk(0, 10*time.Millisecond)
+		var told, unknown atomic.Int64
+		done := started(producers, func(i int) error {
+			time.Sleep(time.Duration(i) * 10 * time.Millisecond)
+			waiting, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			switch err := q.Put(waiting, "x"); {
+			case err == nil:
+				told.Add(1)
+			case zk.MaybeApplied(err):
+				unknown.Add(1)
+			}
+			return nil
+		})
+		time.Sleep(time.Second)
+		for range taken {
+			must(t, failureOf(q.Take(ctx)))
+			time.Sleep(70 * time.Millisecond)
+		}
+		all(t, "put", producers, done)
+		if told.Load() != taken || unknown.Load() != 0 {
+			t.Errorf("got %d successes and %d unknown outcomes, want %d and 0", told.Load(), unknown.Load(), taken)
+		}
+	})
+}
+
+func TestProducerNearItsDeadlineGetsUnwantedRoom(t *testing.T) {
+	for name, row := range map[string]struct {
+		write time.Duration
+		want  error
+	}{"quick write": {}, "slow write": {400 * time.Millisecond, context.DeadlineExceeded}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				holdClients(c)
+				q := &textQueue{Session: session(t, ctx, c.Member(0)), Path: "/q", MaxItems: 1}
+				must(t, q.Put(ctx, "old"))
+				waiting, cancel := context.WithTimeout(ctx, 10*time.Second)
+				defer cancel()
+				done := started(1, func(int) error { return q.Put(waiting, "new") })
+				time.Sleep(9400 * time.Millisecond)
+				c.SlowDisk(0, row.write)
+				counts(t, 1)(q.Purge(ctx, recipes.JobWaiting))
+				if err := <-done; !errors.Is(err, row.want) || zk.MaybeApplied(err) != (row.want != nil) {
+					t.Errorf("got %v, want %v, with an unknown outcome if that is an error", err, row.want)
+				}
+				time.Sleep(time.Second)
+				wantValues(t, ctx, q, "", "new")
+			})
+		})
+	}
 }

@@ -41,18 +41,20 @@ func readJobACL(ctx context.Context, s *zk.Session, job string) (jobACL, error) 
 // is normally the job's current ACL.
 //
 // If the consumer's session has its own ACL, for example from WithACL, the
-// session's ACL takes precedence, and readACL returns the zero value. To find
-// out whether the session has its own ACL, readACL looks at the ACL of the
-// claim's znode, which that session created.
+// session's ACL takes precedence, and readACL returns the zero value.
 func (m *Message[T]) readACL(ctx context.Context) (jobACL, error) {
 	job, err := readJobACL(ctx, m.Grant.Session, m.stored.Path)
-	if job.list == nil {
-		return job, err
-	}
-	if claim, err := readJobACL(ctx, m.Grant.Session, m.Grant.Path); claim.list != nil || fault.NoAuth(err) {
+	if job.list != nil && hasOwnACL(ctx, m.Grant.Session, m.Grant.Path) {
 		return jobACL{}, nil
 	}
-	return job, nil
+	return job, err
+}
+
+// hasOwnACL reports whether a consumer's session has its own ACL. To find out,
+// it looks at the ACL of a claim's znode, which that session created.
+func hasOwnACL(ctx context.Context, s *zk.Session, claim string) bool {
+	acl, err := readJobACL(ctx, s, claim)
+	return acl.list != nil || fault.NoAuth(err)
 }
 
 // isClosed reports whether dir is protected, meaning that its ACL is not the

@@ -252,6 +252,9 @@ func (m *Message[T]) load(ctx context.Context, t ticket) (err error) {
 	if err == nil && !t.claims(m.stored.Stat) {
 		return noJob("receive", m.stored.Path)
 	}
+	if r := m.stored.record; err == nil && r != nil && r.acl.list != nil && hasOwnACL(ctx, t.Session, t.Path) {
+		r.acl = jobACL{}
+	}
 	if err != nil || m.stored.failure == "" {
 		return err
 	}

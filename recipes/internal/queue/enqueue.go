@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -176,7 +177,8 @@ func (q *Queue[T]) insertUnique(ctx context.Context, s *zk.Session, job newJob) 
 		if duplicate || err != nil {
 			return false, err
 		}
-		if err = q.insert(ctx, s, reserve, ops, 1, full); cas.IsConflict(err) {
+		err = q.insert(ctx, s, reserve, ops, 1, full)
+		if cas.IsConflict(err) || job.ID != "" && metProtectedOutcome(err, reserve, first) {
 			continue
 		}
 		if err == nil && job.ID != "" {
@@ -184,6 +186,18 @@ func (q *Queue[T]) insertUnique(ctx context.Context, s *zk.Session, job newJob) 
 		}
 		return err == nil, err
 	}
+}
+
+// metProtectedOutcome reports whether err may be a conflict with a stored outcome
+// that the session may not read. The first write expects no outcome, and its
+// check of such an outcome is denied. A later write deletes the outcome without
+// a guard, and so fails with zk.ErrNoNode if the outcome has just expired.
+func metProtectedOutcome(err error, reserve []zk.Op, first bool) bool {
+	txn, ok := errors.AsType[*zk.TxnError](err)
+	if !ok || txn.Index >= len(reserve) {
+		return false
+	}
+	return first && fault.NoAuth(err) || fault.NoNode(err) && reserve[txn.Index].Name() == "delete"
 }
 
 // reserveOps returns the operations that store a job's deduplication key and

@@ -148,6 +148,11 @@ func (q store) loadFrom(ctx context.Context, s *zk.Session, e entry, read zk.Zno
 			return z, err
 		}
 	}
+	if z.record != nil && z.record.Keep != 0 {
+		if z.record.acl, err = readJobACL(ctx, s, z.Path); err != nil {
+			return z, err
+		}
+	}
 	return z.selectItem(q.names, 0), nil
 }
 

@@ -30,6 +30,7 @@ type jobRecord struct {
 
 	path, outcomePath string
 	stat              zk.Stat
+	acl               jobACL // for the outcome; loaded with the job's entry if Keep is set
 }
 
 // outcome is the data of PATH/outcomes/id-ID, a TTL znode that records how the
@@ -91,7 +92,11 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 	}
 	end.Keep, end.Error = r.Keep, cmp.Or(end.Error, r.Error)
 	data, _ := json.Marshal(end) // strings, bytes and numbers always encode
-	return append(r.deleteOps(), zk.OpCreate(r.outcomePath, data, zk.Parents).WithTTL(r.Keep))
+	create := zk.OpCreate(r.outcomePath, data, zk.Parents).WithTTL(r.Keep)
+	if end.Error == "" && len(end.Result) == 0 { // a producer that may not read its job can still learn the status
+		return append(r.deleteOps(), create)
+	}
+	return append(r.deleteOps(), r.acl.apply(create)...)
 }
 
 // findJob looks up a job by ID, and returns its record and its entry. If the
@@ -165,6 +170,9 @@ func (r *jobRecord) leftoverOps(ctx context.Context, s *zk.Session, old *jobReco
 		ops = old.deleteOps()
 	}
 	st, kept, err := s.Exists(ctx, r.outcomePath)
+	if fault.NoAuth(err) { // a guard would need permission to read the outcome too
+		return append(ops, zk.OpDelete(r.outcomePath, zk.AnyVersion)), nil
+	}
 	if kept {
 		ops = append(ops, cas.DeleteOps(r.outcomePath, zk.Token(st.Czxid), zk.AnyVersion)...)
 	}

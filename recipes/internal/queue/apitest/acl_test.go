@@ -5,6 +5,7 @@ package apitest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -220,5 +221,89 @@ func TestClosedParentKeepsItsWorkers(t *testing.T) {
 			must(t, err)
 			must(t, m.Ack(ctx))
 		}
+	})
+}
+
+// Q-S30
+func TestKeptOutcomeGetsTheJobsACL(t *testing.T) {
+	work := func(retry recipes.Retry[string], err error) func(*testing.T, context.Context, *textQueue) {
+		return func(t *testing.T, ctx context.Context, q *textQueue) {
+			workUntil(t, ctx, q, 0, func(ctx context.Context) error {
+				return q.Work(ctx, 1, retry, func(_ context.Context, m *textMessage) error {
+					m.Result = []byte("secret")
+					return err
+				})
+			})
+		}
+	}
+	for name, end := range map[string]func(*testing.T, context.Context, *textQueue){
+		"result":     work(recipes.Retry[string]{}, nil),
+		"prefetched": work(recipes.Retry[string]{Prefetch: 10}, nil),
+		"given up":   work(recipes.Retry[string]{}, fmt.Errorf("secret: %w", recipes.ErrGiveUp)),
+		"purged retry": func(t *testing.T, ctx context.Context, q *textQueue) {
+			failDue(t, ctx, q, "secret")
+			counts(t, 1)(q.Purge(ctx, recipes.JobRetrying))
+		},
+	} {
+		for visibility, perm := range map[string]zk.Perm{"copied": zk.PermAll, "hidden": zk.PermAll &^ zk.PermAdmin} {
+			t.Run(name+"/"+visibility, func(t *testing.T) {
+				withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, open *textQueue) {
+					app, kept := sessionAs(t, ctx, c, "app"), recipes.EnqueueOptions{ID: "a", Keep: time.Hour}
+					for _, dir := range []string{"/q/entries", "/q/ids", "/q/outcomes"} {
+						must(t, failureOf(app.Create(ctx, dir, nil, zk.Parents)))
+					}
+					producer := recipes.NewQueue[string](app.WithACL(digestACL("app", perm)), "/q")
+					enqueue(t, ctx, producer, "x", kept, true)
+					must(t, app.Delete(ctx, "/q/outcomes", zk.AnyVersion))
+					end(t, ctx, recipes.NewQueue[string](app, "/q"))
+					if job, err := producer.Job(ctx, "a"); !strings.Contains(job.Error+string(job.Result), "secret") {
+						t.Errorf("got %+v, %v, want the result or the error", job, err)
+					}
+					wants(t, failureOf(open.Job(ctx, "a")), zk.ErrNoAuth)
+					kept.ID = "b"
+					enqueue(t, ctx, open, "x", kept, true) // The directory does not get the ACL of one job.
+				})
+			})
+		}
+	}
+}
+
+// ackWithResult receives the next job of /q on s, and acknowledges it.
+func ackWithResult(t *testing.T, ctx context.Context, s *zk.Session, result string) {
+	t.Helper()
+	m, err := recipes.NewQueue[string](s, "/q").Receive(ctx)
+	must(t, err)
+	m.Result = []byte(result)
+	must(t, m.Ack(ctx))
+}
+
+// Q-S30
+func TestWorkersOwnACLDecidesWhoReadsAnOutcome(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, _ *zk.Session, open *textQueue) {
+		app := sessionAs(t, ctx, c, "app")
+		producer := recipes.NewQueue[string](app.WithACL(zk.CreatorACL()...), "/q")
+		enqueue(t, ctx, producer, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+		ackWithResult(t, ctx, app.WithACL(append(zk.CreatorACL(), zk.ReadACL()...)...), "public")
+		if job, err := open.Job(ctx, "a"); string(job.Result) != "public" {
+			t.Errorf("got %+v, %v, want the result", job, err)
+		}
+	})
+}
+
+func TestWriteOnlyProducerFollowsAJobAndReusesItsID(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, s *zk.Session, _ *textQueue) {
+		for _, dir := range []string{"/q/entries", "/q/ids", "/q/outcomes"} {
+			must(t, failureOf(s.Create(ctx, dir, nil, zk.Parents)))
+		}
+		worker := sessionAs(t, ctx, c, "worker")
+		producer := recipes.NewQueue[string](s.WithACL(digestACL("worker", zk.PermAll)), "/q")
+		for _, result := range []string{"receipt", "", "receipt"} {
+			enqueue(t, ctx, producer, "x", recipes.EnqueueOptions{ID: "a", Keep: time.Hour}, true)
+			ackWithResult(t, ctx, worker, result)
+			if job, err := producer.Job(ctx, "a"); result == "" && job.Status != recipes.JobDone {
+				t.Errorf("got %+v, %v, want the status of a job without a result", job, err)
+			}
+		}
+		enqueue(t, ctx, producer, "without Keep", recipes.EnqueueOptions{ID: "a"}, true)
 	})
 }

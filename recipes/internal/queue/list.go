@@ -168,10 +168,6 @@ func (q *Queue[T]) newListing(ctx context.Context, status JobStatus, after strin
 // fill a page of the console.
 const maxListedByName = 4 * maxReadTogether
 
-// maxScannedByClient is the largest queue, in entries, that a client scans
-// completely to find the retrying jobs. A longer scan would time out.
-const maxScannedByClient = 10_000
-
 // candidates calls fn for each entry that may have the listing's status, until
 // fn returns false. The caller must still check each entry's actual status.
 //
@@ -195,12 +191,7 @@ func (l *listing) candidates(ctx context.Context, fn func(entry) bool) error {
 		})
 		complete = len(found) <= maxListedByName
 	}
-	switch {
-	case complete || err != nil:
-	case l.status == statusRetrying && l.q.keepsHistory() && l.s.Member() == nil &&
-		l.dir.NumChildren > maxScannedByClient:
-		found, err = l.retried(ctx)
-	default:
+	if !complete && err == nil {
 		return l.scan(ctx, fn)
 	}
 	slices.SortFunc(found, compareListed)
@@ -240,23 +231,6 @@ func (l *listing) claimed(ctx context.Context) (found []entry, err error) {
 		found = append(found, e)
 		return true
 	})
-	return found, err
-}
-
-// retried returns the entries of retried jobs, which it finds through the jobs'
-// history znodes. This is less reliable than a scan, because a retried job may
-// have no history.
-func (l *listing) retried(ctx context.Context) (found []entry, err error) {
-	// A history znode only ever moves to a higher historyGroup, so reading the
-	// groups in ascending order cannot miss a history that moves.
-	for g := groupRetrying; g < historyGroups && err == nil; g++ {
-		err = call.ForEachSequential(ctx, l.s, l.q.historyDir(g), func(z zk.Znode) bool {
-			if e, ok := l.q.names.parse(parseHistory(z).Entry); ok && l.mayHave(e) {
-				found = append(found, e)
-			}
-			return true
-		})
-	}
 	return found, err
 }
 

@@ -29,9 +29,9 @@ const ACLByDefault = "acl by default"
 
 // ACLIfSpare is a placeholder ACL scheme that makes a transaction fail unless
 // there is space to spare for a znode, which the transaction creates and deletes
-// again. The member replaces it with the open ACL if no hard quota covers that
-// znode, and the tree is less than half full. Otherwise the transaction fails
-// with ErrInvalidACL.
+// again. The member replaces it with the open ACL if the tree is less than half
+// full, and no hard quota covers that znode or the member's EnforceQuota is off.
+// Otherwise the transaction fails with ErrInvalidACL.
 //
 // A worker uses it to keep a job that has given up. The worker cannot decide
 // this itself, because a client sees neither the size of the tree nor a quota

@@ -30,7 +30,7 @@ type Config struct {
 	Heartbeat                              time.Duration
 	Limits                                 session.Limits // Ephemerals and Watches are only defaults
 	SuperDigest                            string
-	ZooKeeperLimits                        bool
+	ZooKeeperLimits, EnforceQuota          bool
 	Now                                    func() time.Time
 
 	// Margin returns how long before a session's timeout its lease ends.

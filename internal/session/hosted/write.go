@@ -94,7 +94,7 @@ func (s *Session) fillInACLs(steps []state.Op) {
 // layout.ACLIfSpare defines it.
 func (s *Session) hasSpare(path string) bool {
 	var limited bool
-	s.m.Replica.ReadAny(func(t *state.State) { limited = t.HasHardQuota(path) })
+	s.m.Replica.ReadAny(func(t *state.State) { limited = s.m.cfg.EnforceQuota && t.HasHardQuota(path) })
 	return !limited && s.m.Ensemble.Space.HasSpare()
 }
 

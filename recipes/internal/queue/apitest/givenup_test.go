@@ -155,3 +155,12 @@ func TestGivenUpJobsAreKeptWithoutTTLs(t *testing.T) {
 		wantValues(t, ctx, giveUpAll(t, ctx, q), recipes.JobFailed, "ada")
 	})
 }
+
+func TestGivenUpJobIsKeptUnderAQuotaThatIsNotEnforced(t *testing.T) {
+	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
+		must(t, q.Put(ctx, "x"))
+		must(t, failureOf(s.Create(ctx, "/zookeeper/quota/q/zookeeper_limits", []byte("countHardLimit=40"), zk.Parents)))
+		must(t, failureOf(s.Create(ctx, "/zookeeper/quota/q/zookeeper_stats", nil, 0)))
+		counts(t, 1)(giveUpAll(t, ctx, q).Len(ctx))
+	})
+}

@@ -262,7 +262,7 @@ func TestEmptySelectionChangesNoJob(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
 		dead := recipes.NewQueue[string](s, "/dead")
 		must(t, q.PutAll(ctx, "a", "b"))
-		failAll(t, ctx, q, dead, 1, 1)
+		failAll(t, ctx, q, dead, 1, 2)
 		addRetry(t, ctx, q, "c", recipes.EnqueueOptions{})
 		for _, none := range [][]string{nil, {}} {
 			counts(t, 0)(dead.RedriveJobs(ctx, nil, none...))

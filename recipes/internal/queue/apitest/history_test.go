@@ -226,7 +226,7 @@ func TestClientFindsARetryInALargeQueue(t *testing.T) {
 		addReminders(t, ctx, s, 21)
 		must(t, q.Put(ctx, "x"))
 		failDue(t, ctx, q, "down")
-		must(t, failureOf(s.DeleteTree(ctx, "/q/job-history"))) // A full tree has no room for a history.
+		must(t, s.DeleteTree(ctx, "/q/job-history")) // A full tree has no room for a history.
 		c.ClientNetwork().Latency(5*time.Millisecond, 5*time.Millisecond)
 		client, err := c.Client(ctx, "tool")
 		must(t, err)

@@ -23,7 +23,16 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 	case opt == session.Linearizable && s.ReadOnly:
 		return session.RejectReadOnly(at.Op, at.Path)
 	case opt == session.Linearizable:
-		return s.m.Await(ctx, Current, at.Op, at.Path)
+		if err := s.m.Await(ctx, Current, at.Op, at.Path); err != nil {
+			return err
+		}
+		// An ensemble that yields lacks the writes of the other one. It suspends
+		// its sessions, but a local session has no lease to lose.
+		if s.isLocal() {
+			if why := s.m.Ensemble.Membership.Outnumbered(); why != "" {
+				return at.Reject(state.ErrClusterMismatch, why)
+			}
+		}
 	}
 	return nil
 }

@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package admin
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+func TestYieldingEnsembleDoesNotAnswerForTheOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c, err := zktest.Open(ctx, 0, quiet)
+		must(t, err)
+		defer c.Close()
+		for _, join := range [][]string{nil, {zktest.Name(0)}, {zktest.Name(0)}} {
+			_, err := c.Start(ctx, func(cfg *zk.Config) { cfg.Storage, cfg.Join = zk.Storage{}, join })
+			must(t, err)
+			time.Sleep(5 * time.Second)
+		}
+		must(t, recipes.NewQueue[int](c.Member(1), "/q").PutID(ctx, 1, "x"))
+		must(t, c.Crash(0))
+		must(t, c.Restart(ctx, 0)) // without its data
+		time.Sleep(time.Minute)
+
+		h := &Handler{Member: c.Member(0), Auth: Local(Operate)}
+		for _, r := range [][3]string{
+			{"DELETE", "jobs/q?id=x", ""},
+			{"GET", "jobs/q?id=x", ""},
+			{"POST", "purge/q", `{"status": "waiting"}`},
+			{"PATCH", "queues/q", `{"paused": false}`},
+			{"GET", "znodes/q?consistency=linearizable", ""},
+		} {
+			if got := ask(h, r[0], "/api/v1/"+r[1], r[2]); as[problem](t, got).Code != "ClusterMismatch" {
+				t.Errorf("%s %s: status %d, want ClusterMismatch: %s", r[0], r[1], got.StatusCode, got.body)
+			}
+		}
+		ask(h, "GET", "/api/v1/znodes/", "").wants(t, 200, "")
+		ask(h, "GET", "/api/v1/backup", "").wants(t, 200, "")
+	})
+}
+
+func TestBackupFailsIfLaggingMemberStops(t *testing.T) {
+	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+		follower := (leader + 1) % 3
+		h := &Handler{Member: c.Member(follower), Auth: Local(Operate)}
+		ask(h, "GET", "/api/v1/backup", "").wants(t, 200, "")
+		c.StallDisk(follower, time.Hour)
+		defer c.StallDisk(follower, 0)
+		must(t, recipes.NewQueue[int](c.Member(leader), "/q").Put(t.Context(), 1))
+		if got := ask(h, "GET", "/api/v1/backup?consistency=local", ""); got.StatusCode == 200 {
+			t.Error("a member that has always reached its quorum gave a backup without the last write")
+		}
+	})
+}
+
+func TestLaggingMemberEnqueuesInTheQueuesLayout(t *testing.T) {
+	three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+		ctx, follower := t.Context(), (leader+1)%3
+		h := &Handler{Member: c.Member(follower), Auth: Local(Write)}
+		ask(h, "GET", "/api/v1/znodes/", "").wants(t, 200, "")
+		s, err := c.Member(leader).Session(ctx)
+		must(t, err)
+		c.StallDisk(follower, 3*time.Second)
+		q := recipes.NewQueue[int](s, "/q")
+		q.Layout = recipes.Curator
+		must(t, q.Put(ctx, 1))
+		ask(h, "POST", "/api/v1/queues/q", "2").wants(t, 201, "")
+		names, _, err := s.Children(ctx, "/q", zk.Linearizable)
+		must(t, err)
+		if want := []string{"queue-0000000000", "queue-0000000001"}; !slices.Equal(names, want) {
+			t.Errorf("the queue has the children %q, want %q", names, want)
+		}
+	})
+}

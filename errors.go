@@ -126,6 +126,7 @@ const (
 	// ErrClusterMismatch means that members of two different ensembles have
 	// met. Either a peer belongs to another ensemble, or this ensemble has
 	// discovered a second, larger one (see Member.Health) and rejects writes.
+	// Such a rejection also matches ErrSuspended, so recipes.Again retries it.
 	// In addition, if Member.RecoverQuorum has rebuilt the ensemble without a
 	// member, writes on that member fail with this code.
 	ErrClusterMismatch Code = -1002

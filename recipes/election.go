@@ -249,7 +249,7 @@ func (e *Election) Run(ctx context.Context, value []byte, lead func(ctx context.
 			}
 		case ctx != nil && ctx.Err() != nil:
 			return wait.Cause(ctx)
-		case errors.Is(err, ErrBroken):
+		case errors.Is(err, ErrBroken), errors.Is(err, zk.ErrSuspended):
 			err = call.Backoff{}.Wait(ctx, broken)
 			broken++
 		case call.SessionReplaced(ctx, e.Session, err):

@@ -84,14 +84,14 @@ func (b *splitBrain) watchHistories(l *leadership) {
 	// previous leader may have seen one just before this leadership began.
 	outnumberedAt := time.Now()
 	for {
-		why, hasRival := b.compare(l)
+		why, mayHaveRival := b.compare(l)
 		if l.ctx.Err() != nil {
 			return
 		}
 		if why != "" {
 			outnumberedAt = time.Now()
 		}
-		if (why != "" || !hasRival || time.Since(outnumberedAt) > resumeAfter) && b.health.setSplitBrain(why) {
+		if (why != "" || !mayHaveRival || time.Since(outnumberedAt) > resumeAfter) && b.health.setSplitBrain(why) {
 			b.health.poll(l.ctx) // the followers acknowledge writes until a poll tells them
 		}
 		select {
@@ -107,10 +107,12 @@ func (b *splitBrain) watchHistories(l *leadership) {
 
 // compare looks for rivals once, and logs those that it finds. If one of them
 // is larger than this ensemble, compare returns the reason for yielding to it.
-func (b *splitBrain) compare(l *leadership) (why string, hasRival bool) {
-	members, sizes := b.probeEnsembles(l)
+// mayHaveRival is also true if another ensemble has no leader, because it cannot
+// say whether it is a rival until it has elected one.
+func (b *splitBrain) compare(l *leadership) (why string, mayHaveRival bool) {
+	members, sizes, electing := b.probeEnsembles(l)
 	if len(members) == 1 || l.ctx.Err() != nil {
-		return "", false
+		return "", electing
 	}
 	logSplitBrain(b.node.log, &b.warnedSplitBrain, members)
 	if larger := bootstrap.Largest(members, sizes); larger != b.peers.cluster() {
@@ -134,8 +136,9 @@ func (b *splitBrain) answering() map[string]string {
 // the addresses that the last health poll did not reach. It returns two maps
 // that are keyed by ensemble ID and include this ensemble. The first holds the
 // addresses of the running members that were found, and the second holds the
-// size that each ensemble reports for itself.
-func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int) {
+// size that each ensemble reports for itself. electing is true if a member of any
+// other ensemble has answered that it has no leader.
+func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string, sizes map[string]int, electing bool) {
 	ctx, cancel := context.WithTimeout(l.ctx, b.node.load.Stretch(5*time.Second))
 	defer cancel()
 	cfg, at := b.node.cfg, b.peers.addresses(ctx)
@@ -181,6 +184,7 @@ func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string,
 		}
 		mutual[cluster] = mutual[cluster] || s.rival.foundCaller
 		ours := cluster == "" || cluster == b.peers.cluster()
+		electing = electing || !ours && s.rival.running == 0
 		if ours || seen[s.who.Storage] || !b.related(s) && !slices.Contains(at.given, addr) {
 			continue
 		}
@@ -195,7 +199,7 @@ func (b *splitBrain) probeEnsembles(l *leadership) (members map[string][]string,
 		}
 	}
 	sizes[b.peers.cluster()] = b.running()
-	return members, sizes
+	return members, sizes, electing
 }
 
 // related reports whether s, the result of calling a member of another

@@ -126,7 +126,7 @@ func TestSmallerEnsembleAcknowledgesNoWrite(t *testing.T) {
 			_, err = m.Backup(ctx, &backup)
 			must(t, err)
 			wantYielded(t, "a restore", m.Restore(ctx, &backup))
-			must(t, local.Sync(ctx))
+			wantYielded(t, "Sync", local.Sync(ctx))
 			_, _, err = local.Get(ctx, "/lost")
 			rig.Wants(t, err, zk.ErrNoNode)
 			must(t, s.Close())
@@ -183,6 +183,85 @@ func TestEmptiedFounderGrantsNoHeldLock(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFounderKeepsYieldingWhileItsEnsembleElects(t *testing.T) {
+	onEmptyNetwork(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		founderAndJoiners(t, ctx, c, false)
+		held, err := recipes.NewLock(c.Member(1), "/lock").Acquire(ctx)
+		must(t, err)
+		must(t, c.Member(0).TransferLeadership(ctx, c.Member(2).ID()))
+		must(t, c.Crash(0))
+		must(t, c.Restart(ctx, 0))
+		time.Sleep(20 * time.Second)
+
+		c.CutLink(1, 2) // the old ensemble has no leader for a while
+		brief, cancel := context.WithTimeout(ctx, 15*time.Second)
+		defer cancel()
+		_, err = recipes.NewLock(c.Member(0), "/lock").Acquire(brief)
+		rig.Wants(t, err, zk.ErrClusterMismatch)
+		c.Heal()
+		held.Close()
+	})
+}
+
+func TestWorkersResumeWhenTheSmallerEnsembleIsKept(t *testing.T) {
+	onEmptyNetwork(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		var met atomic.Bool
+		all := []string{"m0", "m1", "m2"}
+		for _, group := range [][]string{all[:1], all[1:]} {
+			for range group {
+				startWith(t, ctx, c, func(cfg *zk.Config) {
+					cfg.Voters = 1
+					cfg.Discover = discover.Func(func(context.Context) ([]string, error) {
+						if met.Load() {
+							return all, nil
+						}
+						return group, nil
+					})
+				})
+			}
+		}
+		m := c.Member(0)
+		q := recipes.NewQueue[int](m, "/q")
+		must(t, q.PutAll(ctx, make([]int, 200)...))
+		var runs [3]atomic.Int64
+		run := func(i int) error {
+			time.Sleep(900 * time.Millisecond)
+			runs[i].Add(1)
+			return nil
+		}
+		work := func(ctx context.Context, i, prefetch int) error {
+			return q.Work(ctx, 1, recipes.Retry[int]{Prefetch: prefetch},
+				func(context.Context, *recipes.Message[int]) error { return run(i) })
+		}
+		running, stop := context.WithCancel(ctx)
+		ended := make(chan error, len(runs))
+		go func() { ended <- work(running, 0, 0) }()
+		go func() { ended <- work(running, 1, 2) }()
+		go func() {
+			cron := recipes.NewCron(m, "/cron", recipes.Every(time.Second))
+			ended <- cron.Run(running, func(context.Context, *recipes.Tick) error { return run(2) })
+		}()
+		time.Sleep(5 * time.Second)
+		met.Store(true)
+		time.Sleep(30 * time.Second)
+		rig.Wants(t, m.Health(ctx).Ready, zk.ErrClusterMismatch)
+
+		for i := range runs {
+			runs[i].Store(0)
+		}
+		must(t, c.Crash(1))
+		must(t, c.Crash(2))
+		time.Sleep(45 * time.Second)
+		stop()
+		for i := range runs {
+			rig.Wants(t, <-ended, context.Canceled)
+			if runs[i].Load() == 0 {
+				t.Errorf("loop %d has not resumed", i)
+			}
+		}
+	})
 }
 
 func TestFounderWaitsOnlyUntilItHasServed(t *testing.T) {

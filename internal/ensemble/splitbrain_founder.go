@@ -4,6 +4,7 @@ package ensemble
 
 import (
 	"context"
+	"net"
 	"time"
 
 	"github.com/zk/zk/internal/util/wait"
@@ -60,8 +61,12 @@ func (f *founding) await(ctx context.Context) bool {
 // in which their IDs differ.
 func (b *splitBrain) beginFounding() {
 	n, cfg := b.node, b.node.cfg
-	listless := len(cfg.Peers)+len(cfg.Join) == 0 && cfg.Discover == nil
-	callable := cfg.Transport != nil && !cfg.Standalone && !onLoopback([]string{cfg.Advertise})
+	listless := len(cfg.Peers) <= 1 && len(cfg.Join) == 0 && cfg.Discover == nil
+	// A list whose only address has no port describes a network within one
+	// process, such as that of a test with a single member.
+	_, _, noPort := net.SplitHostPort(cfg.Advertise)
+	simulated := len(cfg.Peers) == 1 && noPort != nil
+	callable := cfg.Transport != nil && !cfg.Standalone && !simulated && !onLoopback([]string{cfg.Advertise})
 	if !listless || !callable || len(n.servers()) != 1 || b.peers.cluster() != "" || n.newestStamp() != 0 {
 		return
 	}

@@ -225,7 +225,7 @@ func TestWorkersResumeWhenTheSmallerEnsembleIsKept(t *testing.T) {
 		m := c.Member(0)
 		q := recipes.NewQueue[int](m, "/q")
 		must(t, q.PutAll(ctx, make([]int, 200)...))
-		var runs [3]atomic.Int64
+		var runs [4]atomic.Int64
 		run := func(i int) error {
 			time.Sleep(900 * time.Millisecond)
 			runs[i].Add(1)
@@ -242,6 +242,14 @@ func TestWorkersResumeWhenTheSmallerEnsembleIsKept(t *testing.T) {
 		go func() {
 			cron := recipes.NewCron(m, "/cron", recipes.Every(time.Second))
 			ended <- cron.Run(running, func(context.Context, *recipes.Tick) error { return run(2) })
+		}()
+		go func() {
+			shards := recipes.NewPartitioner(m, "/shards", "a", []string{"0"})
+			ended <- shards.Run(running, func(ctx context.Context, _ string, _ *recipes.Held) error {
+				runs[3].Add(1)
+				<-ctx.Done()
+				return nil
+			})
 		}()
 		time.Sleep(5 * time.Second)
 		met.Store(true)
@@ -303,6 +311,14 @@ func TestLoneMemberStartsAtOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFounderThatListsItselfWaitsToo(t *testing.T) {
+	onEmptyNetwork(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		self := zk.Peer{ID: "a", Addr: "10.0.0.1:7000", Voter: true}
+		m := rig.Open(t, zk.Config{ID: self.ID, Peers: []zk.Peer{self}, Transport: c.Network().Host(self.Addr)})
+		timeToReady(t, ctx, m, 2*time.Second, 3*time.Second)
+	})
 }
 
 func TestFounderAtAReusedAddressServes(t *testing.T) {

@@ -33,6 +33,9 @@ import (
 // the current leader's value with [Election.Leader], or follow changes with
 // [Election.Observe].
 //
+// A [Lock] or an [RWLock] on the same path shares the election's wait queue.
+// Its contenders count as candidates, and their Data as their value.
+//
 // # Losing the leadership
 //
 // A leader whose process is paused for longer than its session's lease keeps
@@ -103,11 +106,6 @@ func (e *Election) prefix() string {
 	return contend.Prefix(layout.Latch, e.Layout.core())
 }
 
-func isCandidate(name string) bool {
-	_, ok := candidateLayout(name)
-	return ok
-}
-
 // candidateLayout reports whether name is the name of a candidate's znode, and
 // if so, which layout it follows.
 func candidateLayout(name string) (Layout, bool) {
@@ -118,15 +116,20 @@ func candidateLayout(name string) (Layout, bool) {
 }
 
 // waitQueue returns the election's waiting rule: a candidate waits for all
-// earlier candidates, whatever their layout.
+// earlier candidates, whatever their layout, and for the contenders of a lock.
 func (e *Election) waitQueue() contend.WaitQueue {
 	e.mixed.describe("Election", e.Path, e.Layout)
 	return contend.WaitQueue{AfterScan: e.mixed.warnIfMixed, Blocks: func(name string) bool {
 		layout, ok := candidateLayout(name)
-		if ok {
+		switch {
+		case ok:
 			e.mixed.saw(layout)
+		case contendsForLock(name):
+			e.mixed.election.Store(true)
+		default:
+			return false
 		}
-		return ok
+		return true
 	}}
 }
 
@@ -164,7 +167,7 @@ func (e *Election) Campaign(ctx context.Context, value []byte) (*Leadership, err
 		own.end(fault.SessionOver(err))
 		return nil, err
 	}
-	r, err := c.Acquire(ctx, e.waitQueue())
+	r, err := acquireAfterGrace(ctx, c, e.waitQueue(), e.Path)
 	if err != nil {
 		own.end(fault.SessionOver(err))
 		c.RemoveAsync()
@@ -366,7 +369,7 @@ func (e *Election) Candidates(ctx context.Context) ([]Contender, error) {
 	if err != nil {
 		return nil, err
 	}
-	return contenders(ctx, s, e.Path, isCandidate)
+	return contenders(ctx, s, e.Path, contendsForLock)
 }
 
 // Observe returns an iterator that yields the current leader, and yields again
@@ -504,7 +507,7 @@ func (e *Election) first(ctx context.Context, s *zk.Session) (z zk.Znode, hidden
 // firstVisible reads the first candidate that session s is allowed to read.
 func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Znode, err error) {
 	err = call.ForEachSequential(ctx, s, e.Path, func(z zk.Znode) bool {
-		ok := isCandidate(zkpath.Base(z.Path))
+		ok := contendsForLock(zkpath.Base(z.Path))
 		if ok {
 			first = z
 		}
@@ -520,7 +523,7 @@ func (e *Election) firstVisible(ctx context.Context, s *zk.Session) (first zk.Zn
 // matters when leaders change quickly: a client with high latency that
 // restarted the search each time would never finish it.
 func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bool, error) {
-	if _, found, err := s.Preceding(ctx, path, isCandidate); !fault.NoNode(err) {
+	if _, found, err := s.Preceding(ctx, path, contendsForLock); !fault.NoNode(err) {
 		return found, err
 	}
 	place, _ := zkpath.Sequence(path)
@@ -528,7 +531,7 @@ func (e *Election) preceded(ctx context.Context, s *zk.Session, path string) (bo
 		if err != nil && !fault.NoNode(err) {
 			return false, err
 		}
-		if n, _ := zkpath.Sequence(name); n < place && isCandidate(name) {
+		if n, _ := zkpath.Sequence(name); n < place && contendsForLock(name) {
 			return true, nil
 		}
 	}

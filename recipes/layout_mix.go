@@ -15,8 +15,8 @@ import (
 
 // layoutMix detects two likely configuration mistakes, and logs a warning about
 // each only once. One is a wait queue that has contenders in both Curator's and
-// kazoo's layout. The other is a path that is used by both a Lock and an
-// RWLock, because a caller that takes both of them waits for itself.
+// kazoo's layout. The other is a path that is shared by a Lock, an RWLock or an
+// Election, because a caller that takes two of them waits for itself.
 //
 // When a scan of the wait queue finds a configuration mistake, it only sets a
 // flag. The warning is logged after the scan, because the scan sometimes runs
@@ -30,6 +30,7 @@ type layoutMix struct {
 	warned      sync.Once   // logs the warning about otherLayout
 	otherLayout atomic.Bool // a contender uses a different layout
 	otherLock   atomic.Bool // a contender of an RWLock blocks a Lock, or the reverse
+	election    atomic.Bool // a candidate of an Election blocks a lock, or the reverse
 }
 
 // describe tells m which recipe it checks: the name of the recipe's type, its
@@ -46,19 +47,20 @@ func (m *layoutMix) saw(l Layout) {
 }
 
 // blocks reports whether the contender with the given name blocks a later
-// contender of kind k. A Lock counts as a writer, so only readers do not block
-// each other. As a side effect, blocks records two configuration mistakes:
+// contender of kind k. A Lock and a candidate count as writers, so only readers
+// do not block each other. As a side effect, blocks records configuration
+// mistakes:
 //
 //   - It sets m.otherLayout if the contender does not use m.layout.
 //   - It sets m.otherLock if the name shows that a Lock and an RWLock use the
-//     same path.
+//     same path, and m.election if it shows that an Election does.
 func (m *layoutMix) blocks(name string, k layout.Kind) bool {
 	// In kazoo's layout, a Lock and a writer have the same names. Try the kinds
 	// of the caller's own recipe first, so that such a name is not reported as
 	// belonging to the other recipe.
-	kinds := [...]layout.Kind{layout.Write, layout.Read, layout.Lock}
+	kinds := [...]layout.Kind{layout.Write, layout.Read, layout.Lock, layout.Latch}
 	if k == layout.Lock {
-		slices.Reverse(kinds[:])
+		slices.Reverse(kinds[:3])
 	}
 	for _, other := range kinds {
 		l, ok := contenderLayout(other, name)
@@ -66,7 +68,9 @@ func (m *layoutMix) blocks(name string, k layout.Kind) bool {
 			continue
 		}
 		m.saw(l)
-		if (k == layout.Lock) != (other == layout.Lock) {
+		if other == layout.Latch {
+			m.election.Store(true)
+		} else if (k == layout.Lock) != (other == layout.Lock) {
 			m.otherLock.Store(true)
 		}
 		return true
@@ -74,17 +78,21 @@ func (m *layoutMix) blocks(name string, k layout.Kind) bool {
 	return false
 }
 
-// contendsForLock reports whether name is a contender of a Lock or an RWLock.
-// The two recipes share one wait queue if they have the same path.
+// contendsForLock reports whether name is a contender of a Lock, an RWLock or an
+// Election. These recipes share one wait queue if they have the same path.
 func contendsForLock(name string) bool {
-	return layout.Lock.Contends(name) || layout.Read.Contends(name) || layout.Write.Contends(name)
+	return layout.Lock.Contends(name) || layout.Latch.Contends(name) ||
+		layout.Read.Contends(name) || layout.Write.Contends(name)
 }
 
-// warnIfOtherLock logs a warning if a Lock and an RWLock share the path.
+// warnIfOtherLock logs a warning if another recipe shares the path.
 func (m *layoutMix) warnIfOtherLock(log *slog.Logger) {
+	const advice = "if one caller needs both at the same time, give one of them a new path"
+	if m.election.Load() && contend.MixedLocks.First(m.path) {
+		log.Warn("a lock and an Election use the same path, and wait for each other", "path", m.path, "advice", advice)
+	}
 	if m.otherLock.Load() && contend.MixedLocks.First(m.path) {
-		log.Warn("a Lock and an RWLock use the same path, and wait for each other", "path", m.path,
-			"advice", "if one caller needs both at the same time, give one of them a new path")
+		log.Warn("a Lock and an RWLock use the same path, and wait for each other", "path", m.path, "advice", advice)
 	}
 }
 

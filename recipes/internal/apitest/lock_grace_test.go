@@ -390,3 +390,51 @@ func TestGraceNeedsNeitherTTLNorTheRightDate(t *testing.T) {
 		lasts(t, began, time.Now())
 	}))
 }
+
+func TestRWLockAndElectionWaitForTheGraceOfALock(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		lock, calls := &recipes.Lock{Session: s, Path: "/l", Grace: grace}, waitQueueCalls(s, "/l")
+		vanish := func() time.Time {
+			must(t, s.Delete(ctx, acquire(t, ctx, lock).Path(), zk.AnyVersion))
+			return time.Now()
+		}
+		for how, waiters := range map[string]int{"Lock": 1, "Campaign": 1, "RLock": 5} {
+			must(t, acquire(t, ctx, lock).Release(ctx))
+			began := time.Now()
+			must(t, granted(t, start(ctx, calls[how])).Release(ctx))
+			if took := time.Since(began); took > time.Second {
+				t.Errorf("%s took %v after a release, want no grace period", how, took)
+			}
+
+			began = vanish()
+			all(t, how, waiters, started(waiters, func(int) error {
+				h, err := calls[how](ctx)
+				if err != nil {
+					return err
+				}
+				lasts(t, began, time.Now())
+				time.Sleep(5 * time.Second) // the readers hold the lock together
+				return h.Release(ctx)
+			}))
+			wants(t, failureOf(s.Set(ctx, "/l-grace", nil, zk.AnyVersion)), zk.ErrNoNode)
+		}
+		for _, how := range []string{"TryLock", "TryRLock"} {
+			vanish()
+			wants(t, failureOf(calls[how](ctx)), recipes.ErrNotAcquired)
+			time.Sleep(grace + time.Second)
+			must(t, granted(t, start(ctx, calls[how])).Release(ctx))
+		}
+	})
+}
+
+func TestRWLockAndElectionLeaveAForeignGraceZnodeAlone(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		must(t, failureOf(s.Create(ctx, "/l-grace", []byte("mine"), zk.Persistent)))
+		for _, how := range []string{"Lock", "Campaign"} {
+			must(t, granted(t, start(ctx, waitQueueCalls(s, "/l")[how])).Release(ctx))
+			holds(t, ctx, s, "/l-grace", "mine")
+		}
+	})
+}

@@ -317,7 +317,7 @@ func TestRWLockWakeups(t *testing.T) {
 			}
 			return sum
 		}
-		const each = 3 // reads per wake-up: its own znode, the search for its predecessor, and that znode
+		const each = 4 // reads per wake-up: its own znode, the search for its predecessor, that znode, and the grace record
 		first := granted(t, start(ctx, rwLock(sc.s[0]).Lock))
 		held := make(chan *recipes.Held, k)
 		var all sync.WaitGroup

@@ -5,10 +5,12 @@ package apitest
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/zktest"
@@ -93,4 +95,45 @@ func TestLocksThatExcludeEachOtherGetNoWarning(t *testing.T) {
 			t.Error("got a warning, want none")
 		}
 	})
+}
+
+func TestLocksAndElectionWaitForEachOtherAndWarn(t *testing.T) {
+	mistakeBubble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, log *logged) {
+		s := session(t, ctx, c.Member(0))
+		for i, row := range [][2]string{
+			{"Campaign", "Acquire"}, {"Campaign", "TryAcquire"}, {"Campaign", "Lock"}, {"Campaign", "RLock"},
+			{"Campaign", "TryRLock"}, {"Lock", "Campaign"}, {"RLock", "Campaign"},
+		} {
+			path := fmt.Sprint("/l", i)
+			calls := waitQueueCalls(s, path)
+			holder := granted(t, start(ctx, calls[row[0]]))
+			must(t, granted(t, start(ctx, recipes.NewLock(s, path+"/below").Acquire)).Release(ctx))
+			some, cancel := context.WithTimeout(ctx, time.Second)
+			_, err := calls[row[1]](some)
+			cancel()
+			wants(t, err, recipes.ErrNotAcquired)
+			if n := log.Count("a lock and an Election"); n != i+1 {
+				t.Fatalf("%v: got %d warnings, want %d", row, n, i+1)
+			}
+			next := start(ctx, calls[strings.TrimPrefix(row[1], "Try")])
+			must(t, holder.Release(ctx))
+			must(t, granted(t, next).Release(ctx))
+		}
+	})
+}
+
+// waitQueueCalls returns, by name, the calls that join the wait queue of path.
+func waitQueueCalls(s *zk.Session, path string) map[string]call {
+	lock, rw := recipes.NewLock(s, path), recipes.NewRWLock(s, path)
+	return map[string]call{
+		"Acquire": lock.Acquire, "TryAcquire": lock.TryAcquire,
+		"Lock": rw.Lock, "TryLock": rw.TryLock, "RLock": rw.RLock, "TryRLock": rw.TryRLock,
+		"Campaign": func(ctx context.Context) (*recipes.Held, error) {
+			l, err := recipes.NewElection(s, path).Campaign(ctx, nil)
+			if err != nil {
+				return nil, err
+			}
+			return l.Held, nil
+		},
+	}
 }

@@ -28,6 +28,7 @@ var contends = []string{
 	"_c_" + strings.ToUpper(someUUID) + "-lock-0000000008", // whatever the case
 	"_c_" + someHex + "-lock-0000000009",                   // go-zookeeper's Lock
 	someHex + "__lock__0000000010",                         // kazoo's Lock
+	"_c_" + someUUID + "-latch-0000000011",                 // Curator's LeaderLatch
 	"_c_" + someUUID + "-lock-2147483648",                  // DM-29: beyond what an int32 holds
 	"_c_" + someUUID + "-lock-12345678901",                 // more than ten digits
 	someHex + "__lock__9223372036854775807",                // the last number there is
@@ -38,7 +39,7 @@ var passedOver = []string{
 	"_c_", "_c_x", "x", "lock-", "lock-0000000001", "-lock-0000000001", "0000000001", "_c_-lock-0000000001",
 	"_c_" + someUUID + "-lock-", "_c_" + someUUID + "-lock-000000001", // nine digits
 	"_c_" + someUUID + "-lock-x0000000001", "_c_" + someUUID + "-lock-0000000001x", "_c_" + someUUID + "-lock--2147483648",
-	"_c_" + someUUID + "-latch-0000000001", "_c_" + someUUID + "-lease-0000000001", "_c_" + someUUID + "0000000001",
+	"_c_" + someUUID + "-lease-0000000001", "_c_" + someUUID + "0000000001",
 	"_c_" + someUUID + "__READ__0000000001", "_c_" + someUUID + "-lock-٠١٢٣٤٥٦٧٨٩", // digits of another script
 	"_c_" + someUUID[1:] + "-lock-0000000001", "_c_" + someHex[1:] + "-lock-0000000001", someUUID + "-lock-0000000001",
 	"_c_" + strings.Replace(someUUID, "f", "g", 1) + "-lock-0000000001", "_c_" + strings.Replace(someUUID, "-", "+", 1) + "-lock-0000000001",
@@ -70,7 +71,7 @@ func TestLockRecognisesForeignNames(t *testing.T) {
 		must(t, h.Release(ctx))
 		h = acquire(t, ctx, sc.locks[0])
 		must(t, h.Release(ctx))
-		for _, i := range []int{3, 0, 6, 4, 2, 5, 1} {
+		for _, i := range []int{3, 0, 6, 4, 7, 2, 5, 1} {
 			make(contends[i])
 		}
 		list := listContenders(t, ctx, sc.locks[1])

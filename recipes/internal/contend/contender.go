@@ -344,16 +344,6 @@ func StrayError(path string) error {
 		fault.ErrMismatch, path)
 }
 
-// Acquire waits until no predecessor blocks c and the session's lease is valid,
-// and then returns the grant. It watches c's own znode and its nearest
-// predecessor, and does not poll.
-func (c *Contender) Acquire(ctx context.Context, l WaitQueue) (*Grant, error) {
-	return c.AwaitAndGrant(ctx, func(watching context.Context) (bool, Wakeup, error) {
-		blocked, w, err := l.WatchPredecessor(watching, c)
-		return !blocked, w, err
-	})
-}
-
 // AwaitGrant returns the grant for a contender that has no predecessor left. If
 // the session is suspended, it first waits until the session has a valid lease
 // again.

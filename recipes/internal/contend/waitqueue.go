@@ -14,8 +14,8 @@ import (
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// MixedLocks remembers the paths for which this process has warned that a Lock
-// and an RWLock share one wait queue.
+// MixedLocks remembers the paths for which this process has warned that
+// different recipes share one wait queue.
 var MixedLocks fault.Mistake[string]
 
 // WaitQueue is a recipe's rule for which earlier znodes a contender must wait

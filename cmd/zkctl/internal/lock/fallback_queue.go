@@ -133,9 +133,9 @@ func awaitFirst(ctx context.Context, c *tree.Client, path, me string, try bool) 
 
 // place returns a contender's place in the wait queue, or -1 if name is not a
 // contender. Like recipes.Lock, it counts the readers and writers of a
-// read-write lock as contenders.
+// read-write lock, and the candidates of an election, as contenders.
 func place(name string) int64 {
-	if layout.Read.Contends(name) || layout.Write.Contends(name) {
+	if layout.Read.Contends(name) || layout.Write.Contends(name) || layout.Latch.Contends(name) {
 		n, _ := zk.Sequence(name)
 		return n
 	}

@@ -331,15 +331,9 @@ func (m *Semaphore) readLimit(ctx context.Context, s *zk.Session) (t semaphoreSt
 }
 
 // createShared creates the semaphore's znode at m.Path, as a persistent znode
-// that stores a shared limit. If the ACL allows it, the same transaction also
-// writes the limit a second time, only to raise the znode's version. SetLimit
-// could otherwise mistake the znode for a container (see the keep method).
+// that stores a shared limit.
 func (m *Semaphore) createShared(ctx context.Context, s *zk.Session, limit []byte) error {
-	create := zk.OpCreate(m.Path, limit, zk.Persistent|zk.Parents)
-	_, err := s.Txn(ctx, create, zk.OpSet(m.Path, limit, 0))
-	if fault.NoAuth(err) {
-		_, err = s.Do(ctx, create)
-	}
+	_, err := s.Create(ctx, m.Path, limit, zk.Persistent|zk.Parents)
 	return err
 }
 
@@ -413,23 +407,15 @@ func (m *Semaphore) checkStrays(ctx context.Context, s *zk.Session, t semaphoreS
 // Lowering it takes no units away from their holders, but nobody can acquire
 // more until enough have been released.
 //
-// SetLimit costs one write. It returns [zk.ErrBadArguments] unless SharedLimit
-// is set, and can return the usual write errors.
+// If the semaphore's path was first used without SharedLimit, the znode PATH is
+// a container, which would be deleted with the limit once it has no children.
+// SetLimit cannot see that, so if PATH exists, it creates the child PATH/keep.
+// If that write is rejected, SetLimit logs a warning. Otherwise the limit
+// remains until you delete PATH with [zk.Session.DeleteTree].
 //
-// # Paths that were created without SharedLimit
-//
-// Suppose that a semaphore's path was first used without SharedLimit. The znode
-// PATH is then a container, so it is deleted once it has no children, and the
-// stored limit would be lost with it. To prevent that, SetLimit creates the
-// child PATH/keep, which costs one more write. If that write is rejected,
-// SetLimit logs a warning. Otherwise the limit remains until you delete PATH
-// with [zk.Session.DeleteTree].
-//
-// SetLimit cannot see whether the znode PATH is a container. It creates
-// PATH/keep only if PATH may be one, and if the data of PATH has never been
-// updated before. This rule misses a container that Curator created and that a
-// Semaphore later wrote its limit to. Such a container is still deleted when it
-// is unused, and the limit is then lost.
+// SetLimit costs one write and one read, and one more write if it creates a
+// znode. It returns [zk.ErrBadArguments] unless SharedLimit is set, and can
+// return the usual write errors.
 func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 	switch _, err := call.Session(ctx, m.Session, "set limit", m.Path); {
 	case err != nil:
@@ -459,22 +445,17 @@ func (m *Semaphore) SetLimit(ctx context.Context, n int) error {
 
 // keep makes sure that a shared limit is not lost. The limit is stored in the
 // semaphore's znode, PATH. If PATH is a container, it is deleted after its last
-// child, so this method gives it a persistent child.
-//
-// A Stat does not show whether a znode is a container, so this method infers it
-// from the version numbers. The container is created by a Semaphore without
-// SharedLimit, which creates a child at the same time and never sets the
-// container's data afterwards. PATH may therefore be a container if it has had
-// a child, and its data has been updated only once, by SetLimit.
+// child, so this method gives it a persistent child. A Stat does not show
+// whether a znode is a container.
 //
 // st is the Stat of PATH after SetLimit's write. keep returns ErrNoNode if PATH
 // has been deleted since then.
 func (m *Semaphore) keep(ctx context.Context, s *zk.Session, st zk.Stat) error {
-	if st.Version != 1 || st.Cversion == 0 {
+	child := zkpath.Join(m.Path, "keep")
+	if _, found, _ := s.Exists(ctx, child); found {
 		return nil
 	}
-	_, err := s.Txn(ctx, zk.OpCheckCreated(m.Path, zk.Token(st.Czxid)),
-		zk.OpCreate(zkpath.Join(m.Path, "keep"), nil, zk.Persistent))
+	_, err := s.Txn(ctx, zk.OpCheckCreated(m.Path, zk.Token(st.Czxid)), zk.OpCreate(child, nil, zk.Persistent))
 	switch {
 	case err == nil || errors.Is(err, zk.ErrNodeExists):
 		return nil

@@ -946,7 +946,8 @@ func TestGrantCosts(t *testing.T) {
 
 		shared := &recipes.Semaphore{Session: sc.s[0], Path: "/app/shared", SharedLimit: true}
 		must(t, shared.SetLimit(ctx, 1))
-		costs("a limit", 1, 0, 0, func() { must(t, shared.SetLimit(ctx, 3)) })
+		must(t, shared.SetLimit(ctx, 2)) // creates keep
+		costs("a limit", 1, 0, 1, func() { must(t, shared.SetLimit(ctx, 3)) })
 
 		lease := recipes.NewTimedLease(sc.s[0], "/app/lock/timed", "a", time.Hour)
 		costs("a timed lease", 1, 0, 6, get(lease.Try))

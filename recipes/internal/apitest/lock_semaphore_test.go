@@ -183,7 +183,7 @@ func TestSemaphoreSharedLimit(t *testing.T) {
 		must(t, granted(t, f).Release(ctx))
 		// It outlives a time without users, although what the users left is reaped.
 		must(t, sem(1, 0).SetLimit(ctx, 3))
-		eventually(t, "not reaped", func() bool { return len(below(t, ctx, sc.c.Member(sc.at[0]), "/app/shared")) == 0 })
+		eventually(t, "not reaped", func() bool { return len(below(t, ctx, sc.c.Member(sc.at[0]), "/app/shared")) == 1 }) // keep
 		time.Sleep(20 * time.Second)
 		h := granted(t, start(ctx, sem(0, 1).Acquire))
 		data, _, err := sc.s[0].Get(ctx, "/app/shared")
@@ -740,7 +740,7 @@ func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
 		use(s, "/shared")
 		setLimit("/shared")
 		time.Sleep(10 * time.Second)
-		must(t, s.Delete(ctx, "/shared", zk.AnyVersion)) // it needs no child
+		must(t, s.DeleteTree(ctx, "/shared"))
 
 		noWrite := zk.OpenACL()
 		noWrite[0].Perm &^= zk.PermWrite
@@ -761,5 +761,17 @@ func TestSemaphoreLimitStaysInAContainer(t *testing.T) {
 		if !log.Has(warning) {
 			t.Errorf("got the log %q, want a warning that the limit may go", log.String())
 		}
+	})
+}
+
+func TestSemaphoreLimitStaysInAContainerThatWasWritten(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		must(t, failureOf(s.Create(ctx, "/s", nil, zk.Container))) // as Curator does
+		must(t, recipes.Do(ctx, recipes.NewSemaphore(s, "/s", 8).Acquire, func(context.Context, *recipes.Held) error {
+			return (&recipes.Semaphore{Session: s, Path: "/s", SharedLimit: true}).SetLimit(ctx, 2)
+		}))
+		time.Sleep(10 * time.Second)
+		holds(t, ctx, s, "/s", "2")
 	})
 }

@@ -164,3 +164,28 @@ func TestRecordsOfIncompleteRoundsAreBounded(t *testing.T) {
 		all(t, "a complete round", 3, doRound(ctx, s, 3, 3, nil))
 	})
 }
+
+// The deadline passes while the last participant's early report is being
+// written. Only one order of the names has that participant finish first.
+func TestDoubleBarrierLetsSimulatedTimePassDuringAReport(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		c.SlowDisk(0, 50*time.Millisecond)
+		for round := range 12 {
+			done := started(2, func(i int) error {
+				end := time.Now().Add(time.Duration(2+3*i) * time.Second)
+				ctx, cancel := context.WithDeadline(ctx, end.Add(10*time.Millisecond))
+				defer cancel()
+				return recipes.NewDoubleBarrier(s, fmt.Sprint("/round", round), 2).Do(ctx, func(context.Context) error {
+					time.Sleep(time.Until(end))
+					return nil
+				})
+			})
+			for range 2 {
+				if err := <-done; errors.Is(err, recipes.ErrIncomplete) {
+					t.Errorf("got %v, although both participants have finished", err)
+				}
+			}
+		}
+	})
+}

@@ -82,13 +82,13 @@ func TestBarrierCost(t *testing.T) {
 		b := recipes.NewBarrier(s[follower(t, ctx, c)], "/b")
 		costs(t, ctx, c, "a wait at none", price{Rounds: 1, Reads: 1}, func() { must(t, b.Wait(ctx)) })
 		costs(t, ctx, c, "set", price{Entries: 1, Writes: 1}, func() { must(t, b.Set(ctx)) })
-		costs(t, ctx, c, "set again", price{Entries: 1, Writes: 1, Reads: 1}, func() { must(t, b.Set(ctx)) })
+		costs(t, ctx, c, "set again", price{Entries: 2, Writes: 2, Reads: 2}, func() { must(t, b.Set(ctx)) })
 		const n = 300
 		var done <-chan error
 		costs(t, ctx, c, "a crowd that waits", price{Rounds: n, Watches: n, Reads: n}, func() {
 			done = started(n, func(i int) error { return recipes.NewBarrier(s[i%3], "/b").Wait(ctx) })
 		})
-		costs(t, ctx, c, "lift", price{Entries: 1, Writes: 1, Watches: -n, Reads: n}, func() {
+		costs(t, ctx, c, "lift", price{Entries: 1, Writes: 1, Watches: -n, Reads: n + 1}, func() {
 			must(t, b.Lift(ctx))
 			all(t, "it is lifted", n, done)
 		})

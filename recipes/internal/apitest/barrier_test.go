@@ -275,6 +275,8 @@ func TestLateLiftLeavesTheSuccessorsBarrier(t *testing.T) {
 		"in the background": {do, do, time.Minute, false},
 		"while Do waits":    {do, do, 0, false},
 		"after the outage":  {do, do, time.Minute, true},
+		"second calls Set":  {do, setAndLift, time.Minute, false},
+		"both call Set":     {setAndLift, setAndLift, time.Minute, false},
 		"first calls Set":   {setAndLift, do, time.Minute, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -321,7 +323,7 @@ func TestLateLiftLeavesTheSuccessorsBarrier(t *testing.T) {
 	}
 }
 
-// BAR-L2. Only another Do takes a barrier over.
+// BAR-L2. While Do is registered, only another Do takes its barrier over.
 func TestLateLiftDisregardsOtherChanges(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s := session(t, ctx, c.Member(0))

@@ -214,26 +214,28 @@ func PutOn(ctx context.Context, src zk.SessionSource, op, path string, data []by
 // but writing to the parent prevents this. A Stat does not show how a znode was
 // created, so EnsurePath writes to any znode that might be such a parent.
 func EnsurePath(ctx context.Context, s *zk.Session, path string, mode zk.CreateMode) error {
-	_, err := EnsureZnode(ctx, s, path, nil, mode)
+	_, _, err := EnsureZnode(ctx, s, path, nil, mode)
 	return err
 }
 
 // EnsureZnode is like EnsurePath, but stores data in the znode if it creates or
-// writes it, and returns the znode's Stat.
-func EnsureZnode(ctx context.Context, s *zk.Session, path string, data []byte, mode zk.CreateMode) (zk.Stat, error) {
+// writes it, and returns the znode's Stat and whether it existed before.
+func EnsureZnode(
+	ctx context.Context, s *zk.Session, path string, data []byte, mode zk.CreateMode,
+) (_ zk.Stat, existed bool, _ error) {
 	for {
 		made, err := s.Create(ctx, path, data, mode|zk.Parents)
 		if !errors.Is(err, zk.ErrNodeExists) {
-			return made.Stat, err
+			return made.Stat, false, err
 		}
 		st, found, err := s.Exists(ctx, path)
 		if err != nil || found && (st.Version != 0 || st.Cversion == 0 || st.DataLength > 0) {
-			return st, err
+			return st, true, err
 		}
 		if found {
 			st, err = Replace(ctx, s, zk.Znode{Path: path, Stat: st}, data)
 			if !IsConflict(err) {
-				return st, err
+				return st, true, err
 			}
 		}
 	}

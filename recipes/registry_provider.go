@@ -76,10 +76,8 @@ var ErrNoInstance = errors.New("recipes: no instance")
 // from the list that it has. If that list has no instance to pick, Pick fails
 // with an error that matches [zk.ErrNoAuth]. Pick fails in the same way once
 // the Provider has to read the list again, for example after its session has
-// expired, or after a minute without a Pick.
-//
-// If an ACL denies read access only to the znode of one instance, the Provider
-// may keep that instance in its list.
+// expired, or after a minute without a Pick. When the list becomes readable
+// again, instances that are still unreadable stay in it, as in a [Cache].
 type Provider[T any] struct {
 	_ noCopy
 

@@ -37,11 +37,8 @@ import (
 //
 // Reads fail with [zk.ErrNoAuth] for as long as an ACL keeps the session from
 // reading the znode at the Provider's path. For a subtree, they also fail if
-// ACLs hide some of its znodes and no readable value remains.
-//
-// If an ACL change revokes access to a znode below the Provider's path, the
-// Provider might not notice. It can keep returning that znode's value until its
-// zk session ends and it gets a new one.
+// ACLs hide some of its znodes and no readable value remains. When the path
+// becomes readable again, values that are still hidden stay, as in a Cache.
 type Provider struct {
 	mapping mapping
 	log     *slog.Logger

@@ -37,7 +37,7 @@ func TestWatchLearnsOfItsAccess(t *testing.T) {
 			{allow("/a", zk.PermAll), false, all},
 			{allow("/a", zk.PermRead|zk.PermAdmin), false, none},
 			{allow("/a/b", zk.PermAll), false, "[[] [] [] [acl]]"},
-			{allow("/a/b", unreadable), false, none},
+			{allow("/a/b", unreadable), false, "[[] [] [] [acl]]"},
 			{zk.OpCreate("/other", nil, zk.Persistent), true, none},
 			{allow("/a", unreadable), true, "[[] [overflow] [overflow] [overflow]]"},
 			{zk.OpDelete("/a/b", zk.AnyVersion), false, none},

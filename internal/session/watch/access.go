@@ -25,7 +25,7 @@ func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 	if before == after {
 		return
 	}
-	notify := func(watches *chain, losses bool) {
+	notify := func(watches *chain) {
 		if watches == nil {
 			return
 		}
@@ -34,20 +34,20 @@ func (t *Table) notifyAccess(c *state.Change, zxid state.Zxid) {
 			if !r.Access || r.serial == t.serial || r.watcher.endedBy != 0 {
 				continue
 			}
-			if may := r.watcher.mayRead(after); may != r.watcher.mayRead(before) && (may || losses) {
+			if r.watcher.mayRead(after) != r.watcher.mayRead(before) {
 				r.serial = t.serial
 				t.deliver(r, Event{Type: EventACL, Path: c.Path, Zxid: zxid})
 			}
 		}
 	}
 	for _, l := range [...]*list{t.data, t.child, t.subtree} {
-		notify(l.at[c.Path], true)
+		notify(l.at[c.Path])
 	}
 	// Subtree watches further up are told only about ACL changes. Telling them
 	// about creates and deletes would reveal the names of unreadable znodes.
 	if c.Kind == state.ACLChanged {
 		for _, n := range t.subtree.trail(c.Path) {
-			notify(t.subtree.at[c.Path[:n]], false)
+			notify(t.subtree.at[c.Path[:n]])
 		}
 	}
 }

@@ -856,3 +856,57 @@ func TestCacheAndLiveSayWhenStale(t *testing.T) {
 		after(time.Second, "stopped", true, true)
 	})
 }
+
+// allowReads makes the znodes readable or unreadable, one by one.
+func allowReads(t *testing.T, ctx context.Context, s *zk.Session, allow bool, paths ...string) {
+	t.Helper()
+	acl := zk.OpenACL()
+	if !allow {
+		acl[0].Perm &^= zk.PermRead
+	}
+	for _, path := range paths {
+		must(t, failureOf(s.SetACL(ctx, path, acl, zk.AnyVersion)))
+		time.Sleep(time.Second)
+	}
+}
+
+func TestCacheDropsAHiddenZnodeOrIsStale(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s := session(t, ctx, c.Member(0))
+		all := []string{"/d", "/d/a", "/d/a/x", "/d/b"}
+		for _, path := range all {
+			must(t, failureOf(s.Create(ctx, path, nil, zk.Persistent)))
+		}
+		cache := cached(t, ctx, s, "/d", 0)
+		defer cache.Close()
+		for _, step := range []struct {
+			allow       bool
+			paths, want []string
+			stale       bool
+		}{
+			{false, []string{"/d/a"}, []string{"/d", "/d/b"}, false},
+			{true, []string{"/d/a"}, all, false},
+			{false, all, all, true},
+			{true, []string{"/d"}, all, true},
+			{true, []string{"/d/a", "/d/b"}, all, true},
+			{true, []string{"/d/a/x"}, all, false},
+			{false, []string{"/d/b"}, all[:3], false},
+		} {
+			allowReads(t, ctx, s, step.allow, step.paths...)
+			got := slices.Sorted(maps.Keys(content(cache)))
+			if !slices.Equal(got, step.want) || cache.Stale() != step.stale {
+				t.Errorf("%+v: the cache has %q, and Stale is %v", step, got, cache.Stale())
+			}
+		}
+	})
+}
+
+func TestCacheDropsAZnodeThatASnapshotHides(t *testing.T) {
+	onThreeSessions(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster, at int, s [3]*zk.Session) {
+		must(t, failureOf(s[0].Create(ctx, "/d/a", nil, zk.Parents)))
+		cache := cached(t, ctx, s[0], "/d", 0)
+		defer cache.Close()
+		bySnapshot(t, ctx, c, at, s[1], func() { allowReads(t, ctx, s[1], false, "/d/a") })
+		eventually(t, "the cache still has the znode", func() bool { return len(content(cache)) == 1 })
+	})
+}

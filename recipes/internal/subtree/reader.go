@@ -36,6 +36,10 @@ type Reader struct {
 	View   *zk.View
 	Remote bool   // whether View belongs to a client, where each read is a round trip
 	Pause  func() // called between reads, so that the caller can drain its watch
+
+	// Kept, if not nil, collects the roots of the subtrees that stay in the copy
+	// although they are unreadable (see keepClosed and Outdated).
+	Kept map[string]struct{}
 }
 
 // Refresh reads the paths in todo again, and returns a new version of tree with
@@ -48,8 +52,14 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 		}
 		return grow(list), nil
 	}
-	opened := r.covered(todo.access)
-	if todo.ReadsAll(r.Root) || len(opened) > maxOpened {
+	if todo.ReadsAll(r.Root) {
+		return r.reread(tree)
+	}
+	tree, opened, err := r.dropClosed(tree, r.covered(todo.access))
+	if err != nil {
+		return nil, err
+	}
+	if len(opened) > maxOpened {
 		return r.reread(tree)
 	}
 	// gone is the root of the subtree that was last removed from the copy. The
@@ -79,12 +89,44 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 		}
 	}
 	for _, path := range opened {
-		var err error
 		if tree, err = r.open(tree, path); err != nil {
 			return nil, err
 		}
 	}
 	return tree, nil
+}
+
+// dropClosed takes paths below Root whose ACLs have changed. It removes the
+// unreadable ones from tree, with their descendants, and returns the others.
+func (r *Reader) dropClosed(tree *Tree, paths []string) (_ *Tree, opened []string, _ error) {
+	for some := range slices.Chunk(paths, readsAtOnce) {
+		znodes, err := r.get(some)
+		if err != nil {
+			return nil, nil, err
+		}
+		for i, z := range znodes {
+			if z.Path == "" {
+				tree = tree.prune(some[i])
+			} else {
+				opened = append(opened, z.Path)
+			}
+		}
+	}
+	return tree, opened, nil
+}
+
+// Outdated reports whether tree, the result of Refresh, has a znode that is in
+// Kept and still cannot be read. It deletes paths from Kept that no longer count.
+func (r *Reader) Outdated(tree *Tree) bool {
+	for path := range r.Kept {
+		if _, cached := tree.Get(path); cached {
+			if _, err := r.View.Get(path); err != nil {
+				return true
+			}
+		}
+		delete(r.Kept, path)
+	}
+	return false
 }
 
 // mostlyChanged reports whether so much of tree has changed that it is cheaper
@@ -256,6 +298,9 @@ func (r *Reader) keepClosed(old, next *Tree) (_ *Tree, err error) {
 		}
 		if !readable || exists[z.Path] {
 			next = next.put(z)
+		}
+		if exists[z.Path] && r.Kept != nil {
+			r.Kept[z.Path] = struct{}{}
 		}
 		return err == nil
 	})

@@ -155,6 +155,14 @@ func (t *Tree) remove(path string) *Tree {
 	return merge(before, after)
 }
 
+// prune returns a version of t without the znode at path and its descendants.
+// path must not be "/".
+func (t *Tree) prune(path string) *Tree {
+	before, _, rest := t.split(path)
+	_, _, after := rest.split(Beyond(path))
+	return merge(before, after)
+}
+
 // Ascend calls fn for each znode in path order, and stops if fn returns false.
 // It reports whether fn returned true for every znode.
 func (t *Tree) Ascend(fn func(zk.Znode) bool) bool {

@@ -872,6 +872,7 @@ func allowReads(t *testing.T, ctx context.Context, s *zk.Session, allow bool, pa
 
 func TestCacheDropsAHiddenZnodeOrIsStale(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		holdClients(c) // a reconnect would drop all hidden znodes
 		s := session(t, ctx, c.Member(0))
 		all := []string{"/d", "/d/a", "/d/a/x", "/d/b"}
 		for _, path := range all {

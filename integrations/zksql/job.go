@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/zk/zk/internal/bridge/backdate"
 	"github.com/zk/zk/recipes"
 )
 
@@ -65,7 +66,7 @@ func (r *relay) buildOps(ctx context.Context, rows []*row) []error {
 			continue
 		}
 		prepared[q] = true
-		reads.Go(func() { row.ops, errs[i] = q.PrepareEnqueue(ctx, row.payload, row.opt) })
+		reads.Go(func() { row.ops, errs[i] = q.PrepareEnqueue(backdate.NewContext(ctx, row.added), row.payload, row.opt) })
 	}
 	reads.Wait()
 	return errs

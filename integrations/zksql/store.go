@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -30,6 +31,8 @@ type row struct {
 
 	payload []byte
 	opt     recipes.EnqueueOptions // Delay is the part of the delay that remains
+	age     time.Duration          // how long the job had been in the outbox when it was read
+	added   time.Time              // when the job was inserted, in the ensemble's time
 	stored  sql.NullString         // the error column; NULL unless the row is held
 	blocked bool                   // must wait for a held row of its lane that is not in this read
 	linesUp bool                   // must wait behind its queue's held rows, which get free space first

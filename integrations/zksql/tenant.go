@@ -57,14 +57,19 @@ func addTenantColumn(ctx context.Context, d database) {
 }
 
 // shouldAddTenantColumn reports whether the outbox is a real table that lacks
-// the tenant column. In PostgreSQL, the current role must also own the table.
+// the tenant column. In PostgreSQL, the current role must also own the table,
+// and neither the table nor any of its partitions may be published.
 func shouldAddTenantColumn(tx txn) (should bool, err error) {
 	query := `SELECT count(*) > 0 FROM sqlite_master t WHERE type = 'table' AND lower(name) = '{name}'
 AND NOT EXISTS (SELECT 1 FROM pragma_table_info(t.name) c WHERE lower(c.name) = 'tenant')`
 	if tx.dialect == PostgreSQL {
 		query = `SELECT count(*) > 0 FROM pg_class c
 WHERE oid = to_regclass('{table}') AND relkind NOT IN ('v', 'f') AND pg_has_role(relowner, 'USAGE')
-AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'tenant')`
+AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'tenant')
+AND NOT EXISTS (
+  WITH RECURSIVE altered (id) AS (SELECT c.oid UNION SELECT inhrelid FROM pg_inherits, altered WHERE inhparent = id)
+  SELECT FROM altered JOIN pg_class a ON a.oid = id JOIN pg_namespace n ON n.oid = a.relnamespace
+  JOIN pg_publication_tables p ON p.schemaname = n.nspname AND p.tablename = a.relname)`
 	}
 	err = tx.row(query).Scan(&should)
 	return should && !tx.on.readOnly, err

@@ -487,3 +487,40 @@ func TestRelayReturnsWhenItCannotGoOn(t *testing.T) {
 		}
 	})
 }
+
+func TestWindowCountsFromTheInsert(t *testing.T) {
+	onBoth(t, setup{}, func(s *service) {
+		pool := func(n int) string { return fmt.Sprintf(`{"kind":"charge","args":%d}`, n) }
+		for i, after := range []time.Duration{0, 30 * time.Second, 40 * time.Second, 30 * time.Second, time.Hour} {
+			s.exec("UPDATE outbox SET added_ms = added_ms - $1", after.Milliseconds())
+			s.commit("/plain", options{Key: "17", Window: time.Minute}, fmt.Sprint(i))
+			s.commit("/pool", options{Key: "17", Window: time.Minute}, pool(i))
+			s.commit("/named", options{Key: "charge/17", Window: time.Minute}, pool(i))
+			if i == 0 { // the first duplicate is in a later batch
+				s.commit("/others", options{}, numbered("job", 256)...)
+			}
+		}
+		s.relay(s.Member(0), nil)
+		s.settle(0)
+		s.wantQueued("/plain", "0", "2", "4")
+		s.wantQueued("/pool", pool(0), pool(2), pool(4))
+		s.wantQueued("/named", pool(0), pool(2), pool(4))
+	})
+}
+
+func TestSlowWriteDoesNotExtendAWindow(t *testing.T) {
+	simulate(t, newSQLite(t), setup{}, func(s *service) {
+		opt := options{Key: "k", Window: time.Second}
+		s.relay(s.Member(0), nil)
+		s.commit("/q", options{}, "warm-up")
+		s.settle(0)
+		s.StallDisk(0, 3*time.Second)
+		stalled := make(chan error)
+		go func() { stalled <- second(s.s.Txn(s.ctx)) }()
+		s.commit("/q", opt, "first")
+		must(s.t, <-stalled)
+		s.commit("/q", opt, "second")
+		s.settle(0)
+		s.wantQueued("/q", "warm-up", "first", "second")
+	})
+}

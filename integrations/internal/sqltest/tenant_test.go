@@ -6,6 +6,7 @@ package sqltest
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -184,4 +185,28 @@ func TestOutboxRejectsReplace(t *testing.T) {
 		must(s.t, tx.Commit())
 		s.settle(0)
 	})
+}
+
+// A subscriber that lacks the column would stop replicating all of its tables.
+func TestEnsureSchemaLeavesAPublishedTableAlone(t *testing.T) {
+	for name, publish := range map[string]string{
+		"table": "CREATE PUBLICATION %s FOR TABLE outbox",
+		"child": "CREATE TABLE child () INHERITS (outbox); CREATE PUBLICATION %s FOR TABLE child",
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, newPostgres(t), setup{}, func(s *service) {
+				s.withoutTenantColumn()
+				s.exec(fmt.Sprintf(publish, "of_"+name))
+				must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
+				if err := s.tryTenant(); err == nil || !strings.Contains(err.Error(), "on the subscribers first") {
+					s.t.Errorf("got %v, want an error that names the remedy", err)
+				}
+				s.commit("/q", options{}, "plain")
+
+				s.exec("DROP PUBLICATION of_" + name)
+				must(s.t, s.outbox.EnsureSchema(s.ctx, s.db))
+				must(s.t, s.tryTenant())
+			})
+		})
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/backdate"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/clock"
@@ -33,7 +34,7 @@ type EnqueueOptions struct {
 }
 
 const (
-	defaultKeyWindow = time.Hour
+	defaultKeyWindow = backdate.DefaultWindow
 	maxKeyWindow     = 366 * 24 * time.Hour
 )
 
@@ -100,6 +101,7 @@ type newJob struct {
 	EnqueueOptions
 	prefix string // the name of the job's entry, up to its sequence number
 	data   []byte
+	start  string // the startPrefix of a job from an outbox
 	kind   string // set only for a pool's job that has a Key or an ID
 	alone  bool   // whether the job is known to be the only job in its transaction
 }
@@ -108,7 +110,7 @@ type newJob struct {
 func (q *Queue[T]) newJob(
 	ctx context.Context, s *zk.Session, item T, opt EnqueueOptions, now time.Time,
 ) (job newJob, err error) {
-	job.EnqueueOptions = opt
+	job.EnqueueOptions, job.start = opt, keyStart(ctx)
 	if job.prefix, err = q.entryPrefix(opt, now); err != nil {
 		return job, err
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/backdate"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/cas"
@@ -42,6 +43,21 @@ const perKind = "+"
 // and so has no effect. A window is at least a millisecond, so it never ends in
 // "ns" by itself.
 const kindSuffix = ".%03d%03dns"
+
+// startPrefix is the format that records when a window has begun, in Unix
+// milliseconds, if the job has come from an outbox. It precedes the window, and
+// like a kindSuffix has no effect on the duration. The znode's age would not do,
+// because the job may have waited out an outage, even during the write.
+const startPrefix = ".%015dns"
+
+// keyStart returns the startPrefix of a job that is enqueued with ctx, or "" if
+// its window begins when the key is stored.
+func keyStart(ctx context.Context) string {
+	if t, ok := backdate.Of(ctx); ok {
+		return fmt.Sprintf(startPrefix, max(t.UnixMilli(), 0))
+	}
+	return ""
+}
 
 // storedKey is the znode of a deduplication key, as it was read.
 type storedKey struct {
@@ -84,7 +100,15 @@ func readKey(ctx context.Context, s *zk.Session, path string, opt ...zk.ReadOpti
 	if err != nil {
 		return k, fault.Undecodable(k.Znode, err)
 	}
-	k.left = k.Stat.Ctime.Add(window).Sub(s.Now())
+	start, millis := k.Stat.Ctime, int64(0)
+	if _, err := fmt.Sscanf(strings.TrimPrefix(k.Data, perKind), startPrefix, &millis); err == nil {
+		start = time.UnixMilli(min(millis, start.UnixMilli()))
+	}
+	now, backdated := backdate.Of(ctx)
+	if !backdated {
+		now = s.Now()
+	}
+	k.left = start.Add(window).Sub(now)
 	return k, nil
 }
 
@@ -113,14 +137,14 @@ func (j newJob) keyNamesKind() bool { return j.sharesKey() && strings.Contains(j
 // ownKeyOp returns the operation that stores a job's key for its own kind and
 // tenant.
 func (q store) ownKeyOp(job newJob) zk.Op {
-	return createKeyOp(q.keyPath(job, job.kind), "", job.window(), "")
+	return createKeyOp(q.keyPath(job, job.kind), job.start, job.window(), "")
 }
 
 // soleKeyOp returns the operation that stores a key that names its job's kind
 // in the shared znode.
 func (q store) soleKeyOp(job newJob) zk.Op {
 	suffix := fmt.Sprintf(kindSuffix, strings.Index(job.Key, job.kind), len(job.kind))
-	return createKeyOp(q.keyPath(job, ""), "", job.window(), suffix)
+	return createKeyOp(q.keyPath(job, ""), job.start, job.window(), suffix)
 }
 
 // reserveKeyOps returns the operations that store a job's deduplication key, or
@@ -189,9 +213,9 @@ func (q store) readSharedKey(ctx context.Context, s *zk.Session, job newJob) (st
 func (q store) shareKeyOps(job newJob, shared storedKey) (ops []zk.Op) {
 	overwrite := func(create zk.Op) []zk.Op { return append(clearOps(create.Path(), 0), create) }
 	if kind := shared.soleKind(job.Key); kind != "" && shared.inUse() {
-		ops = overwrite(createKeyOp(q.keyPath(job, kind), "", max(shared.left, time.Millisecond), ""))
+		ops = overwrite(createKeyOp(q.keyPath(job, kind), job.start, max(shared.left, time.Millisecond), ""))
 	}
-	create := createKeyOp(shared.Path, perKind, max(job.window(), shared.left), "")
+	create := createKeyOp(shared.Path, perKind+job.start, max(job.window(), shared.left), "")
 	if job.overwritesSharedKey() {
 		return append(ops, overwrite(create)...)
 	}

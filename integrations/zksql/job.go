@@ -66,7 +66,8 @@ func (r *relay) buildOps(ctx context.Context, rows []*row) []error {
 			continue
 		}
 		prepared[q] = true
-		reads.Go(func() { row.ops, errs[i] = q.PrepareEnqueue(backdate.NewContext(ctx, row.added), row.payload, row.opt) })
+		backdated := backdate.NewContext(ctx, row.added)
+		reads.Go(func() { row.ops, errs[i] = q.PrepareEnqueue(backdated, row.payload, row.opt) })
 	}
 	reads.Wait()
 	return errs

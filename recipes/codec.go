@@ -39,6 +39,10 @@ type Codec[T any] interface {
 // sync.Mutex, are accepted. So is an error inside the value, which is usually
 // stored as {}, so store the error's text instead.
 //
+// JSON also refuses a protobuf message of the Opaque API, unless the message is
+// empty, because its data is in unexported fields. Encode such a message with
+// protojson, in a [Codec] or in the JSON methods of a type that wraps it.
+//
 // A [Queue] that uses JSON also protects jobs from a consumer of the wrong
 // type. If T is a struct, these jobs count as jobs that cannot be decoded:
 //
@@ -50,8 +54,7 @@ type Codec[T any] interface {
 type JSON[T any] struct{}
 
 // Encode returns the result of json.Marshal. It fails with zk.ErrBadArguments
-// if v is or contains a non-zero struct that would be stored as {} because it
-// has no exported fields.
+// if v is or contains a struct that [JSON] refuses.
 func (JSON[T]) Encode(v T) ([]byte, error) { return payload.Marshal(v) }
 
 // Decode decodes b with json.Unmarshal, after skipping any UTF-8 byte order

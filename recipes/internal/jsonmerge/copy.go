@@ -2,11 +2,19 @@
 
 package jsonmerge
 
-import "reflect"
+import (
+	"reflect"
+
+	"github.com/zk/zk/recipes/internal/payload"
+)
 
 // DeepCopy returns a copy of x that has its own maps, slices and pointers, so
 // that the caller may modify it. Data that is reachable only through unexported
-// fields is still shared with x.
+// fields is still shared with x, except for the exported fields of embedded
+// structs and the numbers of math/big.
+//
+// A round trip through JSON would be much slower, and would drop the data that
+// JSON does not store.
 func DeepCopy[T any](x T) T {
 	unshare(reflect.ValueOf(&x).Elem(), map[reference]reflect.Value{})
 	return x
@@ -33,6 +41,8 @@ func unshare(v reflect.Value, copies map[reference]reflect.Value) {
 		for i := range v.NumField() {
 			if f := v.Field(i); f.CanSet() {
 				unshare(f, copies)
+			} else if mustEnter(v, i) {
+				unshare(reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem(), copies)
 			}
 		}
 	case reflect.Array:
@@ -54,6 +64,18 @@ func unshare(v reflect.Value, copies map[reference]reflect.Value) {
 		copies[key] = unshared(v, copies, key)
 		v.Set(copies[key])
 	}
+}
+
+// mustEnter reports whether DeepCopy copies the unexported field i of the struct
+// v. Most such fields must stay shared, because their owner may depend on their
+// identity, as time.Time does with its location.
+func mustEnter(v reflect.Value, i int) bool {
+	kind := v.Field(i).Kind()
+	if kind != reflect.Struct && kind != reflect.Pointer && kind != reflect.Slice {
+		return false
+	}
+	f := v.Type().Field(i)
+	return f.PkgPath == "math/big" || f.Anonymous && len(payload.LayoutOf(withoutPointers(f.Type)).Fields) > 0
 }
 
 // unshared returns a deep copy of the pointer, map or slice v, and records it

@@ -28,35 +28,32 @@ func Fill(x, defaults reflect.Value, stored json.RawMessage) (names []string) {
 		x, defaults = x.Elem(), defaults.Elem()
 	}
 	switch t := x.Type(); {
-	case payload.EncodesItself(reflect.PointerTo(t)) || payload.DecodesItself(t):
+	case payload.LayoutOf(reflect.PointerTo(t)).EncodesItself || payload.LayoutOf(t).DecodesItself:
 	case t.Kind() == reflect.Struct:
-		return fillStruct(x, defaults, payload.ObjectOf(stored))
+		return fillStruct(x, defaults, stored)
 	case t.Kind() == reflect.Map && x.CanSet():
 		return fillMap(x, defaults, stored)
 	}
 	return nil
 }
 
-func fillStruct(x, defaults reflect.Value, stored payload.Object) (names []string) {
-	if stored == nil { // null
-		return nil
-	}
-	fields := payload.FieldsOf(x.Type())
-	find := stored.Finder(fields.Has)
-	for _, f := range fields {
+func fillStruct(x, defaults reflect.Value, stored json.RawMessage) (names []string) {
+	layout := payload.LayoutOf(x.Type())
+	for i, part := range layout.Split(stored) {
+		f := layout.Fields[i]
 		to, noField := x.FieldByIndexErr(f.Index)
 		from, noDefault := defaults.FieldByIndexErr(f.Index)
 		if noField != nil || noDefault != nil || from.IsZero() {
 			continue
 		}
-		if key, found := find(f.Name); found {
-			for _, inner := range Fill(to, from, stored[key]) {
-				names = append(names, f.Name+"."+inner)
+		if part != nil {
+			for _, inner := range Fill(to, from, part) {
+				names = append(names, f.Key+"."+inner)
 			}
 		} else if !f.Optional && to.CanSet() && to.IsZero() {
 			to.Set(from)
 			unshare(to, map[reference]reflect.Value{})
-			names = append(names, f.Name)
+			names = append(names, f.Key)
 		}
 	}
 	return names

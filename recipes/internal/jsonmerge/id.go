@@ -73,11 +73,8 @@ func idsOf(t reflect.Type, list []json.RawMessage) []string {
 // field.
 func valueAt(value json.RawMessage, path []string) json.RawMessage {
 	for _, name := range path {
-		var fields map[string]json.RawMessage
-		if json.Unmarshal(value, &fields) != nil {
-			return nil
-		}
-		key, ok := field(fields, name)
+		fields := payload.ObjectOf(value)
+		key, ok := fields.Find(name)
 		if !ok {
 			return nil
 		}
@@ -89,9 +86,14 @@ func valueAt(value json.RawMessage, path []string) json.RawMessage {
 // idPath returns the JSON field names that lead to the ID field of the struct
 // type t, or nil if t has no such field.
 func idPath(t reflect.Type) []string {
-	for _, f := range structFields(t) {
+	if t = withoutPointers(t); t == nil || t.Kind() != reflect.Struct {
+		return nil
+	}
+	for _, f := range reflect.VisibleFields(t) {
 		if strings.EqualFold(f.Name, "id") {
-			return jsonPath(t, f)
+			if path := jsonPath(t, f.Index); path != nil {
+				return path
+			}
 		}
 	}
 	return nil
@@ -103,8 +105,8 @@ func idPath(t reflect.Type) []string {
 func fieldTypes(t reflect.Type) func(name string) reflect.Type {
 	named := map[string]reflect.Type{}
 	if t := withoutPointers(t); t != nil && t.Kind() == reflect.Struct {
-		for _, f := range payload.FieldsOf(t) {
-			named[f.Name] = f.Type
+		for _, f := range payload.LayoutOf(t).Fields {
+			named[f.Key] = f.Type
 		}
 	}
 	return func(name string) reflect.Type { return cmp.Or(named[name], elementType(t)) }
@@ -120,31 +122,20 @@ func elementType(t reflect.Type) reflect.Type {
 	return t.Elem()
 }
 
-// structFields returns the fields that package json may encode, including those
-// of embedded structs.
-func structFields(t reflect.Type) []reflect.StructField {
-	t = withoutPointers(t)
-	if t == nil || t.Kind() != reflect.Struct {
-		return nil
-	}
-	return slices.DeleteFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
-		return !f.IsExported() && !f.Anonymous || f.Tag.Get("json") == "-"
-	})
-}
-
-// jsonPath returns the JSON field names that lead to the field f of the struct
-// type t. An embedded struct adds a name to the path only if its json tag has a
-// name, because package json otherwise inlines its fields.
-func jsonPath(t reflect.Type, f reflect.StructField) (path []string) {
-	for _, i := range f.Index {
-		step := withoutPointers(t).Field(i)
-		t = step.Type
-		name, _, _ := strings.Cut(step.Tag.Get("json"), ",")
-		if name != "" || !step.Anonymous || withoutPointers(t).Kind() != reflect.Struct {
-			path = append(path, cmp.Or(name, step.Name))
+// jsonPath returns the JSON field names that lead to the field of the struct
+// type t with the given index, or nil if that field is not stored.
+func jsonPath(t reflect.Type, index []int) []string {
+	for _, f := range payload.LayoutOf(withoutPointers(t)).Fields {
+		if slices.Equal(f.Index, index) {
+			return []string{f.Key}
+		}
+		if n := len(f.Index); n < len(index) && slices.Equal(f.Index, index[:n]) {
+			if rest := jsonPath(f.Type, index[n:]); rest != nil {
+				return append([]string{f.Key}, rest...)
+			}
 		}
 	}
-	return path
+	return nil
 }
 
 func withoutPointers(t reflect.Type) reflect.Type {

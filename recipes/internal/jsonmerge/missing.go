@@ -7,24 +7,9 @@ import (
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/zk/zk/recipes/internal/payload"
 )
-
-// field returns the key in fields that matches name. Like encoding/json, it
-// prefers an exact match, and otherwise accepts a case-insensitive match.
-func field(fields map[string]json.RawMessage, name string) (string, bool) {
-	if _, ok := fields[name]; ok {
-		return name, true
-	}
-	for k := range fields {
-		if strings.EqualFold(k, name) {
-			return k, true
-		}
-	}
-	return "", false
-}
 
 // WithMissing merges default values into a stored JSON object. Each field of
 // the defaults that the stored object lacks is added, at any depth. WithMissing
@@ -45,11 +30,20 @@ func WithMissing(t reflect.Type, stored, defaults json.RawMessage) (merged json.
 		t = reflect.TypeFor[map[string]any]()
 	}
 	out, typeOf := maps.Clone(has), fieldTypes(t)
-	// If t is a map, typeOf returns a type for every key. find then treats
-	// every key as a field's name, and so matches map keys case-sensitively.
-	find := has.Finder(func(key string) bool { return all[key] != nil || typeOf(key) != nil })
+	// Only a key that is not the name of a field can be another spelling of
+	// one. If t is a map, typeOf returns a type for every key, so map keys are
+	// compared exactly.
+	others := payload.Object{}
+	for key, value := range has {
+		if all[key] == nil && typeOf(key) == nil {
+			others[key] = value
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		key, found := find(name)
+		key, found := name, has[name] != nil
+		if !found {
+			key, found = others.Find(name)
+		}
 		if !found {
 			out[name], taken = all[name], append(taken, name)
 			continue

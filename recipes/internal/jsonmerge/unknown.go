@@ -5,9 +5,12 @@ package jsonmerge
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/zk/zk/recipes/internal/payload"
 )
 
 // WithUnknown returns next, the JSON that Value.Update is about to write,
@@ -30,18 +33,18 @@ func WithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMe
 }
 
 func objectWithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
-	var was, knew, now map[string]json.RawMessage
+	var was, knew, now payload.Object
 	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
 		return next
 	}
 	types, changed := fieldTypes(t), false
 	for name, value := range was {
-		if k, found := field(knew, name); found {
+		if k, found := knew.Find(name); found {
 			if now[k] == nil { // the update has removed this field
 				continue
 			}
 			name, value = k, WithUnknown(types(k), value, knew[k], now[k])
-		} else if n, set := field(now, name); set { // the type has this field, but omitted it as empty
+		} else if n, set := now.Find(name); set { // the type has this field, but omitted it as empty
 			name, value = n, WithUnknown(types(n), value, json.RawMessage("{}"), now[n])
 		}
 		changed = changed || !bytes.Equal(value, now[name])
@@ -64,6 +67,7 @@ func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) 
 	knownAt := originsByID(element, knew, now)
 	if knownAt == nil {
 		knownAt = origins(knew, now)
+		forgetReplaced(knownAt, knew, now)
 	}
 	for i, k := range knownAt {
 		if k >= 0 && storedAt[k] >= 0 {
@@ -103,6 +107,39 @@ func origins(before, after []json.RawMessage) []int {
 	}
 	p.pairByIndex()
 	return p.origin
+}
+
+// forgetReplaced changes the result of origins so that an element is new if its
+// match has two or more identifying strings, and the element has none of them.
+// A change of only one string may be a renaming. A string identifies the old
+// elements if it is not empty, and if no two of them share a value in its field.
+func forgetReplaced(origin []int, before, after []json.RawMessage) {
+	was := scalarsByPath(before)
+	seen, shared := map[[2]string]bool{}, map[string]bool{}
+	for _, element := range was {
+		maps.DeleteFunc(element, func(_ string, value json.RawMessage) bool {
+			return value[0] != '"' || string(value) == `""`
+		})
+		for path, value := range element {
+			key := [2]string{path, string(value)}
+			shared[path], seen[key] = shared[path] || seen[key], true
+		}
+	}
+	for i, from := range origin {
+		if from < 0 || bytes.Equal(before[from], after[i]) {
+			continue
+		}
+		is, identifying, kept := scalarsByPath(after[i : i+1])[0], 0, false
+		for path, value := range was[from] {
+			if !shared[path] {
+				identifying++
+				kept = kept || bytes.Equal(value, is[path])
+			}
+		}
+		if identifying >= 2 && !kept {
+			origin[i] = -1
+		}
+	}
 }
 
 // pairing records which elements of a list have been matched with elements of

@@ -47,7 +47,7 @@ func UnmarshalJob[T any](data []byte) (job T, err error) {
 	case v.Kind() != reflect.Struct:
 	case isPoolsJob(v.Type(), data):
 		err = fmt.Errorf("the job belongs to a pool, and is not a %v", v.Type())
-	case (v.IsZero() || DecodesItself(v.Type())) && knowsNoField(v, data):
+	case (v.IsZero() || LayoutOf(v.Type()).DecodesItself) && knowsNoField(v, data):
 		err = fmt.Errorf("%v has none of the job's fields", v.Type())
 	}
 	return job, err
@@ -57,20 +57,31 @@ func UnmarshalJob[T any](data []byte) (job T, err error) {
 // type t would drop while its own fields stay empty. A type that has no fields,
 // or only "kind", is evidently meant to ignore the arguments.
 func isPoolsJob(t reflect.Type, data []byte) bool {
-	if !bytes.Contains(data, []byte(`"args"`)) || DecodesItself(t) {
+	l := LayoutOf(t)
+	if !bytes.Contains(data, []byte(`"args"`)) || l.DecodesItself {
 		return false
 	}
-	job := ObjectOf(data)
-	others := slices.DeleteFunc(FieldsOf(t), func(f Field) bool { return strings.EqualFold(f.Name, "kind") })
-	return job["args"] != nil && len(others) > 0 && !anyIn(job, others) && Kind(data) != ""
+	expectsMore := false
+	for i, part := range l.Split(data) {
+		if !strings.EqualFold(l.Fields[i].Key, "kind") {
+			if part != nil {
+				return false
+			}
+			expectsMore = true
+		}
+	}
+	return expectsMore && ObjectOf(data)["args"] != nil && Kind(data) != ""
 }
 
 // knowsNoField reports whether the struct v, which was decoded from data, has
 // none of data's fields. It returns false if data has no fields, or if v
 // encodes as {}, because an empty job is then a valid one.
 func knowsNoField(v reflect.Value, data []byte) bool {
+	if slices.ContainsFunc(LayoutOf(v.Type()).Split(data), func(part json.RawMessage) bool { return part != nil }) {
+		return false
+	}
 	stored := ObjectOf(data)
-	if len(stored) == 0 || anyIn(stored, FieldsOf(v.Type())) {
+	if len(stored) == 0 {
 		return false
 	}
 	// The type's JSON methods may use keys that differ from its field names. So
@@ -80,19 +91,11 @@ func knowsNoField(v reflect.Value, data []byte) bool {
 	if json.Unmarshal([]byte("{}"), empty) != nil || !reflect.DeepEqual(job, empty) {
 		return false
 	}
-	encoded, _ := json.Marshal(job) // after an error there are no fields to compare
-	var written Fields
-	for name := range ObjectOf(encoded) {
-		written = append(written, Field{Name: name})
+	written := ObjectOf(encode(v))
+	for key := range written {
+		if _, found := stored.Find(key); found {
+			return false
+		}
 	}
-	return len(written) > 0 && !anyIn(stored, written)
-}
-
-// anyIn reports whether o has one of the fields.
-func anyIn(o Object, fields Fields) bool {
-	find := o.Finder(fields.Has)
-	return slices.ContainsFunc(fields, func(f Field) bool {
-		_, found := find(f.Name)
-		return found
-	})
+	return len(written) > 0
 }

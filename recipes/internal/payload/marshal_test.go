@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/big"
 	"net/url"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -50,6 +51,9 @@ func TestMarshalRejectsStructsThatLoseAllData(t *testing.T) {
 			sync.Mutex
 			hidden
 		}{hidden: mail},
+		struct {
+			Rest map[string]any `json:",embed"` //nolint:staticcheck // an option of Go 1.27
+		}{map[string]any{"mail": mail}},
 		map[string]any{"mail": mail}, url.URL{User: url.UserPassword("ada", "secret")},
 	} {
 		if data, err := Marshal(v); !errors.Is(err, zk.ErrBadArguments) {
@@ -82,7 +86,74 @@ func TestMarshalAcceptsOtherValues(t *testing.T) {
 			Token hidden `json:"-"`
 		}{hidden{"secret"}},
 	} {
-		if _, err := Marshal([]any{v, struct{}{}}); err != nil { // without a {}, nothing would be checked
+		if _, err := Marshal(v); err != nil {
+			t.Errorf("a %T: got %v, want no error", v, err)
+		}
+	}
+}
+
+// unset says that it is zero, although it is not.
+type unset struct{ stale int }
+
+func (unset) IsZero() bool { return true }
+
+func TestMarshalIgnoresFieldsThatAreNotStored(t *testing.T) {
+	type User struct{ Zone *time.Location }
+	type mail struct {
+		User
+		Zone, Text string
+		Limit      unset `json:",omitzero"`
+	}
+	for _, text := range []string{"Hello", "Hello {}"} {
+		if _, err := Marshal(mail{User{time.UTC}, "UTC", text, unset{1}}); err != nil {
+			t.Errorf("with the text %q: got %v, want no error", text, err)
+		}
+	}
+}
+
+// Invoice and refund have the form that protoc-gen-go gives to opaque messages,
+// without and with field presence.
+type (
+	Invoice struct {
+		cents     int64       `protobuf:"varint,1,opt,name=cents,proto3"`
+		parts     *[]*Invoice `protobuf:"bytes,2,rep,name=parts"`
+		payer     any         `protobuf_oneof:"payer"`
+		sizeCache int32
+	}
+	refund struct {
+		cents                  int64 `protobuf:"varint,1,opt,name=cents"`
+		XXX_raceDetectHookData struct{}
+		XXX_presence           [1]uint32
+	}
+	wrappedInvoice struct{ *Invoice }
+)
+
+func (*Invoice) ProtoMessage()                      {}
+func (*refund) ProtoMessage()                       {}
+func (wrappedInvoice) MarshalJSON() ([]byte, error) { return []byte(`{"cents":1}`), nil }
+
+func TestMarshalRejectsOpaqueMessagesThatHoldData(t *testing.T) {
+	full := &Invoice{cents: 1}
+	type noted struct {
+		*Invoice
+		Note string
+	}
+	for _, v := range []any{
+		full, &Invoice{payer: "ada"}, &Invoice{parts: &[]*Invoice{{}}}, &refund{cents: 1, XXX_presence: [1]uint32{1}},
+		map[string]any{"args": full}, noted{full, "due"},
+	} {
+		if data, err := Marshal(v); !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), "protojson") {
+			t.Errorf("a %T: got %s, %v, want ErrBadArguments that names protojson", v, data, err)
+		}
+	}
+	for _, v := range []any{
+		&Invoice{sizeCache: 1}, &Invoice{parts: &[]*Invoice{}}, &refund{XXX_presence: [1]uint32{1}},
+		noted{}, wrappedInvoice{full},
+		struct {
+			*Invoice `json:"-"`
+		}{full},
+	} {
+		if _, err := Marshal(v); err != nil {
 			t.Errorf("a %T: got %v, want no error", v, err)
 		}
 	}

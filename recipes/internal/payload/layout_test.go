@@ -4,7 +4,6 @@ package payload
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
@@ -33,11 +32,11 @@ func TestFieldsAreThoseThatJSONWrites(t *testing.T) {
 		Struct         struct{} `json:",omitempty"`
 	}
 	var always, optional []string
-	for _, f := range FieldsOf(reflect.TypeFor[all]()) {
+	for _, f := range LayoutOf(reflect.TypeFor[all]()).Fields {
 		if f.Optional {
-			optional = append(optional, f.Name)
+			optional = append(optional, f.Key)
 		} else {
-			always = append(always, f.Name)
+			always = append(always, f.Key)
 		}
 	}
 	slices.Sort(always)
@@ -50,14 +49,20 @@ func TestFieldsAreThoseThatJSONWrites(t *testing.T) {
 	}
 }
 
-func TestFinderMatchesLikeJSON(t *testing.T) {
-	fields := Fields{{Name: "eu"}, {Name: "EU"}, {Name: "size"}, {Name: "max"}}
-	find := ObjectOf([]byte(`{"EU":1,"ſIZE":2,"MAX":3,"max":4}`)).Finder(fields.Has)
-	var got []string
-	for _, f := range fields {
-		got = append(got, fmt.Sprint(find(f.Name)))
+func TestSplitMatchesKeysLikeJSON(t *testing.T) {
+	l := LayoutOf(reflect.TypeFor[struct {
+		Lower     int `json:"eu"`
+		EU        int
+		Size, Max int `json:",string"`
+		Next      *int
+	}]())
+	got := l.Split([]byte(`{"EU":1,"ſIZE":"2","MAX":"3","Max":"4","Next":null}`))
+	if want := []json.RawMessage{nil, []byte(`1`), []byte(`"2"`), []byte(`"4"`), []byte(`null`)}; !reflect.DeepEqual(got, want) {
+		t.Errorf("got %s, want %s", got, want)
 	}
-	if want := []string{"false", "EUtrue", "ſIZEtrue", "maxtrue"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+	for _, data := range []string{`null`, `[]`, `{`} {
+		if got := l.Split([]byte(data)); got != nil {
+			t.Errorf("%s: got %s, want nil", data, got)
+		}
 	}
 }

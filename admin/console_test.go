@@ -57,8 +57,8 @@ func TestConsoleIsSelfContained(t *testing.T) {
 		return nil
 	})
 	must(t, err)
-	if size < 20_000 || size > 150_000 {
-		t.Errorf("the console has %d bytes, want 20,000 to 150,000", size)
+	if size < 20_000 || size > 200_000 {
+		t.Errorf("the console has %d bytes, want 20,000 to 200,000", size)
 	}
 	ask(mux, "GET", "/any/zk/ui/nothing.js", "").wants(t, 404, "NoRoute")
 	ask(mux, "GET", "/any/zk/ui/%2e%2e/console.go", "").wants(t, 404, "NoRoute")

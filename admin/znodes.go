@@ -56,6 +56,9 @@ type znodeJSON struct {
 	Stat     *statJSON `json:"stat,omitempty"`
 
 	ACLInherited bool `json:"aclInherited,omitempty"` // the new znode is protected by its parent's ACL
+
+	Container bool  `json:"container,omitempty"`
+	TTLMillis int64 `json:"ttlMs,omitempty"`
 }
 
 func showData(data, encoding string) (*string, string) {
@@ -144,8 +147,13 @@ func getData(c *call, s *zk.Session, path, encoding string) error {
 		return err
 	}
 	if !raw {
-		text, encoding := showData(data, encoding)
-		return c.writeJSON(http.StatusOK, znodeJSON{Path: path, Data: text, Encoding: encoding, Stat: showStat(st)})
+		z := znodeJSON{Path: path, Stat: showStat(st)}
+		z.Data, z.Encoding = showData(data, encoding)
+		r, _, err := s.Listener().MultiRead(c.r.Context(), zk.ReadRequest{Path: path}) // a Stat lacks these fields
+		if err == nil && r[0].Stat.Czxid == st.Czxid {
+			z.Container, z.TTLMillis = r[0].Container, r[0].TTL.Milliseconds()
+		}
+		return c.writeJSON(http.StatusOK, z)
 	}
 	head := c.w.Header()
 	head.Set("Content-Type", "application/octet-stream")

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // The console's entry point. It shows one page at a time, below a header with the member's state.
 import { closeDialogs, say } from "./action.js";
-import { get } from "./api.js";
+import { get, leaderless } from "./api.js";
 import { Series } from "./charts.js";
 import { count, duration, h, icon, render } from "./dom.js";
 import { every, outdated } from "./live.js";
 import { members, overview, sessions } from "./pages.js";
-import { onNavigate, place } from "./place.js";
+import { onNavigate, place, unsaved } from "./place.js";
 import { queues } from "./queues.js";
 import { locks } from "./recipes.js";
 import { schedules } from "./schedules.js";
@@ -52,6 +52,8 @@ let status = null;
 let page = new AbortController();
 /** What the current page's show has returned. @type {(() => void) | void} */
 let follow;
+/** The access level for which the current page was built. */
+let builtFor = "";
 const levels = ["read", "write", "operate"];
 
 /** @param {Status} next */
@@ -71,9 +73,12 @@ function measure(next) {
 }
 
 async function look() {
-  const first = !status;
-  measure(await get("status"));
-  if (first) route(); // a page needs to know the user's access
+  const next = await get("status");
+  measure(next);
+  if (next.access !== builtFor && !unsaved()) { // the access decides which actions a page offers
+    follow = undefined;
+    route();
+  }
   head();
 }
 
@@ -83,7 +88,9 @@ function head() {
   document.body.classList.toggle("old", !!old);
   render(/** @type {HTMLElement} */ (document.getElementById("old")), old?.why
     ? [h("strong", null, old.since ? `This page was last updated at ${new Date(old.since).toLocaleTimeString()}. ` : "This page is not loaded yet. "), old.why]
-    : unready && [h("strong", null, "This member is not ready, so its data may be out of date. "), unready]);
+    : unready && [h("strong", null, "This member is not ready, so its data may be out of date. "), ...(status && leaderless(status)
+      ? ["It has no leader. Check on the Members page that a majority of the voters is reachable.", h("details", null, h("summary", null, "Details"), unready)]
+      : [unready])]);
   const theme = document.documentElement.dataset.theme;
   render(/** @type {HTMLElement} */ (document.getElementById("head")),
     h("a", { href: "#/", class: "brand" }, h("img", { src: "ui/icon.svg", alt: "", width: 26, height: 26 }), h("b", null, status?.member ?? "zk")),
@@ -117,6 +124,7 @@ function route() {
   const { signal } = page;
   main.replaceChildren();
   main.dataset.page = now.name;
+  builtFor = status.access;
   follow = now.show(main, {
     signal, path, series, status: () => /** @type {Status} */ (status), every: (ms, fn) => every(ms, fn, signal),
     may: (access) => levels.indexOf(status?.access ?? "read") >= levels.indexOf(access),

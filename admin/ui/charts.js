@@ -6,6 +6,9 @@ import { h, render } from "./dom.js";
 
 const longest = 120; // seconds
 
+/** For how many seconds a sample counts as the current value, if the later samples have none. */
+const current = 5;
+
 /** A time series, with one sample for each poll of the member's status. */
 export class Series {
   /** @param {string} title @param {(n: number) => string} write @param {string} about */
@@ -23,9 +26,10 @@ export class Series {
     while (this.samples.length && this.samples[0].at < at - longest - 5) this.samples.shift();
   }
 
-  /** @returns {number | null} */
+  /** The current value, or null if nothing has been measured recently. @returns {number | null} */
   get last() {
-    return this.samples.at(-1)?.value ?? null;
+    const end = this.samples.at(-1)?.at ?? 0;
+    return this.samples.findLast((s) => s.value !== null && s.at > end - current)?.value ?? null;
   }
 }
 
@@ -49,9 +53,12 @@ export function draw(into, series) {
   const y = (/** @type {number} */ v) => top + (height - top - bottom) * (1 - v / most);
   /** @type {string[]} */
   const runs = [];
-  let run = "", from = 0, to = 0;
+  /** The samples that have no neighbour to draw a line to. @type {SVGElement[]} */
+  const points = [];
+  let run = "", from = 0, to = 0, level = 0;
   const close = () => {
-    if (run) runs.push(run, `${run}L${to.toFixed(1)} ${y(0)}L${from.toFixed(1)} ${y(0)}Z`);
+    if (run && from === to) points.push(h("circle", { class: "point", cx: to.toFixed(1), cy: level.toFixed(1), r: 2.5 }));
+    else if (run) runs.push(run, `${run}L${to.toFixed(1)} ${y(0)}L${from.toFixed(1)} ${y(0)}Z`);
     run = "";
   };
   for (const s of series.samples) {
@@ -61,7 +68,8 @@ export function draw(into, series) {
     }
     if (!run) from = x(s.at);
     to = x(s.at);
-    run += `${run ? "L" : "M"}${to.toFixed(1)} ${y(s.value).toFixed(1)}`;
+    level = y(s.value);
+    run += `${run ? "L" : "M"}${to.toFixed(1)} ${level.toFixed(1)}`;
   }
   close();
   const lines = [0, most / 2, most].map((v) => [
@@ -85,7 +93,7 @@ export function draw(into, series) {
     into.querySelector(".mark")?.replaceChildren();
     into.classList.remove("pointed");
   };
-  render(into, h("svg", { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": `${series.title}: ${series.last === null ? "nothing yet" : series.write(series.last)}`, onpointermove: move, onpointerleave: leave },
+  render(into, h("svg", { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": `${series.title}: ${series.last === null ? "nothing recently" : series.write(series.last)}`, onpointermove: move, onpointerleave: leave },
     ...lines.flat(), ...times.map((t) => (t.classList.add("time"), t)),
-    runs.map((d, i) => h("path", { d, class: i % 2 ? "area" : "curve" })), mark));
+    runs.map((d, i) => h("path", { d, class: i % 2 ? "area" : "curve" })), h("g", null, points), mark));
 }

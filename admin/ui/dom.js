@@ -7,6 +7,12 @@
 const svgTags = new Set(["svg", "g", "path", "line", "text", "circle", "rect"]);
 const handlers = /** @type {const} */ (["onclick", "oninput", "onkeydown", "onsubmit", "onscroll", "onpointermove", "onpointerleave", "ondblclick"]);
 
+/** Matches the control characters that a browser does not draw. */
+export const invisible = /[\0-\x08\v\f\x0e-\x1f\x7f]/g;
+
+/** Replaces each invisible character with its symbol from Unicode's Control Pictures. @param {string} text */
+const visible = (text) => text.replace(invisible, (c) => String.fromCharCode(0x2400 + Math.min(c.charCodeAt(0), 0x21)));
+
 /**
  * Creates an element. A prop whose name begins with "on" is an event handler, the prop style is an object of CSS properties, and the value true sets an attribute without a value.
  * @param {string} tag
@@ -23,7 +29,7 @@ export function h(tag, props, ...children) {
     else if (name === "value" && tag !== "option") el.value = value;
     else el.setAttribute(name, value === true && !name.startsWith("aria-") ? "" : String(value));
   }
-  for (const child of children.flat()) if (child || child === 0) el.append(typeof child === "number" ? String(child) : child);
+  for (const child of children.flat()) if (child || child === 0) el.append(typeof child === "object" ? child : visible(String(child)));
   return el;
 }
 

@@ -28,6 +28,7 @@ async function send(path, query, data) {
   if (!query.has("key") && !query.has("window")) query.set("key", key);
   const { added } = await call("POST", `${at(path, "queues")}?${query}`, { body: data }).catch((e) => {
     if (!e.maybeApplied && !earlierKey) sessionStorage.removeItem(request);
+    if (e.status === 409 && e.message.includes(" has the id ")) throw new Error(`Not enqueued: ${e.message} Choose another id, because all jobs of a queue share one set of ids.`);
     throw e.maybeApplied ? new Error(`${e.message} You can safely enqueue the same job again.`) : e;
   });
   sessionStorage.removeItem(request);

@@ -1,23 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 // The user's place in the console, which the URL and the browser's history keep, and the unsaved edits that leaving it would lose.
 
-/** @type {Set<() => boolean>} */
+/** Whether leaving would lose something. A string is the question to ask in place of the usual one. @typedef {boolean | string} Loss */
+
+/** @type {Set<() => Loss>} */
 const drafts = new Set();
 
 /** The history entry of the page on the screen. */
 let shown = { hash: location.hash, state: history.state };
 
 const settle = () => { shown = { hash: location.hash, state: history.state }; };
-const unsaved = () => [...drafts].some((changed) => changed());
 
-/** Until signal is aborted, leaving the page needs a confirmation whenever changed() returns true. @param {() => boolean} changed @param {AbortSignal} signal */
+/** Returns what leaving the page would lose. @returns {Loss} */
+export const unsaved = () => [...drafts].map((changed) => changed()).find((loss) => loss) ?? false;
+
+/** Until signal is aborted, leaving the page needs a confirmation whenever changed() reports a loss. @param {() => Loss} changed @param {AbortSignal} signal */
 export function protect(changed, signal) {
   drafts.add(changed);
   signal.addEventListener("abort", () => drafts.delete(changed));
 }
 
-/** Asks whether to discard the user's edits if there are any, and returns false if the user wants to keep them. @param {boolean} [changed] */
-export const mayDiscard = (changed = unsaved()) => !changed || confirm("Discard your changes?");
+/** Asks whether to discard the user's edits if there are any, and returns false if the user wants to keep them. @param {Loss} [changed] */
+export const mayDiscard = (changed = unsaved()) => !changed || confirm(changed === true ? "Discard your changes?" : changed);
 
 /** Parses the URL fragment, which has the form #/PAGE/PATH?PARAMS. */
 export function place() {

@@ -220,8 +220,9 @@ export function tree(page, ctx) {
     if (search.value.startsWith("/")) return;
     typing = setTimeout(() => {
       if (ctx.signal.aborted || search.value === filter.match) return;
+      if (!search.value) return show(selected, { in: "", match: "" });
       const dir = filterable();
-      setFilter({ in: search.value && dir, match: search.value });
+      setFilter({ in: dir, match: search.value });
       arrange();
       scroller.scrollTop = rows.findIndex((r) => r.path === dir) * rowHeight;
     }, 150);

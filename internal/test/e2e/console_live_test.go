@@ -133,7 +133,7 @@ func TestConsoleWithoutAQuorum(t *testing.T) {
 	b.shows(".toast.pending", "Starting the backup")
 	b.shows("dialog", "may lack recent writes")
 	b.submit()
-	b.shows("dialog .bad", "did not respond") // a member that has never caught up has no copy
+	b.shows("dialog .bad", "has no copy to offer")
 	b.fits("backup-without-quorum")
 	b.do(chromedp.KeyEvent(kb.Escape))
 	b.open("#/tree")
@@ -221,4 +221,17 @@ func TestConsoleTreeFiltersTheSelectedZnode(t *testing.T) {
 	b.reload()
 	b.shows(".row.more", "11 matches")
 	b.shows(".row.now", "n-00595")
+}
+
+// The selected row stays in view when the filter is cleared.
+func TestConsoleTreeKeepsTheSelectionAfterAFilter(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	putChildren(t, m, "/many", 1200)
+	b.open("/write/#/tree/many/n-00995?in=/many&match=0099")
+	b.shows(".row.more", "11 matches")
+	b.shows(".row.now", "n-00995")
+	b.fill(".side input", "")
+	b.shows(".row", "n-01000")
+	b.shows(".row.now", "n-00995")
 }

@@ -5,12 +5,14 @@
 package e2e
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
@@ -207,4 +209,86 @@ func TestConsoleReportsAnInheritedACL(t *testing.T) {
 	b.shows(".toast", "It has inherited the access control list of its parent")
 	b.shows(".row.now", "child")
 	b.shows(".facts", "digest:ada")
+}
+
+// A conflict shows each change of both writers, however far apart they are.
+func TestConsoleShowsEveryConflictingChange(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	b.expects("412")
+	var lines strings.Builder
+	for i := range 4000 {
+		fmt.Fprintf(&lines, "setting.%04d = old\n", i)
+	}
+	opened := lines.String()
+	put(t, m, "/settings", opened)
+	b.open("/write/#/tree/settings")
+	b.click("[data-edit]")
+	b.fill(".editor textarea", strings.Replace(opened, "0001 = old", "0001 = mine", 1))
+	put(t, m, "/settings", strings.NewReplacer("0500 = old", "0500 = early", "setting.2000 = old\n", "", "3990 = old", "3990 = late").Replace(opened))
+	b.click(".editor button.main")
+	b.shows(".sides h3", "Current · 3 changes")
+	b.shows(".sides > :first-child ins", "early")
+	b.shows(".sides > :first-child del", "2000")
+	b.shows(".sides > :first-child ins", "late")
+	b.shows(".sides > :last-child ins", "mine")
+	b.until(`document.querySelector(".sides").innerText.length < 2000`)
+	b.fits("conflict-far-apart")
+}
+
+// The console does not offer to discard changes that it is already saving.
+func TestConsoleDoesNotPretendToCancelASave(t *testing.T) {
+	t.Parallel()
+	m, b, proxy := consoleBehindProxy(t)
+	put(t, m, "/flag", "old")
+	answer := make(chan struct{})
+	proxy.breaks("PUT ", heldUntil(answer))
+	b.open("/write/#/tree/flag")
+	b.click("[data-edit]")
+	b.fill(".editor textarea", "new")
+	b.click(".editor button.main")
+	b.shows(".editor button", "Close")
+	b.until(`window.confirm = (question) => (window.asked = question, true), true`)
+	b.click(".editor button")
+	b.until(`window.asked?.includes("being saved, which cannot be canceled")`)
+	b.gone(".editor")
+	close(answer)
+	b.shows(".toast", "Saved.")
+	wantData(t, m, "/flag", "new")
+}
+
+// The console shows that a znode will be deleted automatically, and that its
+// data has control characters.
+func TestConsoleShowsWhatIsSpecialAboutAZnode(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	must(recipes.NewTree(m, "/").Txn(t.Context(),
+		zk.OpCreate("/box", nil, zk.Container), zk.OpCreate("/brief", []byte("a\x00b"), 0).WithTTL(90*time.Minute)))(t)
+	b.open("/write/#/tree/box")
+	b.shows(".facts", "Container")
+	b.lacks(".facts", "Time to live")
+	b.open("/write/#/tree/brief")
+	b.shows(".facts", "has not changed for 1 h 30 min")
+	b.lacks(".facts", "Container")
+	b.shows(".data pre", "a␀b")
+	b.fits("ttl-and-nul")
+	b.click("[data-edit]")
+	b.until(`document.querySelector(".editor textarea")?.value === "61 00 62"`)
+}
+
+// A subtree can be deleted although the user may not read all of it.
+func TestConsoleDeletesUnreadableZnodes(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	b.expects("409")
+	tree := recipes.NewTree(m, "/")
+	put(t, m, "/svc/a", "")
+	must(tree.Txn(t.Context(), zk.OpCreate("/svc/password", nil, 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("ada:secret")})))(t)
+	b.open("/write/#/tree/svc")
+	b.click("[data-delete]")
+	b.fill("dialog input", "svc")
+	b.confirm()
+	if _, found, err := tree.Exists(t.Context(), "/svc"); found || err != nil {
+		t.Errorf("/svc exists: %v, %v, want false", found, err)
+	}
 }

@@ -50,7 +50,7 @@ func fillStruct(x, defaults reflect.Value, stored json.RawMessage) (names []stri
 			for _, inner := range Fill(to, from, part) {
 				names = append(names, f.Key+"."+inner)
 			}
-		} else if !f.Optional && to.CanSet() && to.IsZero() {
+		} else if to.CanSet() && to.IsZero() && !layout.Optional(f) {
 			to.Set(from)
 			unshare(to, map[reference]reflect.Value{})
 			names = append(names, f.Key)

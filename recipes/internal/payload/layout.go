@@ -25,17 +25,17 @@ type Layout struct {
 	DecodesItself bool    // whether a pointer to the type has a method that decodes an object
 
 	standIn  reflect.Type
-	exported bool    // whether the struct has an exported field, even one that is not stored
-	opaque   [][]int // the indexes of the unexported fields in which a protobuf message keeps its data
+	zero     func() Object // returns the encoded zero value of the struct
+	exported bool          // whether the struct has an exported field, even one that is not stored
+	opaque   [][]int       // the indexes of the unexported fields in which a protobuf message keeps its data
 }
 
 // Field is a field that encoding/json stores. It may belong to an inner struct
 // whose fields are inlined.
 type Field struct {
-	Key      string
-	Type     reflect.Type
-	Index    []int // for reflect.Value.FieldByIndex
-	Optional bool  // whether the encoded zero value of the struct lacks Key
+	Key   string
+	Type  reflect.Type
+	Index []int // for reflect.Value.FieldByIndex
 }
 
 // layouts maps a reflect.Type to its *Layout. It is limited by the number of
@@ -81,19 +81,27 @@ func (l *Layout) findFields(t reflect.Type) {
 	for key, number := range ObjectOf(encode(numbered)) {
 		keys[string(number)] = key
 	}
-	data := encode(reflect.New(t))
-	if data == nil { // a field cannot be encoded while it is zero, as with many enums
-		data = encode(reflect.New(l.standIn))
-	}
-	zero, candidates := ObjectOf(data), l.Fields
+	candidates := l.Fields
 	l.Fields = nil
 	for i, f := range candidates {
 		if key, stored := keys[strconv.Itoa(i)]; stored {
-			f.Key, f.Optional = key, zero[key] == nil
+			f.Key = key
 			l.Fields = append(l.Fields, f)
 		}
 	}
+	l.zero = sync.OnceValue(func() Object {
+		data := encode(reflect.New(t))
+		if data == nil { // a field cannot be encoded while it is zero, as with many enums
+			data = encode(reflect.New(l.standIn))
+		}
+		return ObjectOf(data)
+	})
 }
+
+// Optional reports whether the encoded zero value of the struct lacks f. Only
+// this method calls a user's JSON methods, and on values that they may not
+// expect, so call it only if the answer is needed.
+func (l *Layout) Optional(f Field) bool { return l.zero()[f.Key] == nil }
 
 // standInFor returns the stand-in for the struct type t, whose fields have the
 // same indexes as those of t, and adds every field that may be stored to
@@ -108,7 +116,7 @@ func (l *Layout) standInFor(t reflect.Type, at []int, outer []reflect.Type) refl
 		index := slices.Concat(at, f.Index)
 		s := reflect.StructField{Name: f.Name, Tag: f.Tag, Type: reflect.TypeFor[text]()}
 		if !f.IsExported() { // reflect.StructOf cannot embed an unexported field
-			s.Name = fmt.Sprintf("Unexported_%d_", len(fields))
+			s.Name = unusedName(t, len(fields))
 		}
 		switch inner := pointee(f.Type); {
 		case !f.IsExported() && !embedsStruct(f):
@@ -124,6 +132,16 @@ func (l *Layout) standInFor(t reflect.Type, at []int, outer []reflect.Type) refl
 		fields = append(fields, s)
 	}
 	return reflect.StructOf(fields)
+}
+
+// unusedName returns an exported name that no field of the struct type t has,
+// and that is different for each i.
+func unusedName(t reflect.Type, i int) string {
+	for name := fmt.Sprintf("Unexported_%d_", i); ; name += "_" {
+		if _, used := t.FieldByName(name); !used {
+			return name
+		}
+	}
 }
 
 // inlines reports whether encoding/json puts the fields of the struct in f

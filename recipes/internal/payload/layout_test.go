@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+	"testing/synctest"
 )
 
 func TestFieldsAreThoseThatJSONWrites(t *testing.T) {
@@ -32,8 +33,9 @@ func TestFieldsAreThoseThatJSONWrites(t *testing.T) {
 		Struct         struct{} `json:",omitempty"`
 	}
 	var always, optional []string
-	for _, f := range LayoutOf(reflect.TypeFor[all]()).Fields {
-		if f.Optional {
+	l := LayoutOf(reflect.TypeFor[all]())
+	for _, f := range l.Fields {
+		if l.Optional(f) {
 			optional = append(optional, f.Key)
 		} else {
 			always = append(always, f.Key)
@@ -46,6 +48,32 @@ func TestFieldsAreThoseThatJSONWrites(t *testing.T) {
 	}
 	if want := []string{"Far", "Empty", "Zero"}; !slices.Equal(optional, want) {
 		t.Errorf("got the optional fields %q, want %q", optional, want)
+	}
+}
+
+// future's MarshalJSON blocks forever on the zero value.
+type future struct{ result chan int }
+
+func (f future) MarshalJSON() ([]byte, error) { return json.Marshal(<-f.result) }
+
+func TestMarshalEncodesNoZeroValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type job struct{ Sum future }
+		sum := future{make(chan int, 1)}
+		sum.result <- 7
+		if data, err := Marshal(job{sum}); string(data) != `{"Sum":7}` || err != nil {
+			t.Errorf("got %s, %v", data, err)
+		}
+	})
+}
+
+func TestNamesOfAStandInAvoidThoseOfTheStruct(t *testing.T) {
+	clash := reflect.StructOf([]reflect.StructField{
+		{Name: "hidden", PkgPath: "main", Type: reflect.TypeFor[int]()},
+		{Name: unusedName(reflect.TypeFor[struct{}](), 0), Type: reflect.TypeFor[int]()},
+	})
+	if got := LayoutOf(clash).Fields; len(got) != 1 || got[0].Key != clash.Field(1).Name {
+		t.Errorf("got the fields %v of %v", got, clash)
 	}
 }
 

@@ -131,6 +131,38 @@ func TestWaiterInAGracePeriodIsNoHolder(t *testing.T) {
 	})
 }
 
+func TestReaderOrCandidateInAGracePeriodIsNoHolder(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		for name, acquire := range map[string]func() error{
+			"reader": func() error {
+				_, err := (&recipes.RWLock{Session: s, Path: "/reader"}).RLock(ctx)
+				return err
+			},
+			"candidate": func() error {
+				_, err := recipes.NewElection(s, "/candidate").Campaign(ctx, nil)
+				return err
+			},
+		} {
+			has := func(holders, waiters int) {
+				t.Helper()
+				r := ask(h, "GET", "/api/v1/locks/"+name, "").wants(t, 200, "")
+				if got := as[recipe](t, r); len(got.Holders) != holders || len(got.Waiting) != waiters {
+					t.Errorf("got %s, want %d holders and %d waiters", r.body, holders, waiters)
+				}
+			}
+			held, err := (&recipes.Lock{Session: s, Path: "/" + name, Grace: 20 * time.Second}).Acquire(ctx)
+			must(t, err)
+			granted := make(chan error)
+			go func() { granted <- acquire() }()
+			must(t, s.Delete(ctx, held.Path(), zk.AnyVersion))
+			time.Sleep(time.Second)
+			has(0, 1)
+			must(t, <-granted)
+			has(1, 0)
+		}
+	})
+}
+
 func TestScheduleKeepsItsErrorWhileItRunsAgain(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
 		ctx, stop := context.WithCancel(ctx)

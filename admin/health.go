@@ -4,7 +4,6 @@ package admin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -23,12 +22,6 @@ type check struct {
 }
 
 func newCheck(name string, err error) check {
-	// A member reports a misconfigured client port as ErrUnavailable, whose text
-	// would blame the leader.
-	e, ok := errors.AsType[*zk.Error](err)
-	if ok && e.Code == zk.ErrUnavailable && errors.Is(e.Err, zk.ErrBadArguments) {
-		err = e.Err
-	}
 	if err != nil {
 		return check{name, "failed", err.Error()}
 	}

@@ -283,8 +283,12 @@ func TestHealthBlamesTheClosedClientPort(t *testing.T) {
 	}
 	for _, path := range []string{"/readyz", "/joinedz"} {
 		got := ask(&Handler{Member: m}, "GET", path, "").wants(t, 503, "").body
-		if !strings.Contains(got, "failed: the client port is closed: ") || strings.Contains(got, "leader") {
+		if !strings.Contains(got, "failed: health: the client port is closed: ") || strings.Contains(got, "leader") {
 			t.Errorf("%s: got %q, want only the client port as the reason", path, got)
 		}
+	}
+	got := ask(&Handler{Member: m, Auth: Local(Read)}, "GET", "/api/v1/status", "").wants(t, 200, "").body
+	if !strings.Contains(got, `"health: the client port is closed: `) {
+		t.Errorf("got the status %s, want the client port as the reason", got)
 	}
 }

@@ -42,12 +42,13 @@ func (e *Error) Error() string {
 		why = ": " + e.Err.Error()
 	}
 	// The text of ErrUnavailable says that no leader is reachable, which would
-	// be misleading if the caller's context was merely canceled or timed out.
-	// Leave the code's text out of the message in that case. If there really is
-	// no leader, the text of e.Err says so.
+	// be misleading if the caller's context was merely canceled or timed out, or
+	// if a member is not ready because it is misconfigured. Leave the code's text
+	// out of the message in those cases. If there really is no leader, the text
+	// of e.Err says so.
 	canceled := errors.Is(e.Err, context.Canceled) || errors.Is(e.Err, context.DeadlineExceeded)
-	gaveUp := e.Code == state.ErrUnavailable && canceled
-	if code := ": " + e.exactCode().Error(); !strings.HasPrefix(why, code) && !gaveUp {
+	misleads := e.Code == state.ErrUnavailable && (canceled || errors.Is(e.Err, state.ErrBadArguments))
+	if code := ": " + e.exactCode().Error(); !strings.HasPrefix(why, code) && !misleads {
 		s += code
 	}
 	s += why

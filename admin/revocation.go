@@ -21,13 +21,15 @@ const maxRefusals = 2
 
 // whileAuthorized calls fn with a context that is canceled once Handler.Auth
 // has stopped accepting the request. If fn then fails, whileAuthorized returns
-// the refusal.
+// the refusal. If Auth never accepts the request a second time, its credential
+// works only once, and the checks end without canceling the context.
 //
 // The checks run in a goroutine of their own, so that a slow Auth does not
 // delay events, and a caller cannot put the checks off by not reading.
 func (c *call) whileAuthorized(ctx context.Context, fn func(context.Context) error) error {
-	if c.reauthorize(ctx) != nil { // the credential works only once, so it cannot be checked again
-		return fn(ctx)
+	reusable, refusals := true, 0
+	if c.reauthorize(ctx) != nil {
+		reusable, refusals = false, 1
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var checking sync.WaitGroup
@@ -36,7 +38,7 @@ func (c *call) whileAuthorized(ctx context.Context, fn func(context.Context) err
 	checking.Go(func() {
 		tick := time.NewTicker(keepAliveInterval)
 		defer tick.Stop()
-		for refusals := 0; ; {
+		for refusals < maxRefusals {
 			select {
 			case <-tick.C:
 			case <-ctx.Done():
@@ -44,13 +46,12 @@ func (c *call) whileAuthorized(ctx context.Context, fn func(context.Context) err
 			}
 			err := c.reauthorize(ctx)
 			if err == nil {
-				refusals = 0
+				reusable, refusals = true, 0
 				continue
 			}
 			refusals++
-			if refusals == maxRefusals {
+			if refusals == maxRefusals && reusable {
 				cancel(problemOf(err))
-				return
 			}
 		}
 	})

@@ -81,3 +81,17 @@ func TestWatchEndsWithItsLogin(t *testing.T) {
 		}
 	}
 }
+
+func TestBriefOutageAtTheStartIsNotTakenForATicket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, m, _ := single(t, zk.Config{})
+		var calls atomic.Int32
+		h := &Handler{Member: m, Auth: func(*http.Request) (Caller, error) {
+			if n := calls.Add(1); n == 1 || n == 3 {
+				return Caller{}, nil
+			}
+			return Caller{}, zk.ErrAuthFailed
+		}}
+		ask(h, "GET", "/api/v1/watch/a?wait=50s", "").wants(t, 401, "AuthFailed")
+	})
+}

@@ -188,3 +188,15 @@ func TestRollbackInvalidatesCursorsAndETags(t *testing.T) {
 		ask(h, "PUT", "/api/v1/znodes/config", "newer", "If-Match", lost.Get("ETag")).wants(t, 412, "BadVersion")
 	})
 }
+
+func TestConditionalDeleteIncludesUnreadableZnodes(t *testing.T) {
+	ctx, m, s := single(t, zk.Config{})
+	hidden := zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("ada:secret")}
+	commit(t, ctx, s, opPut("/svc/a/b", ""), opPut("/svc/a/key", "").WithACL(hidden), opPut("/svc/key", "").WithACL(hidden))
+	h := &Handler{Member: m, Auth: Local(Write)}
+	_, st, err := s.Get(ctx, "/svc")
+	must(t, err)
+	match := `"*-` + strings.TrimPrefix(st.Czxid.String(), "0x") + `"`
+	ask(h, "DELETE", "/api/v1/znodes/svc?recursive", "", "If-Match", match).wants(t, 204, "")
+	ask(h, "GET", "/api/v1/znodes/svc", "").wants(t, 404, "NoNode")
+}

@@ -283,12 +283,21 @@ func TestConsoleDeletesUnreadableZnodes(t *testing.T) {
 	b.expects("409")
 	tree := recipes.NewTree(m, "/")
 	put(t, m, "/svc/a", "")
-	must(tree.Txn(t.Context(), zk.OpCreate("/svc/password", nil, 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("ada:secret")})))(t)
-	b.open("/write/#/tree/svc")
-	b.click("[data-delete]")
-	b.fill("dialog input", "svc")
-	b.confirm()
-	if _, found, err := tree.Exists(t.Context(), "/svc"); found || err != nil {
-		t.Errorf("/svc exists: %v, %v, want false", found, err)
+	put(t, m, "/deep/vault/password", "")
+	must(tree.Txn(t.Context(),
+		zk.OpCreate("/svc/password", nil, 0).WithACL(zk.ACL{Perm: zk.PermAll, Scheme: "digest", ID: zk.DigestID("ada:secret")}),
+		zk.OpSetACL("/deep/vault", []zk.ACL{{Perm: zk.PermDelete, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)))(t)
+	for _, name := range []string{"svc", "deep"} {
+		b.open("/write/#/tree/" + name)
+		b.click("[data-delete]")
+		b.fill("dialog input", name)
+		if name == "deep" { // the member cannot delete this subtree with If-Match
+			b.submit()
+			b.shows("dialog", "has znodes that you may not list")
+		}
+		b.confirm()
+		if _, found, err := tree.Exists(t.Context(), "/"+name); found || err != nil {
+			t.Errorf("/%s exists: %v, %v, want false", name, found, err)
+		}
 	}
 }

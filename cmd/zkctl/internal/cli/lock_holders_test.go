@@ -37,7 +37,7 @@ func TestWhoHoldsALock(t *testing.T) {
 		{"read read write read", "hhww", "hhww"},
 		{"write read", "hw", "hw"},
 		{"read lock read", "hww", "hww"},
-		{"latch lock", "-h", "hw"},
+		{"latch lock", "hw", "hw"},
 		{"unit lock", "-h", "-h"},
 		{"plain lock", "-h", "hw"},
 		{"plain plain", "--", "hw"},

@@ -617,8 +617,11 @@ func TestGuardedDeleteTreeCopesWithConcurrentChanges(t *testing.T) {
 		must(t, err)
 	}
 	rig.Wants(t, fenced.DeleteTree(ctx, "/large"), zk.ErrTooLarge)
-	// Znodes that it may not read still count.
+	// A znode that it may not read can be deleted, but its children cannot be found.
 	rig.CreateWithACL(t, ctx, s, "/secret", rig.World(zk.PermAll))
-	rig.CreateWithACL(t, ctx, s, "/secret/a", rig.World(zk.PermDelete))
+	rig.CreateWithACL(t, ctx, s, "/secret/a", rig.World(zk.PermCreate|zk.PermDelete))
+	rig.Create(t, ctx, s, "/secret/a/b", zk.Persistent)
 	rig.Wants(t, fenced.DeleteTree(ctx, "/secret"), zk.ErrNotEmpty)
+	must(t, s.Delete(ctx, "/secret/a/b", zk.AnyVersion))
+	must(t, fenced.DeleteTree(ctx, "/secret"))
 }

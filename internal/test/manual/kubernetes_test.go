@@ -224,7 +224,7 @@ func (s *pods) loseVoters(t *testing.T) {
 			}
 		}
 	}
-	status, saved := s.get(s.up()[0], "/zk/api/v1/backup")
+	status, saved := s.get(s.up()[0], "/zk/api/v1/backup?consistency=local")
 	if status != http.StatusOK || lost != 2 {
 		t.Fatalf("without %d voters a backup gets %d, want 200, without 2: %s", lost, status, saved)
 	}

@@ -303,10 +303,12 @@ func TestReaderThatIsLockedOutIsTold(t *testing.T) {
 	onMembersAndClients(t, func(t *testing.T, ctx context.Context, e ensemble) {
 		s := e.SessionOf(e.instances[1])
 		setACL := func(perm zk.Perm, paths ...string) {
+			var ops []zk.Op // one transaction, because the reader reports each value that it loses
 			for _, path := range paths {
-				_, err := s.SetACL(ctx, path, []zk.ACL{{Perm: perm | zk.PermAdmin, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
-				must(t, err)
+				ops = append(ops, zk.OpSetACL(path, []zk.ACL{{Perm: perm | zk.PermAdmin, Scheme: "world", ID: "anyone"}}, zk.AnyVersion))
 			}
+			_, err := s.Txn(ctx, ops...)
+			must(t, err)
 			time.Sleep(time.Second)
 		}
 		_, err := s.Txn(ctx, zk.OpCreate("/config/db/host", []byte("n = 1"), zk.Parents),

@@ -127,11 +127,19 @@ func (m *Manager) Open(ctx context.Context, cfg session.Config) (*Session, error
 		Kind: state.ReqOpen, Timeout: cfg.Timeout.Milliseconds(), Password: password, Name: cfg.Name, IDs: ids,
 		Limit: int64(cfg.MaxEphemerals), Holder: holderOf(cfg),
 	}
-	out, sent, err := m.Ensemble.Leases.Begin(ctx, op, &q)
-	if err != nil {
-		return nil, err
+	for {
+		out, sent, err := m.Ensemble.Leases.Begin(ctx, op, &q)
+		if err != nil {
+			return nil, err
+		}
+		// A session that has ended long before its timeout was ended by a
+		// restore that came right after the request. Open another, because a
+		// recipe gives up if it gets no session.
+		s, err := m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
+		if !zkerr.Is(err, state.ErrSessionExpired) || time.Since(sent) > cfg.Timeout/3 {
+			return s, err
+		}
 	}
-	return m.host(op, credentials{out.ID, password, ids}, out.Zxid, cfg, sent)
 }
 
 // AdmitClient rejects an external client's session with ErrUnavailable while

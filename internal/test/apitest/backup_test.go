@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
@@ -850,4 +851,28 @@ func TestInterruptedRecoverCanBeRepeated(t *testing.T) {
 	must(t, os.Remove(at("new", "raft.db")))
 	_, err = zk.Recover(ctx, at("m"), zk.Config{Dir: at("new")})
 	rig.Wants(t, err, zk.ErrNodeExists)
+}
+
+// A restore can end a session before the call that opens it has returned.
+func TestNewSessionOutlastsARestore(t *testing.T) {
+	rig.Bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(0)
+		var backup strings.Builder
+		_, err := m.Backup(ctx, &backup)
+		must(t, err)
+		for range 10 {
+			var opening sync.WaitGroup
+			for range 8 {
+				opening.Go(func() {
+					for range 10 {
+						if _, err := m.NewSession(ctx, zk.SessionConfig{}); err != nil {
+							t.Error(err)
+						}
+					}
+				})
+			}
+			must(t, m.Restore(ctx, strings.NewReader(backup.String())))
+			opening.Wait()
+		}
+	})
 }

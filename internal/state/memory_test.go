@@ -95,5 +95,8 @@ func recountMemory(s *State) (bytes int64) {
 	for _, x := range s.queues {
 		bytes += x.memory()
 	}
+	for _, r := range s.rosters {
+		bytes += r.memory()
+	}
 	return bytes
 }

@@ -60,3 +60,15 @@ func (s *Session) QueueFront(ctx context.Context, at session.Target) (front stat
 	})
 	return front, err
 }
+
+// ListTenants implements session.Backend.
+func (s *Session) ListTenants(
+	ctx context.Context, at session.Target, q state.TenantQuery,
+) (page []state.TenantInfo, err error) {
+	now := s.Now().UnixMilli()
+	err = s.Read(ctx, at.Op, at.Path, func(t *state.State) (code state.Code) {
+		page, code = t.ListTenants(at.Full, q, max(now, t.Now), s.Identities())
+		return code
+	})
+	return page, err
+}

@@ -189,7 +189,7 @@ const (
 	KindViewWalk  Kind = 19 // View, Path, the last path in After, page size in N; Nodes, More
 	KindChanges   Kind = 20 // Path, Since, flags in N; Changes, the cursor in N, More, Stale, Opened in Names
 	KindTurn      Kind = 21 // Path; none
-	KindTenant    Kind = 22 // Path, TENANT/NAME in After, page size in N; Nodes, More
+	KindTenant    Kind = 22 // Path, TENANT/NAME in After, page size in N; Nodes, More. Also see tenants.go
 	KindFront     Kind = 23 // Path; a state.Front in More, Names and N
 
 	kinds = KindFront + 1

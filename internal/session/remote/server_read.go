@@ -51,6 +51,9 @@ func (c *server) read(q *Request, p *Reply) error {
 	if err := cmp.Or(at.Check(), c.s.Check(c.ctx, "", q.Path)); err != nil {
 		return err
 	}
+	if q.listsTenants() {
+		return c.listTenants(at, q, p)
+	}
 	switch q.Kind {
 	case KindGet, KindExists, KindChildren, KindWatch, KindResume:
 		r := c.relay(q)

@@ -149,6 +149,10 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		}
 		return false, nil
 	}
+	tenantNames := func(v *visitor) (bool, error) {
+		page, err := v.QueueTenants(ctx, "/queue", zk.TenantQuery{Max: 1})
+		return len(page) > 0, err
+	}
 	waitingJob := func(v *visitor) (bool, error) {
 		front, err := v.QueueFront(ctx, "/queue")
 		return !front.WaitingSince.IsZero(), err
@@ -279,6 +283,7 @@ func accessPaths(t *testing.T, ctx context.Context, m *zk.Member, owner *zk.Sess
 		"Session.TenantJobs a job": {needs: zk.PermRead, try: queued(job, tenantJob)},
 		"Session.QueueFront":       {needs: zk.PermRead, try: queued("/entries", waitingJob)},
 		"Session.QueueFront a job": {needs: zk.PermRead, try: queued(job, waitingJob)},
+		"Session.QueueTenants":     {needs: zk.PermRead, try: queued("/entries", tenantNames)},
 		"Listener.List":            {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, _, err := v.Listener().List(ctx, p, false); return err }},
 		"Listener.Descendants":     {needs: zk.PermRead, try: func(v *visitor, p string) error { _, _, err := v.Listener().Descendants(ctx, p); return err }},
 		"Session.Preceding one": {needs: zk.PermRead, try: func(v *visitor, p string) error {

@@ -90,6 +90,11 @@ func sampleWorldOf(format uint64) *world {
 		w.txn(a, OpClaim("/q"), OpClaim("/q"))
 		w.txn(a, OpDelete("/q/entries/entry-100-=;a,=-0000000000", AnyVersion), OpDelete("/q/taken/entry-100-=;a,=-0000000000", AnyVersion))
 	}
+	if format >= formatTimedTurns { // the end of a turn moves an mtime
+		w.txn(a, opTenantJob("b"), opScheduledJob("d", w.Now+100))
+		w.stamp.Now += 200
+		w.txn(a, OpDelete("/q/entries/entry-100-=;b,=-0000000003", AnyVersion), OpDelete("/q/taken/entry-100-=;b,=-0000000003", AnyVersion))
+	}
 	f := Batch{Origin: "m3", Incarnation: 2, Number: 1}
 	f.Joined, _ = w.Joined("m3")
 	if w.Begin(&f) {

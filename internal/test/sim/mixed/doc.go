@@ -5,7 +5,8 @@
 // simulated time, and has five kinds of test:
 //
 //   - Ensembles with members of both versions run under long-lasting faults,
-//     and go through a rollout and its rollback.
+//     and go through a rollout and its rollback. Another rollout raises the data
+//     format under an overloaded queue with tenants.
 //   - Instances of both versions bootstrap together, and detect a split brain.
 //   - A leader of the previous release keeps an older data format, which rises
 //     when a current member takes over.

@@ -116,8 +116,4 @@ func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 	if err != nil || letter.Tenant() != "a" || letter.OrderKey() != "k" {
 		t.Fatalf("got %+v, %v, want a dead letter of the tenant a with the order key k", letter, err)
 	}
-
-	// Both releases have the same format, so a finished upgrade can be rolled back too.
-	f.replace(released, 0, 1, 2)
-	wantJobsRun()
 }

@@ -51,7 +51,7 @@ func (c *olderConn) Write(p []byte) (int, error) {
 
 func (c *olderConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.polled.Swap(false) && n > newestAt && p[newestAt] == state.NewestFormat && c.isOld() {
+	if c.polled.Swap(false) && n > newestAt && p[newestAt] >= state.FormatTenants && c.isOld() {
 		p[newestAt] = state.FormatTenants - 1
 	}
 	return n, err

@@ -36,11 +36,15 @@ type member interface {
 	Observes() bool
 	Digest() uint64
 	Transfer(ctx context.Context, to string) error
+	Remove(ctx context.Context, id string) error
 	Lock(ctx context.Context, path string) (today.Lock, error)
 	Write(context.Context) error
 	Append(ctx context.Context, name string) error
 	Appended(context.Context) ([]string, error)
 	UseTenants(ctx context.Context, client today.Host, port string) []error
+	Format(context.Context) (uint64, error)
+	Enqueue(ctx context.Context, job, tenant string, delay time.Duration) error
+	Work(ctx context.Context, handle func(job string)) error
 	TakeLease(context.Context, time.Duration) (bool, error)
 	TakeRate(context.Context, time.Duration) (bool, error)
 }

@@ -105,14 +105,14 @@ func (l *commonLog) randomSteps() []state.Op {
 	recent := l.made[max(len(l.made)-1-l.IntN(100), 0)]
 	path := recent.Path
 	if l.IntN(3) == 0 {
-		path = l.oneOf("/a /a/b /a/b/c /a/c /q/entries /q/taken /taken /q/tenant-controls/limit-a")
+		path = l.oneOf("/a /a/b /a/b/c /a/c /q/entries /q/taken /taken /q/claim-limit /q/tenant-controls/limit-a /q/tenant-controls/hold-c")
 	}
 	create := state.Op{Kind: state.Create, Path: path, Data: data, Mode: state.Parents}
 	remove := state.Op{Kind: state.Delete, Path: path, Version: state.AnyVersion}
 	set := state.Op{Kind: state.Set, Path: path, Data: data, Version: state.AnyVersion}
 	switch l.IntN(12) {
 	case 0, 1, 2:
-		name := l.oneOf(fmt.Sprintf("100- 100- 100- 099- 100-=k,=- 100-=,id=- 100-=;a,=- 100-=k;b,=- 100-@%d-", l.now+20))
+		name := l.oneOf(fmt.Sprintf("100- 100- 100- 099- 100-=k,=- 100-=,id=- 100-=;a,=- 100-=k;b,=- 100-@%[1]d- 100-@%[1]d-=;c,=-", l.now+20))
 		create.Path, create.Mode = zkpath.Join(queue, "entries/entry-"+name), state.Sequential|state.Parents
 	case 3:
 		return []state.Op{{Kind: state.Claim, Path: queue}}

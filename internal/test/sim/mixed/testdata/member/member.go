@@ -5,6 +5,7 @@
 package member
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -103,6 +104,7 @@ func (m Member) Observes() bool { return m.c.Member(0).Role() == zk.RoleNonVoter
 func (m Member) Ready(ctx context.Context) error    { return m.c.Member(0).Ready(ctx) }
 func (m Member) Shutdown(ctx context.Context) error { return m.c.Member(0).Shutdown(ctx) }
 
+func (m Member) Err() error                { return m.c.Member(0).Err() }
 func (m Member) Close() error              { return m.c.Close() }
 func (m Member) SlowDisk(d time.Duration)  { m.c.SlowDisk(0, d) }
 func (m Member) StallDisk(d time.Duration) { m.c.StallDisk(0, d) }
@@ -115,6 +117,10 @@ func (m Member) Digest() uint64 {
 
 func (m Member) Transfer(ctx context.Context, to string) error {
 	return m.c.Member(0).TransferLeadership(ctx, to)
+}
+
+func (m Member) Remove(ctx context.Context, id string) error {
+	return m.c.Member(0).RemoveMember(ctx, id)
 }
 
 func (m Member) Lock(ctx context.Context, path string) (Lock, error) {
@@ -160,4 +166,29 @@ func (m Member) TakeLease(ctx context.Context, d time.Duration) (bool, error) {
 // TakeRate takes the one event that a rate allows in d.
 func (m Member) TakeRate(ctx context.Context, d time.Duration) (bool, error) {
 	return recipes.NewRate(m.c.Member(0), "/rate", 1, d).Take(ctx, 1)
+}
+
+// Enqueue adds a job to the queue /jobs.
+func (m Member) Enqueue(ctx context.Context, job, tenant string, delay time.Duration) error {
+	opt := recipes.EnqueueOptions{Tenant: tenant, Delay: delay}
+	_, err := recipes.NewQueue[string](m.c.Member(0), "/jobs").Enqueue(ctx, job, opt)
+	return err
+}
+
+// Work runs the jobs of that queue with one worker.
+func (m Member) Work(ctx context.Context, handle func(job string)) error {
+	q := recipes.NewQueue[string](m.c.Member(0), "/jobs")
+	return q.Work(ctx, 1, recipes.Retry[string]{}, func(_ context.Context, job *recipes.Message[string]) error {
+		handle(job.Value)
+		return nil
+	})
+}
+
+// Format returns the ensemble's data format, which a backup begins with.
+func (m Member) Format(ctx context.Context) (uint64, error) {
+	var b bytes.Buffer
+	if _, err := m.c.Member(0).Backup(ctx, &b); err != nil {
+		return 0, err
+	}
+	return uint64(b.Bytes()[len("zk snapshot\n")]), nil
 }

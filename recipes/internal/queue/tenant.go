@@ -10,6 +10,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -17,6 +18,7 @@ import (
 const (
 	maxTenantBytes = 128
 	noTenants      = "only layout Kazoo has tenants"
+	maxHoldPause   = time.Second // between the writes of one call of Hold
 )
 
 // Tenant implements recipes.Tenant.
@@ -132,24 +134,45 @@ func (t Tenant[T]) Hold(ctx context.Context, d time.Duration) error {
 		if d > maxKeyWindow {
 			return fault.BadArgument("hold", t.q.Path, "a hold lasts for at most a year")
 		}
-		// Round the TTL up, because the hold starts at a time that is rounded
-		// down to a millisecond.
-		ttl := d.Truncate(time.Millisecond) + time.Millisecond
-		for {
-			z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
-			if err != nil || !holdEnd(z).Before(s.Now().Add(d)) {
-				return fault.PreferContextError(ctx, err)
-			}
-			var ops []zk.Op
-			if z.Stat.Czxid != 0 {
-				ops = cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
-			}
-			_, err = s.Txn(ctx, append(ops, zk.OpCreate(z.Path, []byte(ttl.String()), zk.Parents).WithTTL(ttl))...)
-			if !cas.IsConflict(err) {
+		return t.hold(ctx, s, d)
+	})
+}
+
+// hold replaces the tenant's hold, unless that lasts for d or longer.
+func (t Tenant[T]) hold(ctx context.Context, s *zk.Session, d time.Duration) error {
+	// Round the TTL up, because the hold starts at a time that is rounded down
+	// to a millisecond.
+	ttl := d.Truncate(time.Millisecond) + time.Millisecond
+	var end time.Time
+	for conflicts := 0; ; conflicts++ {
+		began := time.Now()
+		z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
+		// Compute the end only once, so that a concurrent hold of the same length
+		// serves this call too. The read has brought the session's time up to date.
+		if conflicts == 0 {
+			end = s.Now().Add(d)
+		}
+		if err != nil || !holdEnd(z).Before(end) {
+			return fault.PreferContextError(ctx, err)
+		}
+		var ops []zk.Op
+		if z.Stat.Czxid != 0 {
+			ops = cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
+		}
+		_, err = s.Txn(ctx, append(ops, zk.OpCreate(z.Path, []byte(ttl.String()), zk.Parents).WithTTL(ttl))...)
+		if !cas.IsConflict(err) {
+			return err
+		}
+		// Callers whose holds differ in length would keep their order from round to
+		// round, and the shortest hold might win each time. A random pause shuffles
+		// them, so that each write serves about half of the remaining callers.
+		if conflicts > 0 {
+			pause := call.Backoff{Base: min(4*time.Since(began), maxHoldPause), Max: maxHoldPause}
+			if err := pause.Wait(ctx, 0); err != nil {
 				return err
 			}
 		}
-	})
+	}
 }
 
 // holdEnd returns when the hold in the znode z ends. The znode's data repeats

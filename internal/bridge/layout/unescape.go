@@ -25,6 +25,11 @@ func Unescape(s string) string {
 
 // CompareUnescaped compares Unescape(a) with Unescape(b), without allocating.
 func CompareUnescaped(a, b string) int {
+	same := 0 // skip the common prefix, which most comparisons spend their time on
+	for same < min(len(a), len(b)) && a[same] == b[same] && a[same] != '%' {
+		same++
+	}
+	a, b = a[same:], b[same:]
 	for a != "" && b != "" {
 		var x, y byte
 		x, a = cutByte(a)

@@ -3,15 +3,14 @@
 package queue
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -19,6 +18,7 @@ import (
 const (
 	maxTenantBytes = 128
 	noTenants      = "only layout Kazoo has tenants"
+	maxHoldPause   = time.Second // between the writes of one call of Hold
 )
 
 // Tenant implements recipes.Tenant.
@@ -134,24 +134,45 @@ func (t Tenant[T]) Hold(ctx context.Context, d time.Duration) error {
 		if d > maxKeyWindow {
 			return fault.BadArgument("hold", t.q.Path, "a hold lasts for at most a year")
 		}
-		// Round the TTL up, because the hold starts at a time that is rounded
-		// down to a millisecond.
-		ttl := d.Truncate(time.Millisecond) + time.Millisecond
-		for {
-			z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
-			if err != nil || !holdEnd(z).Before(s.Now().Add(d)) {
-				return fault.PreferContextError(ctx, err)
-			}
-			var ops []zk.Op
-			if z.Stat.Czxid != 0 {
-				ops = cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
-			}
-			_, err = s.Txn(ctx, append(ops, zk.OpCreate(z.Path, []byte(ttl.String()), zk.Parents).WithTTL(ttl))...)
-			if !cas.IsConflict(err) {
+		return t.hold(ctx, s, d)
+	})
+}
+
+// hold replaces the tenant's hold, unless that lasts for d or longer.
+func (t Tenant[T]) hold(ctx context.Context, s *zk.Session, d time.Duration) error {
+	// Round the TTL up, because the hold starts at a time that is rounded down
+	// to a millisecond.
+	ttl := d.Truncate(time.Millisecond) + time.Millisecond
+	var end time.Time
+	for conflicts := 0; ; conflicts++ {
+		began := time.Now()
+		z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
+		// Compute the end only once, so that a concurrent hold of the same length
+		// serves this call too. The read has brought the session's time up to date.
+		if conflicts == 0 {
+			end = s.Now().Add(d)
+		}
+		if err != nil || !holdEnd(z).Before(end) {
+			return fault.PreferContextError(ctx, err)
+		}
+		var ops []zk.Op
+		if z.Stat.Czxid != 0 {
+			ops = cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), zk.AnyVersion)
+		}
+		_, err = s.Txn(ctx, append(ops, zk.OpCreate(z.Path, []byte(ttl.String()), zk.Parents).WithTTL(ttl))...)
+		if !cas.IsConflict(err) {
+			return err
+		}
+		// Callers whose holds differ in length would keep their order from round to
+		// round, and the shortest hold might win each time. A random pause shuffles
+		// them, so that each write serves about half of the remaining callers.
+		if conflicts > 0 {
+			pause := call.Backoff{Base: min(4*time.Since(began), maxHoldPause), Max: maxHoldPause}
+			if err := pause.Wait(ctx, 0); err != nil {
 				return err
 			}
 		}
-	})
+	}
 }
 
 // holdEnd returns when the hold in the znode z ends. The znode's data repeats
@@ -159,75 +180,4 @@ func (t Tenant[T]) Hold(ctx context.Context, d time.Duration) error {
 func holdEnd(z zk.Znode) time.Time {
 	d, _ := time.ParseDuration(z.Data)
 	return z.Stat.Mtime.Add(d)
-}
-
-// Stats implements recipes.Tenant.Stats.
-func (t Tenant[T]) Stats(ctx context.Context) (stats TenantStats, err error) {
-	err = t.onSession(ctx, "tenant stats", func(s *zk.Session) (err error) {
-		stats, err = t.readStats(ctx, s)
-		return fault.PreferContextError(ctx, err)
-	})
-	return stats, err
-}
-
-func (t Tenant[T]) readStats(ctx context.Context, s *zk.Session) (stats TenantStats, err error) {
-	l, err := t.newListing(ctx, s)
-	if err != nil {
-		return stats, err
-	}
-	var jobs []entry
-	err = t.pages(ctx, l, maxReadTogether, func(page []listedEntry) bool {
-		for _, job := range page {
-			jobs = append(jobs, job.e)
-		}
-		return true
-	})
-	if stats.Jobs = len(jobs); err == nil {
-		stats.Claimed, err = l.countClaimed(ctx, jobs)
-	}
-	each, eachErr := cas.Peek(ctx, s, l.q.tenantPath(layout.TenantLimit, ""))
-	own, ownErr := cas.Peek(ctx, s, t.limitPath())
-	hold, holdErr := cas.Peek(ctx, s, t.holdPath())
-	if err := cmp.Or(err, eachErr, ownErr, holdErr); err != nil {
-		return TenantStats{}, err
-	}
-	shared, _ := parseControls(each) // invalid data counts as a pause
-	c, _ := parseControls(own)
-	stats.Limit, stats.Paused = cmp.Or(c.limit, shared.limit), cmp.Or(c, shared).paused
-	if end := holdEnd(hold); end.After(s.Now()) {
-		stats.HeldUntil = end
-	}
-	return stats, nil
-}
-
-// countClaimed returns how many of the jobs have a claim. If the queue has
-// fewer claims than there are jobs to check, it lists the claims. Otherwise it
-// looks up each job's claim.
-func (l *listing) countClaimed(ctx context.Context, jobs []entry) (n int, err error) {
-	dir, _, err := l.s.Exists(ctx, l.q.claims())
-	if err != nil {
-		return 0, err
-	}
-	if len(jobs) <= dir.NumChildren {
-		for page := range slices.Chunk(jobs, maxReadTogether) {
-			claimed, errs := make([]bool, len(page)), make([]error, len(page))
-			readEach(l.s, page, func(i int, e entry) { _, claimed[i], errs[i] = l.s.Exists(ctx, l.q.claimPath(e)) })
-			if err := cmp.Or(errs...); err != nil {
-				return 0, err
-			}
-			n += len(slices.DeleteFunc(claimed, func(has bool) bool { return !has }))
-		}
-		return n, nil
-	}
-	claims, err := l.claimed(ctx)
-	claimed := make(map[string]bool, len(claims))
-	for _, e := range claims {
-		claimed[e.name] = true
-	}
-	for _, e := range jobs {
-		if claimed[e.name] {
-			n++
-		}
-	}
-	return n, err
 }

@@ -17,9 +17,29 @@ import (
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
+// A scope is the set of jobs that a bulk action applies to: store.forEach for a
+// whole queue, or Tenant.forEach for one tenant. It calls fn for each job's entry
+// in the order of their sequence numbers, until fn returns false.
+//
+// A scope is a function rather than a tenant's name, so that no name, not even
+// an empty one, can stand for the whole queue.
+type scope func(ctx context.Context, s *zk.Session, fn func(entry, zk.Znode) bool) error
+
+// forEach is the scope of all jobs that the session may read.
+func (q store) forEach(ctx context.Context, s *zk.Session, fn func(entry, zk.Znode) bool) error {
+	return call.ForEachSequential(ctx, s, q.entries(), func(z zk.Znode) bool {
+		e, ok := q.names.parse(zkpath.Base(z.Path))
+		return !ok || fn(e, z)
+	})
+}
+
 // RunNow implements recipes.Queue.RunNow.
 func (q *Queue[T]) RunNow(ctx context.Context, status JobStatus) (int, error) {
-	return q.runNow(ctx, status, nil)
+	s, err := q.session(ctx, "run now")
+	if err != nil {
+		return 0, err
+	}
+	return q.store().runNow(ctx, s, status, q.store().forEach)
 }
 
 // RunJobsNow implements recipes.Queue.RunJobsNow.
@@ -27,26 +47,41 @@ func (q *Queue[T]) RunJobsNow(ctx context.Context, status JobStatus, names []str
 	if len(names) == 0 {
 		return 0, nil
 	}
-	return q.runNow(ctx, status, names)
-}
-
-// runNow changes the named jobs, or all jobs with the status if names is empty.
-func (q *Queue[T]) runNow(ctx context.Context, status JobStatus, names []string) (int, error) {
 	const op = "run now"
 	s, err := q.session(ctx, op)
-	switch {
-	case err != nil:
+	if err != nil {
 		return 0, err
-	case !status.delayed():
-		return 0, fault.BadArgument(op, q.Path, "the status is delayed, scheduled or retrying")
-	case !q.names().hasDelays():
-		return 0, fault.BadArgument(op, q.Path, "layout Curator does not support delays: use CuratorDelay")
 	}
 	named, err := parseJobNames(q.names(), op, q.Path, names)
 	if err != nil {
 		return 0, err
 	}
-	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	b, err := q.store().newRunNow(s, status)
+	if err != nil {
+		return 0, err
+	}
+	return b.run(ctx, func(zk.Zxid) error { return b.addNamed(ctx, named) })
+}
+
+// runNow ends the delay of the jobs in scope that have the given status.
+func (q store) runNow(ctx context.Context, s *zk.Session, status JobStatus, jobs scope) (int, error) {
+	b, err := q.newRunNow(s, status)
+	if err != nil {
+		return 0, err
+	}
+	return b.runOnAll(ctx, jobs)
+}
+
+// newRunNow returns the change that ends the delay of jobs.
+func (q store) newRunNow(s *zk.Session, status JobStatus) (*bulkChange, error) {
+	const op = "run now"
+	switch {
+	case !status.delayed():
+		return nil, fault.BadArgument(op, q.path, "the status is delayed, scheduled or retrying")
+	case !q.names.hasDelays():
+		return nil, fault.BadArgument(op, q.path, "layout Curator does not support delays: use CuratorDelay")
+	}
+	b := &bulkChange{q: q, s: s, op: op, status: status}
 	// The job's history znode is deliberately not read here, so the write
 	// leaves it unchanged.
 	b.read = func(ctx context.Context, _ entry, z *storedEntry) (err error) {
@@ -66,7 +101,7 @@ func (q *Queue[T]) runNow(ctx context.Context, status JobStatus, names []string)
 		}
 		return err
 	}
-	return b.run(ctx, named)
+	return b, nil
 }
 
 // Purge implements recipes.Queue.Purge.
@@ -79,11 +114,26 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 	switch {
 	case status == statusDone, status == statusCanceled:
 		return q.store().purgeOutcomes(ctx, s, status)
-	case status != statusFailed && status != statusWaiting && !status.delayed():
+	case !status.purgeable():
 		return 0, fault.BadArgument(op, q.Path,
 			"the status is waiting, delayed, scheduled, retrying, failed, done or canceled")
 	}
-	b := &bulkChange{q: q.store(), s: s, op: op, status: status}
+	jobs, err := q.store().purge(ctx, s, status, q.store().forEach)
+	if err != nil || status != statusFailed {
+		return jobs, err
+	}
+	outcomes, err := q.store().purgeOutcomes(ctx, s, status)
+	if fault.NoAuth(err) {
+		err = nil
+	}
+	return jobs + outcomes, err
+}
+
+// purge deletes the jobs in scope that have the given status, which must be
+// purgeable.
+func (q store) purge(ctx context.Context, s *zk.Session, status JobStatus, jobs scope) (int, error) {
+	const op = "purge"
+	b := &bulkChange{q: q, s: s, op: op, status: status}
 	b.read = func(ctx context.Context, e entry, z *storedEntry) (err error) {
 		z.history, err = b.q.readHistory(ctx, s, e, z.Stat, 0)
 		return err
@@ -95,16 +145,11 @@ func (q *Queue[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
 		e.created = listed.Stat.Czxid
 		return b.q.deleteEntry(ctx, s, op, e)
 	}
-	jobs, err := b.run(ctx, nil)
-	if err != nil || status != statusFailed {
-		return jobs, err
-	}
-	outcomes, err := b.q.purgeOutcomes(ctx, s, status)
-	if fault.NoAuth(err) {
-		err = nil
-	}
-	return jobs + outcomes, err
+	return b.runOnAll(ctx, jobs)
 }
+
+// purgeable reports whether s selects jobs that are in the queue and unclaimed.
+func (s JobStatus) purgeable() bool { return s == statusFailed || s == statusWaiting || s.delayed() }
 
 // A bulkChange writes its batch as soon as the batch has this many operations
 // or bytes. Both values are well within the default limits of a transaction.
@@ -149,19 +194,15 @@ type listedEntry struct {
 	z storedEntry
 }
 
-// run changes the named jobs, or all jobs with the status if named is empty. It
-// returns how many jobs it changed.
-func (b *bulkChange) run(ctx context.Context, named []entry) (int, error) {
+// run changes the jobs that choose passes to b.add, and returns how many it
+// changed. It gives choose the zxid of the last change to the queue's entries.
+func (b *bulkChange) run(ctx context.Context, choose func(newest zk.Zxid) error) (int, error) {
 	dir, _, err := b.s.Exists(ctx, b.q.entries(), zk.Linearizable)
 	if err != nil {
 		return 0, fault.PreferContextError(ctx, err)
 	}
 	b.now = b.s.Now()
-	if len(named) > 0 {
-		err = b.addNamed(ctx, named)
-	} else {
-		err = b.addAll(ctx, dir.Pzxid)
-	}
+	err = choose(dir.Pzxid)
 	if err == nil {
 		err = b.load(ctx)
 	}
@@ -193,17 +234,19 @@ func (b *bulkChange) addNamed(ctx context.Context, named []entry) error {
 	return nil
 }
 
-// addAll calls add for every entry of the queue. It skips entries that were
-// created after the zxid newest, so that it terminates even if new jobs or
-// retries keep arriving.
-func (b *bulkChange) addAll(ctx context.Context, newest zk.Zxid) (err error) {
-	listed := call.ForEachSequential(ctx, b.s, b.q.entries(), func(z zk.Znode) bool {
-		if e, ok := b.q.names.parse(zkpath.Base(z.Path)); ok && z.Stat.Czxid <= newest {
-			err = b.add(ctx, e, z)
-		}
-		return err == nil
+// runOnAll is like run, for all jobs in scope. It skips entries that are created
+// during the call, so that it terminates even if new jobs or retries keep
+// arriving.
+func (b *bulkChange) runOnAll(ctx context.Context, jobs scope) (int, error) {
+	return b.run(ctx, func(newest zk.Zxid) (err error) {
+		listed := jobs(ctx, b.s, func(e entry, z zk.Znode) bool {
+			if z.Stat.Czxid <= newest {
+				err = b.add(ctx, e, z)
+			}
+			return err == nil
+		})
+		return cmp.Or(err, fault.PreferContextError(ctx, listed))
 	})
-	return cmp.Or(err, fault.PreferContextError(ctx, listed))
 }
 
 // add queues an entry for loading, unless its name or its attempt count shows

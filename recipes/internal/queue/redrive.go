@@ -19,7 +19,12 @@ import (
 
 // Redrive implements recipes.Queue.Redrive.
 func (q *Queue[T]) Redrive(ctx context.Context, to *Queue[T]) (moved int, err error) {
-	return q.redrive(ctx, to, nil)
+	s, err := q.session(ctx, "redrive")
+	if err != nil {
+		return 0, err
+	}
+	r := &redriver[T]{from: q, to: to, s: s}
+	return r.run(ctx, func(add func(entry) bool) error { return q.store().dir(s).from(ctx, "", add) })
 }
 
 // RedriveJobs implements recipes.Queue.RedriveJobs.
@@ -27,43 +32,40 @@ func (q *Queue[T]) RedriveJobs(ctx context.Context, to *Queue[T], names []string
 	if len(names) == 0 {
 		return 0, nil
 	}
-	return q.redrive(ctx, to, names)
-}
-
-// redrive moves the named jobs, or all jobs if names is empty.
-func (q *Queue[T]) redrive(ctx context.Context, to *Queue[T], names []string) (moved int, err error) {
 	s, err := q.session(ctx, "redrive")
 	if err != nil {
 		return 0, err
 	}
+	named, err := parseJobNames(q.names(), "redrive", q.Path, names)
+	if err != nil {
+		return 0, err
+	}
+	r := &redriver[T]{from: q, to: to, s: s, named: true}
+	return r.run(ctx, func(add func(entry) bool) error {
+		slices.Values(named)(add)
+		return nil
+	})
+}
+
+// run moves the dead letters that list passes to add, in that order. list must
+// stop once add returns false.
+func (r *redriver[T]) run(ctx context.Context, list func(add func(entry) bool) error) (moved int, err error) {
+	q, to := r.from, r.to
 	if to != nil && (to.names() == nil || to.MaxItems < 0 || zk.ValidPath(to.Path) != nil) {
 		return 0, fault.BadArgument("redrive", q.Path, "the destination has an invalid Layout, MaxItems or Path")
 	}
 	if to != nil && to.Path == q.Path {
 		return 0, fault.BadArgument("redrive", q.Path, "the destination is the dead-letter queue itself")
 	}
-	named, err := parseJobNames(q.names(), "redrive", q.Path, names)
-	if err != nil {
-		return 0, err
-	}
-	dir, _, err := s.Exists(ctx, q.store().entries(), zk.Linearizable)
+	dir, _, err := r.s.Exists(ctx, q.store().entries(), zk.Linearizable)
 	if err != nil {
 		return 0, fault.PreferContextError(ctx, err)
 	}
-	r := &redriver[T]{from: q, to: to, s: s, named: len(named) > 0, newest: dir.Pzxid, quotas: map[string]*quota{}}
-	add := func(e entry) bool {
+	r.newest, r.quotas = dir.Pzxid, map[string]*quota{}
+	listed := list(func(e entry) bool {
 		err = r.add(ctx, e)
 		return err == nil
-	}
-	var listed error
-	if len(named) == 0 {
-		listed = q.store().dir(s).from(ctx, "", add)
-	}
-	for _, e := range named {
-		if !add(e) {
-			break
-		}
-	}
+	})
 	if err == nil {
 		err = r.finish(ctx)
 	}

@@ -3,7 +3,9 @@
 package queue
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"iter"
 
 	"github.com/zk/zk"
@@ -89,26 +91,111 @@ func (t Tenant[T]) pages(ctx context.Context, l *listing, size int, fn func([]li
 	return nil
 }
 
-// Cancel implements recipes.Tenant.Cancel.
-func (t Tenant[T]) Cancel(ctx context.Context) (canceled int, err error) {
-	err = t.onSession(ctx, "cancel jobs", func(s *zk.Session) error {
-		l, err := t.newListing(ctx, s)
+// forEach is the scope of the tenant's jobs that the session may read.
+func (t Tenant[T]) forEach(ctx context.Context, s *zk.Session, fn func(entry, zk.Znode) bool) error {
+	l, err := t.newListing(ctx, s)
+	if err != nil {
+		return err
+	}
+	return t.pages(ctx, l, 1, func(page []listedEntry) bool { return fn(page[0].e, page[0].z.Znode) })
+}
+
+// changeJobs is like onSession, for a function that returns how many jobs it has
+// changed. If the session ends and change is called again, the counts add up.
+func (t Tenant[T]) changeJobs(
+	ctx context.Context, op string, change func(s *zk.Session) (int, error),
+) (changed int, err error) {
+	err = t.onSession(ctx, op, func(s *zk.Session) error {
+		n, err := change(s)
+		changed += n
+		return err
+	})
+	return changed, err
+}
+
+// RunNow implements recipes.Tenant.RunNow.
+func (t Tenant[T]) RunNow(ctx context.Context, status JobStatus) (int, error) {
+	return t.changeJobs(ctx, "run now", func(s *zk.Session) (int, error) {
+		return t.q.store().runNow(ctx, s, status, t.forEach)
+	})
+}
+
+// Purge implements recipes.Tenant.Purge.
+func (t Tenant[T]) Purge(ctx context.Context, status JobStatus) (int, error) {
+	const op = "purge"
+	return t.changeJobs(ctx, op, func(s *zk.Session) (int, error) {
+		if !status.purgeable() {
+			return 0, fault.BadArgument(op, t.q.Path,
+				"for a tenant, the status is waiting, delayed, scheduled, retrying or failed")
+		}
+		return t.q.store().purge(ctx, s, status, t.forEach)
+	})
+}
+
+// Redrive implements recipes.Tenant.Redrive.
+func (t Tenant[T]) Redrive(ctx context.Context, to *Queue[T]) (moved int, err error) {
+	return t.changeJobs(ctx, "redrive", func(s *zk.Session) (int, error) {
+		r := &redriver[T]{from: t.q, to: to, s: s}
+		return r.run(ctx, func(add func(entry) bool) error {
+			return t.forEach(ctx, s, func(e entry, _ zk.Znode) bool { return add(e) })
+		})
+	})
+}
+
+// CancelJob implements recipes.Tenant.CancelJob.
+func (t Tenant[T]) CancelJob(ctx context.Context, name string) error {
+	const op = "cancel job"
+	return t.onSession(ctx, op, func(s *zk.Session) error {
+		q := t.q.store()
+		named, err := parseJobNames(q.names, op, q.path, []string{name})
 		if err != nil {
 			return err
 		}
-		var failed error
-		err = t.pages(ctx, l, maxReadTogether, func(page []listedEntry) bool {
-			var n int
-			n, failed = t.cancelPage(ctx, s, page)
-			canceled += n
-			return failed == nil
-		})
-		if failed != nil {
-			return failed
+		e := named[0]
+		if e.tenant() != layout.EscapeField(t.name) {
+			return fault.BadArgument(op, q.path, fmt.Sprintf("%q is not a job of the tenant %q", name, t.name))
 		}
-		return err
+		if err := s.Sync(ctx); err != nil {
+			return fault.PreferContextError(ctx, err)
+		}
+		for {
+			z, err := q.load(ctx, s, e)
+			if fault.NoNode(err) {
+				return noJob(op, z.Path)
+			}
+			if err == nil {
+				err = cancelLoaded(ctx, s, z)
+			}
+			if !cas.IsConflict(err) && !fault.NoNode(err) {
+				return err
+			}
+		}
 	})
-	return canceled, err
+}
+
+// Cancel implements recipes.Tenant.Cancel.
+func (t Tenant[T]) Cancel(ctx context.Context) (canceled int, err error) {
+	return t.changeJobs(ctx, "cancel jobs", func(s *zk.Session) (int, error) {
+		return t.inPages(ctx, s, func(page []listedEntry) (int, error) { return t.cancelPage(ctx, s, page) })
+	})
+}
+
+// inPages passes the tenant's entries to change, a page at a time, until change
+// fails. It returns the sum of the counts that change has returned.
+func (t Tenant[T]) inPages(
+	ctx context.Context, s *zk.Session, change func([]listedEntry) (int, error),
+) (changed int, failure error) {
+	l, err := t.newListing(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	err = t.pages(ctx, l, maxReadTogether, func(page []listedEntry) bool {
+		var n int
+		n, failure = change(page)
+		changed += n
+		return failure == nil
+	})
+	return changed, cmp.Or(failure, err)
 }
 
 // cancelPage cancels jobs in one transaction. If the transaction is rejected,
@@ -159,15 +246,20 @@ func (t Tenant[T]) cancelAlone(ctx context.Context, s *zk.Session, seq int64) er
 		}
 		z, err := q.loadRest(ctx, s, e, read)
 		if err == nil {
-			err = z.cancel(zk.AnyVersion, func(ops []zk.Op) error {
-				_, err := s.Txn(ctx, ops...)
-				return err
-			})
+			err = cancelLoaded(ctx, s, z)
 		}
 		if !cas.IsConflict(err) && !fault.NoNode(err) {
 			return err
 		}
 	}
+}
+
+// cancelLoaded cancels one job, even if it is running.
+func cancelLoaded(ctx context.Context, s *zk.Session, z storedEntry) error {
+	return z.cancel(zk.AnyVersion, func(ops []zk.Op) error {
+		_, err := s.Txn(ctx, ops...)
+		return err
+	})
 }
 
 // loadRest is like load, for a caller that has already read the entry's znode.

@@ -40,8 +40,13 @@ func getJob(c *call) error {
 }
 
 func cancelJob(c *call) error {
-	if c.query.Has("tenant") {
+	switch {
+	case oneIf(c.query.Has("id"))+oneIf(c.query.Has("job"))+oneIf(c.query.Has("tenant")) > 1:
+		return badRequest("the parameters id, job and tenant exclude each other")
+	case c.query.Has("tenant"):
 		return cancelTenant(c)
+	case c.query.Has("job"):
+		return cancelNamedJob(c)
 	}
 	q, id, err := openJob(c)
 	if err != nil {
@@ -56,4 +61,16 @@ func cancelJob(c *call) error {
 		err = &zk.Error{Op: "cancel job", Path: q.Path, Code: zk.ErrNoNode, Err: why}
 	}
 	return c.writeNoContent(err)
+}
+
+// cancelNamedJob cancels one job of a tenant, which needs no ID.
+func cancelNamedJob(c *call) error {
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	if err := c.rejectBody(); err != nil {
+		return err
+	}
+	return c.writeNoContent(jobjson.Cancel(c.r.Context(), q, c.query.Get("job")))
 }

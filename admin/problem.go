@@ -22,7 +22,7 @@ type problem struct {
 	Detail string  `json:"detail,omitempty"`
 	Step   *int    `json:"failedIndex,omitempty"` // the index of a transaction's failed operation
 	Moved  int     `json:"moved,omitempty"`       // jobs that a redrive moved before it failed
-	Count  int     `json:"count,omitempty"`       // jobs that a run-now or a purge changed before it failed
+	Count  int     `json:"count,omitempty"`       // jobs that another bulk request changed before it failed
 	Zxid   string  `json:"zxid,omitempty"`
 
 	MaybeApplied bool `json:"maybeApplied,omitempty"` // the outcome of the write is unknown

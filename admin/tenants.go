@@ -4,14 +4,18 @@ package admin
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"net/http"
 	"time"
 
 	"github.com/zk/zk/internal/bridge/jobjson"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/recipes"
 )
 
-// This file serves the queue requests that have ?tenant=, and so apply to only
-// one tenant of the queue.
+// This file serves the requests that list the tenants of a queue, or that apply
+// to only one of them.
 
 // tenantJSON is the state of one tenant of a queue.
 type tenantJSON struct {
@@ -21,14 +25,72 @@ type tenantJSON struct {
 	Limit     int       `json:"limit,omitempty"`
 	Paused    bool      `json:"paused,omitempty"`
 	HeldUntil time.Time `json:"heldUntil,omitzero"`
+
+	DeadLetters int `json:"deadLetters,omitempty"` // not counted for a list of tenants
 }
 
-func showTenant(ctx context.Context, q *rawQueue, name string) (*tenantJSON, error) {
-	st, err := q.Tenant(name).Stats(ctx)
-	return &tenantJSON{
+func newTenantJSON(name string, st recipes.TenantStats) tenantJSON {
+	return tenantJSON{
 		Name: name, Items: st.Jobs, Taken: st.Claimed, Limit: st.Limit, Paused: st.Paused,
 		HeldUntil: st.HeldUntil.UTC(),
-	}, err
+	}
+}
+
+// showTenant returns the state of one tenant of q, given that of the whole queue.
+func showTenant(ctx context.Context, q *rawQueue, name string, whole queueJSON) (*tenantJSON, error) {
+	st, err := q.Tenant(name).Stats(ctx)
+	if err != nil {
+		return nil, err
+	}
+	shown := newTenantJSON(name, st)
+	shown.DeadLetters, err = jobjson.CountDeadLetters(ctx, q.Tenant(name), st.Jobs,
+		recipes.QueueStats{Jobs: whole.Items, DeadLetters: whole.DeadLetters})
+	return &shown, err
+}
+
+// listTenants responds with one page of a queue's tenants.
+func listTenants(c *call) error {
+	limit, err := c.number("limit", 100, 1000)
+	if err != nil {
+		return err
+	}
+	// The cursor is escaped, because JSON would change a name that is not UTF-8.
+	opt := recipes.TenantsOptions{After: layout.Unescape(c.query.Get("after")), Stopped: c.has("stopped")}
+	if c.query.Has("largest") {
+		if opt.Largest, err = c.number("largest", 1, 1000); err != nil {
+			return err
+		}
+		if opt.After != "" || opt.Stopped || c.query.Has("limit") {
+			return badRequest("largest cannot be combined with after, limit or stopped")
+		}
+	}
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := withLeaderTimeout(c.r.Context(), c.h.Member, leaderTimeout) // the listing is linearizable
+	defer cancel()
+	tenants, more, err := jobjson.Tenants(ctx, q, opt, limit)
+	if err != nil {
+		return err
+	}
+	s, err := q.Session.Session(ctx)
+	if err != nil {
+		return err
+	}
+	page := struct {
+		Path    string       `json:"path"`
+		Tenants []tenantJSON `json:"tenants"`
+		Next    string       `json:"next,omitempty"`
+		Now     time.Time    `json:"now"`
+	}{Path: q.Path, Tenants: []tenantJSON{}, Now: s.Now().UTC()}
+	for _, tenant := range tenants {
+		page.Tenants = append(page.Tenants, newTenantJSON(tenant.Name, tenant.TenantStats))
+	}
+	if more {
+		page.Next = layout.Escape(tenants[limit-1].Name)
+	}
+	return c.writeJSON(http.StatusOK, page)
 }
 
 // patchTenant changes one setting of a tenant.
@@ -58,9 +120,6 @@ func patchTenant(c *call, q *rawQueue) error {
 
 // cancelTenant cancels all jobs of a tenant.
 func cancelTenant(c *call) error {
-	if c.query.Has("id") {
-		return badRequest("the parameters id and tenant exclude each other")
-	}
 	q, err := openQueue(c)
 	if err != nil {
 		return err
@@ -75,8 +134,49 @@ func cancelTenant(c *call) error {
 		p.Count, p.Step = n, nil
 		return p
 	}
-	if n == 0 && jobjson.Unused(c.r.Context(), q) {
-		return c.writeJSON(http.StatusOK, map[string]any{"count": n, "warning": jobjson.UnusedWarning})
+	return writeCount(c, q, n)
+}
+
+// tenantField is the field "tenant" of a request that changes many jobs.
+//
+// The tenant is in the body because every release rejects a field that it does
+// not know. An unknown query parameter can be mistaken for a credential (see
+// Handler.Auth), and the request would then change the jobs of all tenants.
+type tenantField struct {
+	name *string // nil if the body does not have the field
+}
+
+// UnmarshalJSON rejects null and an empty name, which most likely come from an
+// unset variable, and must not select all tenants.
+func (f *tenantField) UnmarshalJSON(data []byte) error {
+	if json.Unmarshal(data, &f.name) != nil || f.name == nil || *f.name == "" {
+		return errors.New(`"tenant" is a string that is not empty`)
 	}
-	return c.writeJSON(http.StatusOK, map[string]int{"count": n})
+	return nil
+}
+
+// deleteTenant removes a tenant's jobs, dead letters and settings.
+func deleteTenant(c *call) error {
+	q, err := openQueue(c)
+	if err != nil {
+		return err
+	}
+	var body struct {
+		Tenant           tenantField `json:"tenant"`
+		DeadLetterQueues []string    `json:"deadLetterQueues"`
+	}
+	if err := c.decodeBody(&body); err != nil {
+		return err
+	}
+	if body.Tenant.name == nil {
+		return missingField("tenant")
+	}
+	n, p := changeJobs(c, func(ctx context.Context) (int, error) {
+		return jobjson.DeleteTenant(ctx, q, *body.Tenant.name, body.DeadLetterQueues)
+	})
+	if p != nil {
+		p.Count = n
+		return p
+	}
+	return writeCount(c, q, n)
 }

@@ -4,6 +4,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -100,6 +101,104 @@ func TestTenantsSettingsOverHTTP(t *testing.T) {
 	})
 }
 
+func TestTenantsAreListedOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, _ context.Context, h *Handler, _ *zk.Session) {
+		list := func(query string) (names []string) {
+			t.Helper()
+			for after := ""; ; {
+				page := as[struct {
+					Tenants []tenantJSON
+					Next    string
+				}](t, ask(h, "GET", "/api/v1/tenants/q?"+query+"&after="+url.QueryEscape(after), "").wants(t, 200, ""))
+				for _, tenant := range page.Tenants {
+					names = append(names, fmt.Sprint(tenant.Name, ":", tenant.Items))
+				}
+				if after = page.Next; after == "" {
+					return names
+				}
+			}
+		}
+		for _, tenant := range []string{"a", "c", "c", "c", "b%41", "b%41", "b\xff", "b\xffx"} {
+			ask(h, "POST", "/api/v1/queues/q?tenant="+url.QueryEscape(tenant), "1").wants(t, 201, "")
+		}
+		if as[tenantPage](t, ask(h, "GET", "/api/v1/queues/q", "")).TenantsStopped {
+			t.Error("the queue reports a stopped tenant, and has none")
+		}
+		ask(h, "PATCH", "/api/v1/queues/q?tenant=a", `{"hold": "1h"}`).wants(t, 204, "")
+		ask(h, "PATCH", "/api/v1/queues/q?tenant=d", `{"paused": true}`).wants(t, 204, "")
+		for query, want := range map[string]string{
+			"limit=1": "a:1 b%41:2 b\ufffd:1 b\ufffdx:1 c:3 d:0", "stopped&limit=1": "a:1 d:0", "largest=2": "c:3 b%41:2",
+		} {
+			if got := strings.Join(list(query), " "); got != want {
+				t.Errorf("%s: got %q, want %q", query, got, want)
+			}
+		}
+		for _, route := range []string{"queues/q", "recipes/"} {
+			if r := ask(h, "GET", "/api/v1/"+route, ""); !strings.Contains(string(r.body), `"tenantsStopped":true`) {
+				t.Errorf("%s: got %s, want tenantsStopped", route, r.body)
+			}
+		}
+	})
+}
+
+func TestOneTenantsJobsAreChangedOverHTTP(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		enqueue := func(query string, tenants ...string) {
+			for _, tenant := range tenants {
+				ask(h, "POST", "/api/v1/queues/"+query+"&tenant="+url.QueryEscape(tenant), `"`+tenant+`"`).wants(t, 201, "")
+			}
+		}
+		list := func(query string) tenantPage {
+			return as[tenantPage](t, ask(h, "GET", "/api/v1/queues/"+query, "").wants(t, 200, ""))
+		}
+		change := func(route, body string, want int) {
+			t.Helper()
+			got := as[struct{ Count, Moved int }](t, ask(h, "POST", "/api/v1/"+route, body).wants(t, 200, ""))
+			if got.Count+got.Moved != want {
+				t.Errorf("%s %s: got %+v, want %d", route, body, got, want)
+			}
+		}
+		q := recipes.NewQueue[string](s, "/q")
+		enqueue("q?", "a;é", "a;é", "b", "c", "d")
+		failJobs(ctx, q)
+		found := as[struct {
+			Queues []jobjson.DeadLetters
+			Tenant string
+		}](t, ask(h, "GET", "/api/v1/dead-letters/q?tenant=a%3Bé", ""))
+		if !slices.Equal(found.Queues, []jobjson.DeadLetters{{Path: "/dead", Count: 2}}) || found.Tenant != "a;é" {
+			t.Errorf("got %+v, want the tenant's 2 dead letters", found)
+		}
+		for range 2 { // the second time, the queue also has other jobs
+			if got := list("dead?tenant=b").Tenant; got.DeadLetters != 1 {
+				t.Errorf("got %+v, want 1 dead letter", got)
+			}
+			enqueue("dead?", "b")
+		}
+		change("redrive/dead", `{"tenant": "a;é", "all": true}`, 2)
+		change("purge/dead", `{"tenant": "c", "status": "failed"}`, 1)
+		enqueue("q?delay=1h", "b", "c")
+		change("run-now/q", `{"tenant": "b", "status": "scheduled"}`, 1)
+
+		jobs := list("q").Jobs
+		ask(h, "POST", "/api/v1/purge/q", fmt.Sprintf(`{"tenant": "a;é", "jobs": [%q, %q]}`, jobs[1].Name, jobs[2].Name)).wants(t, 400, "")
+		change("purge/q", fmt.Sprintf(`{"tenant": "a;é", "jobs": [%q], "follow": true}`, jobs[1].Name), 1)
+		running, err := q.Receive(ctx)
+		must(t, err)
+		cancel := "/api/v1/jobs/q?job=" + url.QueryEscape(jobs[0].Name)
+		ask(h, "DELETE", cancel, "").wants(t, 204, "")
+		ask(h, "DELETE", cancel, "").wants(t, 404, "NoNode")
+		if running.Ack(ctx) == nil {
+			t.Error("the running job was not canceled")
+		}
+		for _, want := range []int{4, 0} {
+			change("delete-tenant/q", `{"tenant": "b", "deadLetterQueues": ["/dead"]}`, want)
+		}
+		if got := append(list("q?status=scheduled").data(), list("dead").data()...); !slices.Equal(got, []string{`"c"`, `"d"`}) {
+			t.Errorf("got %q, want the job of c and the dead letter of d", got)
+		}
+	})
+}
+
 // A request that is meant for a tenant must never act on the whole queue.
 func TestTenantRequestsAreChecked(t *testing.T) {
 	withHandler(t, func(t *testing.T, _ context.Context, h *Handler, _ *zk.Session) {
@@ -126,6 +225,26 @@ func TestTenantRequestsAreChecked(t *testing.T) {
 			{"POST", "purge/q?tenant=b", `{"status": "waiting"}`},
 			{"POST", "run-now/q?tenant=b", `{"status": "delayed"}`},
 			{"POST", "redrive/q?tenant=b", `{"all": true}`},
+			{"POST", "purge/q", `{"tenant": "", "status": "waiting"}`},
+			{"POST", "purge/q", `{"tenant": null, "status": "waiting"}`},
+			{"POST", "purge/q", `{"tenant": 7, "status": "waiting"}`},
+			{"POST", "purge/q", `{"tenant": "a"}`},
+			{"POST", "purge/q", `{"tenant": "a", "status": "done"}`},
+			{"POST", "purge/q", `{"tenant": "b", "id": "one"}`},
+			{"POST", "run-now/q", `{"tenant": "", "status": "delayed"}`},
+			{"POST", "redrive/q", `{"tenant": null, "all": true, "to": "/other"}`},
+			{"POST", "redrive/q", `{"tenant": "b", "id": "one", "to": "/other"}`},
+			{"POST", "delete-tenant/q", `{}`},
+			{"POST", "delete-tenant/q", `{"tenant": ""}`},
+			{"POST", "delete-tenant/q", `{"tenant": "a", "deadLetterQueues": [""]}`},
+			{"DELETE", "jobs/q?tenant=a&job=x", ""},
+			{"DELETE", "jobs/q?job=x", ""},
+			{"GET", "tenants/q?largest=0", ""},
+			{"GET", "tenants/q?largest=1001", ""},
+			{"GET", "tenants/q?largest=1&stopped", ""},
+			{"GET", "tenants/q?largest=1&limit=1", ""},
+			{"GET", "tenants/q?limit=1001", ""},
+			{"GET", "dead-letters/q?tenant=", ""},
 		} {
 			ask(h, r[0], "/api/v1/"+r[1], r[2]).wants(t, 400, "")
 		}
@@ -144,6 +263,8 @@ func TestTenantsListingWithoutALeaderEnds(t *testing.T) {
 		must(t, c.Member(2).Close())
 		time.Sleep(3 * time.Second)
 		ask(h, "GET", "/api/v1/queues/q?tenant=a", "").wants(t, 504, "")
+		ask(h, "GET", "/api/v1/tenants/q", "").wants(t, 504, "")
+		ask(h, "GET", "/api/v1/queues/q", "").wants(t, 200, "")
 	})
 }
 

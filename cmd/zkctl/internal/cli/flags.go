@@ -81,9 +81,10 @@ var inputRules = map[string]inputRule{
 	"members remove":       sessionRule(),
 	"printwatches":         sessionRule(),
 	"queue":                sessionRule(),
-	"queue cancel":         sessionRule(),
+	"queue cancel":         sessionRule([2]string{"tenant", "job"}),
 	"queue dead-letters":   sessionRule(),
 	"queue delete":         sessionRule(),
+	"queue delete-tenant":  sessionRule(),
 	"queue enqueue":        sessionRule(),
 	"queue hold":           sessionRule(),
 	"queue job":            sessionRule(),
@@ -113,6 +114,9 @@ var inputRules = map[string]inputRule{
 	"migrate": {globals: sessionFlags, json: true, exclusive: [][2]string{
 		{"verify", "output"}, {"from-dir", "from-auth"},
 		{"from-config", "from"}, {"from-config", "from-dir"}, {"from-config", "from-auth"}, {"from-config", "follow"},
+	}},
+	"queue tenants": {globals: sessionFlags, json: true, emptyFlags: []string{"after"}, exclusive: [][2]string{
+		{"largest", "stopped"}, {"largest", "limit"}, {"largest", "after"},
 	}},
 	"reconfig": {
 		globals: sessionFlags, json: true, emptyFlags: []string{"add", "remove", "members"},

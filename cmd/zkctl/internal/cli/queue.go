@@ -38,7 +38,7 @@ var queueLayouts = map[string]recipes.Layout{
 func (g *queueCommands) command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "queue list|stats|enqueue|job|cancel|limit|pause|resume|hold|" +
-			"run-now|redrive|delete|purge|dead-letters PATH ...",
+			"run-now|redrive|delete|purge|dead-letters|tenants|delete-tenant PATH ...",
 		Short: "Operate a job queue and its jobs",
 		Long: "Operate a job queue or a dead-letter queue of package recipes, kazoo or Curator. " +
 			"For a sharded queue,\n" +
@@ -56,6 +56,7 @@ func (g *queueCommands) command() *cobra.Command {
 		g.pauseCommand("pause", "Start no more jobs; running ones continue", true),
 		g.pauseCommand("resume", "End a pause, or a tenant's pause and hold", false), g.holdCommand(),
 		g.runNowCommand(), g.redriveCommand(), g.deleteCommand(), g.purgeCommand(), g.deadLettersCommand(),
+		g.tenantsCommand(), g.deleteTenantCommand(),
 	)
 	return cmd
 }
@@ -221,9 +222,13 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 	tenant := cmd.Flags().String("tenant", "", "print the counts and the settings of this `tenant` instead")
 	return g.onQueue(cmd, func(ctx context.Context, q *rawQueue, _ []string) error {
 		if *tenant != "" {
-			return g.printTenantStats(ctx, q.Tenant(*tenant))
+			return g.printTenantStats(ctx, q, q.Tenant(*tenant))
 		}
 		st, err := q.Stats(ctx)
+		if err != nil {
+			return err
+		}
+		stopped, err := jobjson.HasStoppedTenants(ctx, q)
 		if err != nil {
 			return err
 		}
@@ -244,6 +249,9 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 			if st.TenantLimit > 0 {
 				stats["tenantLimit"] = st.TenantLimit
 			}
+			if stopped {
+				stats["tenantsStopped"] = true
+			}
 			return g.out.printJSON(stats)
 		}
 		return g.out.print(factsText(
@@ -258,6 +266,7 @@ func (g *queueCommands) statsCommand() *cobra.Command {
 			fact{"limit", st.Limit, st.Limit > 0},
 			fact{"tenantLimit", st.TenantLimit, st.TenantLimit > 0},
 			fact{"paused", st.Paused, st.Paused},
+			fact{"tenantsStopped", stopped, stopped},
 		))
 	})
 }

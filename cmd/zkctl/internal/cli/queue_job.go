@@ -73,14 +73,15 @@ func (g *queueCommands) jobCommand() *cobra.Command {
 
 func (g *queueCommands) cancelCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "cancel PATH ID|--tenant TENANT",
+		Use:   "cancel PATH ID|--job NAME|--tenant TENANT",
 		Short: "Cancel a job, or all jobs of a tenant, also while they run",
 		Long: "Cancel a job, also while it runs. With --tenant, cancel all jobs of that tenant, and print how many.\n" +
 			"If --timeout ends that early, run it again for the rest.",
 	}
 	tenant := cmd.Flags().String("tenant", "", "cancel all jobs of this `tenant`")
+	name := cmd.Flags().String("job", "", "cancel the job with this `name`, which needs a tenant but no id")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if *tenant != "" {
+		if *tenant != "" || *name != "" {
 			return arguments(1, 1)(cmd, args)
 		}
 		return arguments(2, 2)(cmd, args)
@@ -92,6 +93,9 @@ func (g *queueCommands) cancelCommand() *cobra.Command {
 				err = g.warnIfUnused(ctx, q, err)
 			}
 			return g.printCount("count", "canceling", n, err)
+		}
+		if *name != "" {
+			return jobjson.Cancel(ctx, q, *name)
 		}
 		canceled, err := q.Cancel(ctx, args[0])
 		if err == nil && !canceled {

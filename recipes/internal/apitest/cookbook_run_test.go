@@ -144,6 +144,7 @@ func TestCookbookIsComplete(t *testing.T) {
 var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *zk.Member){
 	"enqueueForTenant, workForTenants":    runTurns,
 	"limitTenants":                        runTenantLimits,
+	"largestTenants, retryTenant":         runSteerTenants,
 	"obeyTenant":                          runObeyTenant,
 	"paceTenants":                         runPaceTenants,
 	"deleteTenant":                        runDeleteTenant,

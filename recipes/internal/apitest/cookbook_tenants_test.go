@@ -5,6 +5,7 @@ package apitest
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/recipes/internal/recipetest"
 )
 
 // This file runs the snippets of docs/tenants.md.
@@ -84,6 +86,30 @@ func runTenantLimits(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	d := deliverSlowly(t, ctx, m)
 	if acme, rest := len(d.of("acme")), len(d.of("other")); acme != 8 || rest != 4 {
 		t.Errorf("%d and %d jobs ran at a time, want 8 and 4", acme, rest)
+	}
+}
+
+func runSteerTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
+	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
+	enqueueEvents(t, ctx, m, "acme", 1)
+	enqueueEvents(t, ctx, m, "zoo", 2)
+	recipetest.FailAll(t, ctx, hooks, dead, 1, 3)
+	for _, customer := range []string{"acme", "zoo"} {
+		enqueueEvents(t, ctx, m, customer, 1)
+		job, err := hooks.Receive(ctx)
+		must(t, err)
+		must(t, job.Nack(ctx, time.Hour))
+	}
+	must(t, retryTenant(ctx, other, "zoo"))
+	var out strings.Builder
+	must(t, largestTenants(ctx, m, &out))
+	if want := "zoo 3 0 false\nacme 1 0 false\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+	for _, job := range listJobs(t, ctx, hooks) {
+		if (job.Status == recipes.JobWaiting) != (job.Tenant == "zoo") {
+			t.Errorf("got %+v, want only the jobs of zoo to be due", job)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"log/slog"
 	"math"
@@ -852,6 +853,26 @@ func limitTenants(ctx context.Context, m *zk.Member) error {
 	return hooks.Tenant("acme").SetLimit(ctx, 8) // except for this tenant
 }
 
+func largestTenants(ctx context.Context, m *zk.Member, w io.Writer) error {
+	hooks := recipes.NewQueue[string](m, "/app/hooks")
+	for tenant, err := range hooks.Tenants(ctx, recipes.TenantsOptions{Largest: 10}) {
+		if err != nil {
+			return err
+		}
+		fmt.Fprintln(w, tenant.Name, tenant.Jobs, tenant.Claimed, tenant.Paused)
+	}
+	return nil
+}
+
+func retryTenant(ctx context.Context, m *zk.Member, customer string) error {
+	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
+	if _, err := dead.Tenant(customer).Redrive(ctx, nil); err != nil {
+		return err
+	}
+	_, err := hooks.Tenant(customer).RunNow(ctx, recipes.JobRetrying)
+	return err
+}
+
 func obeyTenant(ctx context.Context, m *zk.Member, post func(ctx context.Context, customer, event string) (time.Duration, error)) error {
 	hooks := recipes.NewQueue[string](m, "/app/hooks")
 	return hooks.Work(ctx, 16, recipes.Retry[string]{}, func(ctx context.Context, job *recipes.Message[string]) error {
@@ -882,19 +903,9 @@ func paceTenants(ctx context.Context, m *zk.Member, deliver func(ctx context.Con
 }
 
 func deleteTenant(ctx context.Context, m *zk.Member, customer string) error {
-	tenant := recipes.NewQueue[string](m, "/app/hooks").Tenant(customer)
-	if err := tenant.SetPaused(ctx, true); err != nil {
-		return err
-	}
-	for range 2 { // a job that was running may have enqueued its successor
-		if _, err := tenant.Cancel(ctx); err != nil {
-			return err
-		}
-	}
-	if _, err := recipes.NewQueue[string](m, "/app/hooks-dead").Tenant(customer).Cancel(ctx); err != nil {
-		return err
-	}
-	return errors.Join(tenant.SetLimit(ctx, 0), tenant.SetPaused(ctx, false)) // deletes its settings
+	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
+	_, err := hooks.Tenant(customer).Delete(ctx, dead)
+	return err
 }
 
 // Report is the job of a tenant's schedule.

@@ -93,7 +93,10 @@ func runSteerTenants(t *testing.T, ctx context.Context, m, other *zk.Member) {
 	hooks, dead := recipes.NewQueue[string](m, "/app/hooks"), recipes.NewQueue[string](m, "/app/hooks-dead")
 	enqueueEvents(t, ctx, m, "acme", 1)
 	enqueueEvents(t, ctx, m, "zoo", 2)
-	recipetest.FailAll(t, ctx, hooks, dead, 1, 3)
+	recipetest.WorkUntil(t, ctx, dead, 3, func(ctx context.Context) error {
+		retry := recipes.Retry[string]{Times: 1, Failed: dead}
+		return hooks.Work(ctx, 1, retry, func(context.Context, *recipes.Message[string]) error { return errEnough })
+	})
 	for _, customer := range []string{"acme", "zoo"} {
 		enqueueEvents(t, ctx, m, customer, 1)
 		job, err := hooks.Receive(ctx)

@@ -91,7 +91,7 @@ func (g *queueCommands) tenantsCommand() *cobra.Command {
 			return err
 		}
 		if more {
-			g.out.Notef("there are more tenants: continue with --after %s", oneLine(tenants[*limit-1].Name))
+			g.out.Notef("there are more tenants: to continue, pass the last one to --after")
 		}
 		return g.printTenants(tenants)
 	})

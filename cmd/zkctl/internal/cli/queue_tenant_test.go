@@ -90,7 +90,7 @@ func TestQueueListsAndChangesOneTenant(t *testing.T) {
 	queue("tenants /q --stopped").want(t, 0, "a  1  0  -  paused  -\n")
 	queue("tenants /q --largest 1").want(t, 0, "b  2  0  3  -  -\n")
 	queue("tenants /q --after b").want(t, 0, "c  1  0  -  -  -\n")
-	if r := queue("tenants /q --limit 2"); strings.Count(r.out, "\n") != 2 || !strings.Contains(r.err, "--after b") {
+	if r := queue("tenants /q --limit 2"); strings.Count(r.out, "\n") != 2 || !strings.Contains(r.err, "--after") {
 		t.Errorf("got %+v, want two tenants and a hint", r)
 	}
 	if r := queue("stats /q"); !strings.Contains(r.out, "tenantsStopped = true") {

@@ -240,12 +240,12 @@ func (m *Message[T]) AckWith(ctx context.Context, steps ...zk.Op) error {
 // If an ACL forbids creating the znode for the delayed job, a warning is
 // logged, at most once a minute. Nack still returns, but the job stays claimed
 // until it is due, and so counts as running. The delay then ends early if the
-// session ends or Work stops. If the queue has a concurrency limit, the claim
-// would hold up other jobs. In such a queue, the job is requeued without the
+// session ends or Work stops. If the queue or the job's tenant has a concurrency
+// limit, the claim would hold up other jobs. The job is then requeued without the
 // delay instead, and a snooze does use up an attempt. The same happens once the
 // session holds 1,000 such claims, or they take a tenth of
 // [zk.Session.MaxEphemerals]. The delay of a job that has stayed claimed also
-// ends early if the queue gets a concurrency limit.
+// ends early if its queue or tenant gets a concurrency limit.
 //
 // The Curator layout does not support delays. There, Nack with a delay fails
 // with [zk.ErrBadArguments], and the job stays claimed.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/clock"
 )
@@ -18,12 +19,12 @@ import (
 
 // park parks the job for the given delay, and applies the operations that
 // refund its delivery, if any. It returns false, and changes nothing, if the
-// queue has a concurrency limit or that limit cannot be read, because a parked
-// job's claim would count towards the limit. It also returns false if the
-// session has too many parked jobs.
+// queue or the job's tenant has a concurrency limit, or if a limit cannot be
+// read, because a parked job's claim would count towards the limit. It also
+// returns false if the session has too many parked jobs.
 func (m *Message[T]) park(ctx context.Context, delay time.Duration, refunding []zk.Op) bool {
 	s := m.Session()
-	if limited, err := m.queue.store().hasLimit(ctx, s); limited || err != nil || !reserveParking(s) {
+	if limited, err := m.hasLimit(ctx); limited || err != nil || !reserveParking(s) {
 		return false
 	}
 	// Refund the delivery now, because the session may end before the job is
@@ -41,43 +42,63 @@ func (m *Message[T]) park(ctx context.Context, delay time.Duration, refunding []
 	return true
 }
 
-// hasLimit reports whether the queue has a concurrency limit.
-func (q store) hasLimit(ctx context.Context, s *zk.Session) (bool, error) {
+// limitPaths returns the znodes that can hold a concurrency limit towards which
+// the job's claim counts.
+func (m *Message[T]) limitPaths() []string {
+	q := m.queue.store()
 	if !q.names.hasClaims() {
-		return false, nil
+		return nil
 	}
-	z, err := cas.Peek(ctx, s, q.limitPath())
-	c, _ := parseControls(z) // invalid data counts as a pause
-	return c.limit > 0, err
+	paths := []string{q.limitPath()}
+	if tenant := unescape(m.entry.tenant()); tenant != "" {
+		paths = append(paths, q.tenantPath(layout.TenantLimit, ""), q.tenantPath(layout.TenantLimit, tenant))
+	}
+	return paths
+}
+
+// hasLimit reports whether the job's claim counts towards a concurrency limit.
+func (m *Message[T]) hasLimit(ctx context.Context) (bool, error) {
+	for _, path := range m.limitPaths() {
+		z, err := cas.Peek(ctx, m.Session(), path)
+		c, _ := parseControls(z) // invalid data counts as a pause
+		if c.limit > 0 || err != nil {
+			return c.limit > 0, err
+		}
+	}
+	return false, nil
 }
 
 // awaitDue blocks until a parked job is due. It returns earlier if ctx is done
 // or the session ends. It also returns if the claim would hold up other jobs,
-// because the job is canceled or the queue gets a concurrency limit.
+// because the job is canceled, or the queue or the job's tenant gets a
+// concurrency limit.
 func (m *Message[T]) awaitDue(ctx context.Context, delay time.Duration) {
-	s, q := m.Session(), m.queue.store()
+	s := m.Session()
 	due, stop := clock.AlarmAfter(s, delay)
 	defer stop()
 	for again := true; again; {
 		// A watch that cannot be set leaves its channel nil. The job then
 		// waits until it is due, rather than running early.
 		watching, cancel := context.WithCancel(ctx)
-		var entry, limit <-chan zk.Event
+		var entry <-chan zk.Event
+		var limits [3]<-chan zk.Event
 		needless := false
 		if m.cancelable() {
 			st, _, changed, err := s.ExistsW(watching, m.stored.Path)
 			entry, needless = changed, err == nil && st.Czxid != m.stored.Stat.Czxid
 		}
-		if q.names.hasClaims() {
-			_, _, limit, _ = s.ExistsW(watching, q.limitPath())
+		for i, path := range m.limitPaths() {
+			_, _, limits[i], _ = s.ExistsW(watching, path)
 		}
-		if limited, _ := q.hasLimit(ctx, s); limited || needless {
+		if limited, _ := m.hasLimit(ctx); limited || needless {
 			cancel()
 			return
 		}
 		select {
 		case <-entry:
-		case <-limit:
+		case <-limits[0]:
+		case <-limits[1]:
+		case <-limits[2]:
 		case <-due:
 			again = false
 		case <-ctx.Done():

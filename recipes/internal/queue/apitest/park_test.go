@@ -71,6 +71,38 @@ func TestClaimOfAParkedJobHoldsUpNoOtherJob(t *testing.T) {
 	}
 }
 
+func TestParkedJobDoesNotBlockItsTenant(t *testing.T) {
+	const tenant = "a/c me"
+	limits := map[string]func(context.Context, *textQueue) error{
+		"every tenant": func(ctx context.Context, q *textQueue) error { return q.SetTenantLimit(ctx, 1) },
+		"this tenant":  func(ctx context.Context, q *textQueue) error { return q.Tenant(tenant).SetLimit(ctx, 1) },
+	}
+	for name, setLimit := range limits {
+		for _, when := range []string{"before", "after"} {
+			t.Run(name+" "+when, func(t *testing.T) {
+				withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {
+					enqueue(t, ctx, q, "first", recipes.EnqueueOptions{Tenant: tenant}, true)
+					enqueue(t, ctx, q, "second", recipes.EnqueueOptions{Tenant: tenant}, true)
+					must(t, q.Tenant("other").SetLimit(ctx, 1))
+					stopIntake(t, ctx, s)
+					if when == "before" {
+						must(t, setLimit(ctx, q))
+					}
+					retryNext(t, ctx, q, time.Hour)
+					if when == "after" {
+						time.Sleep(time.Second)
+						wantValues(t, ctx, q, recipes.JobRunning, "first")
+						must(t, setLimit(ctx, q))
+					}
+					brief, cancel := context.WithTimeout(ctx, time.Minute)
+					defer cancel()
+					must(t, failureOf(q.Take(brief)))
+				})
+			})
+		}
+	}
+}
+
 // The jobs beyond the limit lose their delay, and hold up no other job.
 func TestTooManyParkedJobsStopNoWorker(t *testing.T) {
 	withHistory(t, func(t *testing.T, ctx context.Context, _ *zktest.Cluster, s *zk.Session, q *textQueue) {

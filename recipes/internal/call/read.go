@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
@@ -113,7 +114,7 @@ func AwaitNextView(ctx context.Context, expired error, attempt int) error {
 	if errors.Is(expired, zk.ErrUnavailable) {
 		return nil
 	}
-	return ConflictBackoff.Wait(ctx, attempt)
+	return Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}.Wait(ctx, attempt)
 }
 
 // SubtreePaths returns the paths of root and all of its descendants, as

@@ -14,11 +14,6 @@ import (
 	"github.com/zk/zk/recipes/internal/fault"
 )
 
-// ConflictBackoff staggers the retries of writers whose compare-and-set has
-// conflicted. Its delays are short because a write takes only a few
-// milliseconds.
-var ConflictBackoff = Backoff{Base: 2 * time.Millisecond, Max: 200 * time.Millisecond}
-
 // RefusedRemoval is the warning that is logged when an ACL prevents a recipe
 // from deleting a znode, which may block other clients until a retry succeeds.
 const RefusedRemoval = "an ACL refuses the removal of a znode; retrying"

@@ -33,19 +33,21 @@ const (
 	// in the wait queue. The retries of all writers then add up to about 4 MB
 	// per second, which a link of 100 Mbit/s can carry.
 	pausePerByte = 500 * time.Nanosecond
+
+	// minLargePause is the bound up to which the retries of all queued writers
+	// carry so little data that they need no longer pause.
+	minLargePause = 200 * time.Millisecond
 )
 
 // largePause returns how long a writer of a large value should pause after a
-// conflict. It returns 0 if no special pause is needed, because the retries of
-// all queued writers carry so little data that the ordinary
-// call.ConflictBackoff is enough.
+// conflict. It returns 0 if the ordinary pause is enough.
 func (t *Ticket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
 	if t.ContendedBytes < largeWrite {
 		return 0
 	}
 	queue, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
 	bound := time.Duration(queue.NumChildren) * time.Duration(t.ContendedBytes) * pausePerByte
-	if bound <= call.ConflictBackoff.Max {
+	if bound <= minLargePause {
 		return 0
 	}
 	return call.Jitter(bound)

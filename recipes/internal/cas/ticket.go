@@ -10,7 +10,6 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -30,6 +29,7 @@ type Ticket struct {
 	ReadAt   time.Time    // when the call last read the data
 	leaves   bool         // the next write also removes the group from the wait queue
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
+	pacer    wait.Pacer   // spaces out the attempts that the call makes out of turn
 
 	// ContendedBytes is the size of the call's last write that had a conflict,
 	// but at most the size of the contended znodes.
@@ -96,11 +96,17 @@ const (
 // the wait queue. Await returns immediately if the call already has its turn,
 // or if there is no contention.
 //
-// conflicts is the number of conflicts that the call has had so far. A negative
-// value means that the caller knows all wait queues to be empty.
+// conflicts is the number of conflicts that the call has had so far, and may be
+// positive only once after each conflict. A negative value means that the caller
+// knows all wait queues to be empty, or that its write will check (see Retry).
 //
 // If waited is true, other writers may have changed the data in the meantime.
 func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
+	var pause time.Duration
+	if conflicts > 0 {
+		pause = t.pacer.Conflict(ctx)
+	}
+	defer t.pacer.Begin()
 	if t.group == nil || t.group.dir != dir {
 		t.End() // holding one group's mutex while waiting for another's could deadlock
 		if !t.unqueued {
@@ -109,27 +115,22 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		}
 		if t.group == nil {
 			if conflicts > 0 && err == nil {
-				if pause := t.largePause(ctx, s, dir); pause > 0 && !wait.Sleep(ctx, pause) {
-					return waited, wait.Cause(ctx)
-				}
-				err = call.ConflictBackoff.Wait(ctx, conflicts-1)
+				err = sleep(ctx, max(pause, t.largePause(ctx, s, dir)))
 			}
 			return waited, err
 		}
 	}
 	m := t.group
 	if m.place != nil {
-		if m.cutIn && conflicts > 0 {
-			if pause := t.largePause(ctx, s, dir); pause > 0 {
-				return waited, m.awaitFront(ctx, pause)
-			}
-		}
 		// If the group's turn did not come within writerTimeout, many writers
 		// have stopped waiting in the queue and are competing at once. Back off
 		// if the call keeps having conflicts. Otherwise each successful write
-		// would make the attempts of all the other writers fail.
-		if m.cutIn && conflicts > maxConflicts {
-			err = call.ConflictBackoff.Wait(ctx, conflicts)
+		// would make the attempts of all the other writers fail. The writer
+		// that has waited longest does not back off, so that it cannot starve.
+		if m.cutIn && conflicts > 0 {
+			if pause = max(pause, t.largePause(ctx, s, dir)); pause > 0 {
+				err = m.awaitFront(ctx, pause)
+			}
 		}
 		return waited, err
 	}
@@ -137,7 +138,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		return waited, nil
 	}
 	if t.unqueued {
-		return waited, call.ConflictBackoff.Wait(ctx, conflicts)
+		return waited, sleep(ctx, pause)
 	}
 	c, err := contend.Create(ctx, s, contend.LockOp(s, dir, contend.Curator, nil))
 	if err == nil {
@@ -160,6 +161,13 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 	}
 	t.unqueued = true // the queue is only for fairness, so continue without it
 	return waited, nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	if !wait.Sleep(ctx, d) {
+		return wait.Cause(ctx)
+	}
+	return nil
 }
 
 // Joined reports whether the call has its turn in a writer group.

@@ -159,35 +159,58 @@ func (q *Queue[T]) entryPrefix(opt EnqueueOptions, now time.Time) (string, error
 	return prefix, nil
 }
 
+// errDuplicate ends insertUnique's attempts if the job is a duplicate.
+var errDuplicate = errors.New("the job is a duplicate")
+
 // insertUnique adds a job unless its Key or ID shows it to be a duplicate.
 func (q *Queue[T]) insertUnique(ctx context.Context, s *zk.Session, job newJob) (added bool, err error) {
 	job.alone = true
-	ops := q.store().createOps(job.prefix, q.names().missing(), job.data)
-	for first := true; ; first = false {
-		// A duplicate must not wait for room. If the queue is known to be full,
-		// insert waits before it writes, so no failed write reveals the
-		// duplicate. Sync instead, so that reserveOps sees the current keys and
-		// IDs. A job with Replace tries its write even then, because it can use
-		// the old job's space.
-		full := !job.Replace && q.store().knownFull(s, ops, 1)
-		if full && (job.Key != "" || job.ID != "") {
-			if err := s.Sync(ctx); err != nil {
-				return false, fault.PreferContextError(ctx, err)
-			}
-		}
-		reserve, duplicate, err := q.store().reserveOps(ctx, s, job, first && !full)
-		if duplicate || err != nil {
-			return false, err
-		}
-		err = q.insert(ctx, s, reserve, ops, 1, full)
-		if cas.IsConflict(err) || job.ID != "" && metProtectedOutcome(err, reserve, first) {
-			continue
-		}
-		if err == nil && job.ID != "" {
-			q.store().sweepRecords(ctx, s)
-		}
-		return err == nil, err
+	again, err := q.tryInsert(ctx, s, job, true, nil)
+	if again && job.Replace {
+		// Calls that replace the same job must all write, one after another.
+		// Any other call that has a conflict finds its job to be a duplicate.
+		again, err = false, cas.Retry(ctx, s, q.store().replacersPath(job), func(turn []zk.Op) (bool, error) {
+			return q.tryInsert(ctx, s, job, false, turn)
+		})
 	}
+	for again {
+		again, err = q.tryInsert(ctx, s, job, false, nil)
+	}
+	if errors.Is(err, errDuplicate) {
+		return false, nil
+	}
+	if err == nil && job.ID != "" {
+		q.store().sweepRecords(ctx, s)
+	}
+	return err == nil, err
+}
+
+// tryInsert makes one attempt for insertUnique, in a transaction that begins
+// with the operations in turn. again is true after a conflict.
+func (q *Queue[T]) tryInsert(
+	ctx context.Context, s *zk.Session, job newJob, first bool, turn []zk.Op,
+) (again bool, err error) {
+	ops := q.store().createOps(job.prefix, q.names().missing(), job.data)
+	// A duplicate must not wait for room. If the queue is known to be full,
+	// insert waits before it writes, so no failed write reveals the duplicate.
+	// Sync instead, so that reserveOps sees the current keys and IDs. A job with
+	// Replace tries its write even then, because it can use the old job's space.
+	full := !job.Replace && q.store().knownFull(s, ops, 1)
+	if full && (job.Key != "" || job.ID != "") {
+		if err := s.Sync(ctx); err != nil {
+			return false, fault.PreferContextError(ctx, err)
+		}
+	}
+	reserve, duplicate, err := q.store().reserveOps(ctx, s, job, first && !full)
+	if err != nil {
+		return errors.Is(err, errJobMoved), err
+	}
+	if duplicate {
+		return false, errDuplicate
+	}
+	reserve = slices.Insert(reserve, 0, turn...)
+	err = q.insert(ctx, s, reserve, ops, 1, full)
+	return cas.IsConflict(err) || job.ID != "" && metProtectedOutcome(err, reserve, first), err
 }
 
 // metProtectedOutcome reports whether err may be a conflict with a stored outcome
@@ -244,6 +267,9 @@ func (q store) findDuplicate(
 ) (leftover *jobRecord, duplicate bool, err error) {
 	for {
 		old, e, err := q.findTenantsJob(ctx, s, job)
+		if errors.Is(err, errJobMoved) {
+			continue
+		}
 		if err != nil || e.name == "" {
 			return old, false, err
 		}
@@ -261,11 +287,11 @@ func (q store) findDuplicate(
 	}
 }
 
-// findTenantsJob is like findJob for job's ID, but fails with ErrMismatch if the
-// job that has the ID belongs to another tenant. The error does not name that
+// findTenantsJob is like tryFindJob for job's ID, but fails with ErrMismatch if
+// the job that has the ID belongs to another tenant. The error does not name that
 // tenant, because it may be shown to job's tenant.
 func (q store) findTenantsJob(ctx context.Context, s *zk.Session, job newJob) (*jobRecord, entry, error) {
-	r, e, err := q.findJob(ctx, s, q.names.id(job.ID))
+	r, e, err := q.tryFindJob(ctx, s, q.names.id(job.ID))
 	if err == nil && e.name != "" && e.tenant() != layout.EscapeField(job.Tenant) {
 		err = fmt.Errorf("%w: in %s, a job whose tenant is not %q has the id %q",
 			fault.ErrMismatch, q.path, job.Tenant, job.ID)

@@ -7,11 +7,19 @@ import (
 	"errors"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/payload"
 )
 
 // This file implements EnqueueOptions.Replace.
+
+// replacersPath returns the directory of the wait queue in which calls take
+// turns if they replace the job with job's ID at the same time.
+func (q store) replacersPath(job newJob) string {
+	return zkpath.Join(q.sideDir("zk-replacing"), layout.IDPrefix+q.names.id(job.ID))
+}
 
 // makeWayOps returns the operations that free the job's ID for EnqueueOps. It
 // returns none if the job with that ID is running, because the caller may be
@@ -40,17 +48,23 @@ func (q store) makeWayOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.
 // displaceOps fails with the first of these errors that applies: ErrMismatch if
 // the old job has another tenant, ErrNotAcquired if it is running, and
 // ErrMismatch if it is of another kind.
+//
+// If the old job changes during the reads, displaceOps starts again. For Enqueue,
+// it fails with errJobMoved instead. That counts as a conflict, and so lets a
+// caller get a turn even if others replace the job faster than it can read.
 func (q store) displaceOps(ctx context.Context, s *zk.Session, job newJob) ([]zk.Op, *jobRecord, error) {
 	for {
 		old, e, err := q.findTenantsJob(ctx, s, job)
-		if err != nil {
-			return nil, nil, err
-		}
-		if e.name == "" {
+		if err == nil && e.name == "" {
 			return nil, old, nil
 		}
-		z, err := q.load(ctx, s, e)
-		if fault.NoNode(err) { // the job has just ended, or has moved to a new entry
+		var z storedEntry
+		if err == nil {
+			if z, err = q.load(ctx, s, e); fault.NoNode(err) {
+				err = errJobMoved
+			}
+		}
+		if errors.Is(err, errJobMoved) && !job.alone {
 			continue
 		}
 		if err != nil {

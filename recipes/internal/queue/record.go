@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -105,37 +106,53 @@ func (r *jobRecord) endOps(end outcome) []zk.Op {
 func (q store) findJob(
 	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
 ) (r *jobRecord, e entry, err error) {
-	h := q.dir(s)
-	for last := zk.Zxid(0); ; opt = nil {
-		if r, err = q.readRecord(ctx, s, id, opt...); r == nil {
-			return nil, e, err
+	for ; ; opt = nil {
+		if r, e, err = q.tryFindJob(ctx, s, id, opt...); !errors.Is(err, errJobMoved) {
+			return r, e, err
 		}
-		named, ok := h.names.parse(r.Entry + firstSequence)
-		if !ok {
-			return r, e, nil
-		}
-		// The loop repeats if it does not find the entry that the record names.
-		// If the record is still the same then, it may be out of date: an
-		// earlier release may have renamed the entry to retry the job, without
-		// updating the record. Search the entries by ID instead.
-		if r.stat.Mzxid == last {
-			found, err := h.names.withID(ctx, h, named.id)
-			if len(found) > 0 {
-				e = found[0]
-			}
-			return r, e, fault.PreferContextError(ctx, err)
-		}
-		err = h.from(ctx, r.Entry, func(next entry) bool {
-			if next.id == named.id {
-				e = next
-			}
-			return false
-		})
-		if err != nil || e.name != "" {
-			return r, e, fault.PreferContextError(ctx, err)
-		}
-		last = r.stat.Mzxid
 	}
+}
+
+// errJobMoved means that a job has ended, or has moved to a new entry, between
+// two reads.
+var errJobMoved = errors.New("the job has changed while it was read")
+
+// tryFindJob is like findJob, but fails with errJobMoved instead of starting
+// again.
+func (q store) tryFindJob(
+	ctx context.Context, s *zk.Session, id string, opt ...zk.ReadOption,
+) (r *jobRecord, e entry, err error) {
+	if r, err = q.readRecord(ctx, s, id, opt...); r == nil {
+		return nil, e, err
+	}
+	h := q.dir(s)
+	named, ok := h.names.parse(r.Entry + firstSequence)
+	if !ok {
+		return r, e, nil
+	}
+	err = h.from(ctx, r.Entry, func(next entry) bool {
+		if next.id == named.id {
+			e = next
+		}
+		return false
+	})
+	if err != nil || e.name != "" {
+		return r, e, fault.PreferContextError(ctx, err)
+	}
+	switch now, err := q.readRecord(ctx, s, id); {
+	case now == nil:
+		return nil, e, err
+	case now.stat.Mzxid != r.stat.Mzxid:
+		return nil, e, errJobMoved
+	}
+	// The record is still the same, so it may be out of date: an earlier release
+	// may have renamed the entry to retry the job, without updating the record.
+	// Search the entries by ID instead.
+	found, err := h.names.withID(ctx, h, named.id)
+	if len(found) > 0 {
+		e = found[0]
+	}
+	return r, e, fault.PreferContextError(ctx, err)
 }
 
 // reserveIDOps returns the operations that reserve an ID for a new job by

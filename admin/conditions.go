@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/util/wait"
 )
 
 // This file implements conditional requests (If-Match and If-None-Match), as in
@@ -320,7 +321,7 @@ func (k *conditions) writeIf(
 	if version, ok := k.onlyVersion(); ok && (of != subjectOther || !k.match.given && version == zk.AnyVersion) {
 		return write(s, version)
 	}
-	for {
+	for pacer := wait.NewPacer(); ; {
 		var states []validator
 		guards, version := []zk.Op{zk.OpCheckAbsent(path)}, zk.AnyVersion
 		data, st, err := s.GetString(ctx, path, zk.Linearizable)
@@ -355,6 +356,9 @@ func (k *conditions) writeIf(
 		}
 		if err := write(s.Guarded(nil, guards...), version); zk.CodeOf(err) != zk.ErrRolledBack {
 			return err
+		}
+		if err := pacer.Pause(ctx); err != nil {
+			return &zk.Error{Op: "http", Path: path, Code: zk.ErrUnavailable, Err: err}
 		}
 	}
 }

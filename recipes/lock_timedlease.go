@@ -210,6 +210,7 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 	// call, or zero if there has been no such write. Prefer it to s.Now, which
 	// may be ahead of the ensemble's time (see fetchTime).
 	var timestamp time.Time
+	pacer := wait.NewPacer()
 	for current := false; ; {
 		now := timestamp
 		if now.IsZero() {
@@ -238,6 +239,9 @@ func (t *TimedLease) Try(ctx context.Context) (*Held, error) {
 		}
 		if cas.IsConflict(err) {
 			current = true // this member has applied the rejected write, so it is up to date
+			if err := pacer.Pause(ctx); err != nil {
+				return nil, failed(err)
+			}
 			continue
 		}
 		if err != nil {

@@ -51,11 +51,13 @@ var errControlled = errors.New("the queue has order keys or a limit")
 // repeats this, deciding between the two each time, until a call reports that
 // it is done or returns an error.
 func (q *Queue[T]) obtain(
-	ctx context.Context, s *zk.Session, kind consumerKind, claim, race func() (done bool, err error),
+	ctx context.Context, s *zk.Session, kind consumerKind,
+	claim func() (done bool, err error), race func(*racePacer) (done bool, err error),
 ) error {
-	for {
+	var pacer racePacer
+	for retrying := false; ; retrying = true {
 		done, err := false, errRace
-		if q.prefersClaim(ctx, s, kind) {
+		if q.prefersClaim(ctx, s, kind, retrying) {
 			done, err = claim()
 		}
 		if errors.Is(err, errRace) {
@@ -63,7 +65,10 @@ func (q *Queue[T]) obtain(
 				return err
 			}
 			if err = q.claimer.checkPlain(ctx, s, q.store()); err == nil {
-				done, err = race()
+				done, err = race(&pacer)
+			}
+			if !done && err == nil {
+				err = pacer.lost(ctx, kind)
 			}
 		}
 		switch {
@@ -111,19 +116,21 @@ func (c *claimer) checkPlain(ctx context.Context, s *zk.Session, q store) error 
 }
 
 // prefersClaim reports whether a consumer should ask the ensemble for its next
-// job, rather than choose a job itself and race for it.
-func (q *Queue[T]) prefersClaim(ctx context.Context, s *zk.Session, kind consumerKind) bool {
+// job, rather than choose a job itself and race for it. retrying is true if the
+// call has already failed to get a job.
+func (q *Queue[T]) prefersClaim(ctx context.Context, s *zk.Session, kind consumerKind, retrying bool) bool {
 	c, bad := &q.claimer, &q.scanner.bad
 	switch {
 	case !q.names().hasClaims():
 		return false
 	case c.controlled.Load():
 		return true
-	case kind == forTryTake, kind == forTake && !recently(&c.lostAt):
+	case kind == forTryTake && !retrying, kind == forTake && !recently(&c.lostAt):
 		// If Take chooses a job itself, it needs one write, which removes the
 		// job. If it asks the ensemble, it needs two: one to claim the job and
 		// one to remove it. Asking is therefore worthwhile only if other
-		// consumers are likely to take the chosen job first.
+		// consumers are likely to take the chosen job first. TryTake does not
+		// go by earlier calls, because asking an empty queue costs writes too.
 		return false
 	}
 	if !c.inspected.Load() {

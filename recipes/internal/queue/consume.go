@@ -55,8 +55,8 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 			m, err = q.claimNext(ctx, s, ticket{}, by)
 			return m != nil, err
 		}
-		race := func() (done bool, err error) {
-			e, err := q.scanner.next(ctx, s, q.store(), by.kind)
+		race := func(pacer *racePacer) (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), by.kind, pacer)
 			if err == nil {
 				m, err = q.claimMarked(ctx, s, e, by, &q.scanner.idle)
 			}
@@ -95,8 +95,8 @@ func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
 			}
 			return done, err
 		}
-		race := func() (done bool, err error) {
-			e, err := q.scanner.next(ctx, s, q.store(), forTake)
+		race := func(pacer *racePacer) (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), forTake, pacer)
 			if err == nil {
 				item, done, err = q.raceToTake(ctx, s, e)
 			}
@@ -126,7 +126,7 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 			}
 			return ok, err
 		}
-		race := func() (done bool, err error) {
+		race := func(*racePacer) (done bool, err error) {
 			e, _, err := q.scanner.pick(ctx, s, q.store(), forTryTake)
 			if err != nil || e.name == "" {
 				return true, fault.PreferContextError(ctx, err)

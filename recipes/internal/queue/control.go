@@ -11,6 +11,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -72,7 +73,7 @@ func (q *Queue[T]) changeControls(ctx context.Context, op, path string, edit fun
 		if !q.names().hasClaims() {
 			return fault.BadArgument(op, q.Path, "only layout Kazoo has a limit and a pause")
 		}
-		for {
+		for pacer := wait.NewPacer(); ; {
 			z, err := cas.Peek(ctx, s, path, zk.Linearizable)
 			if err != nil {
 				return fault.PreferContextError(ctx, err)
@@ -81,12 +82,16 @@ func (q *Queue[T]) changeControls(ctx context.Context, op, path string, edit fun
 			c, _ := parseControls(z) // invalid data counts as a pause, so that this call can resume the queue
 			edit(&c)
 			switch {
+			case c != controls{} && string(c.encode()) == z.Data: // nothing changes
 			case c != controls{}:
 				_, err = cas.Replace(ctx, s, z, c.encode())
 			case z.Stat.Czxid != 0:
 				_, err = s.Txn(ctx, cas.DeleteOps(z.Path, zk.Token(z.Stat.Czxid), z.Stat.Version)...)
 			}
 			if !cas.IsConflict(err) {
+				return err
+			}
+			if err := pacer.Pause(ctx); err != nil {
 				return err
 			}
 		}

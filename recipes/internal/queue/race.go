@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
@@ -33,6 +34,33 @@ func (q store) raceGuards(e entry) ([]zk.Op, error) {
 	}
 	return []zk.Op{zk.OpCheckAbsent(q.limitPath())}, nil
 }
+
+// racePacer spaces out the attempts of a racing consumer that keeps losing. Even
+// a few consumers often lose a few races in a row. A pause would then only leave
+// jobs waiting, so the first losses do not count.
+type racePacer struct {
+	losses int
+	pacer  wait.Pacer
+}
+
+// freeLosses is how many lost races a racePacer disregards.
+const freeLosses = 2
+
+// lost is called after a lost race, and blocks until the consumer may try again.
+// The workers of Work never pause. They compete all the time, so pauses would
+// cost them up to a third of their throughput.
+func (p *racePacer) lost(ctx context.Context, kind consumerKind) error {
+	p.losses++
+	if p.losses <= freeLosses || kind.inWork() {
+		p.pacer.Begin()
+		return nil
+	}
+	return p.pacer.Pause(ctx)
+}
+
+// reset is called when the consumer has to wait for a job, because the races
+// that it has lost so far then say nothing about the next one.
+func (p *racePacer) reset() { *p = racePacer{} }
 
 // failedAt reports whether err is a transaction error that was caused by one of
 // the transaction's first n operations.

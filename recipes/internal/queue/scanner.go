@@ -132,11 +132,15 @@ func (sc *scanner) unmark(e entry, left bool, watching *idleConsumers) {
 }
 
 // next blocks until an entry is available, and then marks and returns the
-// entry.
-func (sc *scanner) next(ctx context.Context, s *zk.Session, q store, kind consumerKind) (e entry, err error) {
+// entry. If it has to wait, it resets the consumer's pacer.
+func (sc *scanner) next(
+	ctx context.Context, s *zk.Session, q store, kind consumerKind, pacer *racePacer,
+) (e entry, err error) {
 	err = sc.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
 		func() (found bool, next time.Time, err error) {
-			e, next, err = sc.pick(ctx, s, q, kind)
+			if e, next, err = sc.pick(ctx, s, q, kind); e.name == "" {
+				pacer.reset()
+			}
 			return e.name != "", next, err
 		})
 	return e, err

@@ -196,16 +196,22 @@ func (q *ShardedQueue[T]) Work(
 func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
+		var pacer racePacer
 		for m == nil {
 			var shard *Queue[T]
 			var e entry
 			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()},
 				func() (found bool, next time.Time, err error) {
-					shard, e, err = q.pick(ctx, s, by.kind)
+					if shard, e, err = q.pick(ctx, s, by.kind); shard == nil {
+						pacer.reset()
+					}
 					return shard != nil, next, err
 				})
 			if err == nil {
 				m, err = shard.claimMarked(ctx, s, e, by, &q.idle)
+			}
+			if m == nil && err == nil {
+				err = pacer.lost(ctx, by.kind)
 			}
 			if err != nil {
 				// Retrying on a new session is safe, because a claim is deleted

@@ -90,6 +90,11 @@ func liftUnlessInUse(ctx context.Context, s *zk.Session, path string, steps ...z
 		if txn, ok := errors.AsType[*zk.TxnError](err); !ok || txn.Index != 0 {
 			return noteLift(s, err)
 		}
+		if errors.Is(err, zk.ErrNotEmpty) {
+			if st, _, _ := s.Exists(ctx, dir); st.NumChildren > 0 { // no ACL hides the registrations
+				return errBarrierInUse
+			}
+		}
 	}
 	if errors.Is(err, zk.ErrGuard) {
 		return errBarrierInUse
@@ -160,11 +165,17 @@ func (b *Barrier) liftAfterOthers(z *barrierZnode) <-chan error {
 }
 
 // awaitCalls blocks until the current registrations in dir have been deleted.
-// It calls running whenever one of their calls proves to be running.
+// It calls running as soon as one of their calls proves to be running, and asks
+// no further calls after that.
 func awaitCalls(ctx context.Context, s *zk.Session, dir string, running func()) error {
 	names, _, err := s.Children(ctx, dir)
+	ask := true
+	answered := func() {
+		ask = false
+		running()
+	}
 	for _, name := range names {
-		if err := awaitCall(ctx, s, zkpath.Join(dir, name), running); !fault.NoNode(err) {
+		if err := awaitCall(ctx, s, zkpath.Join(dir, name), ask, answered); !fault.NoNode(err) {
 			return err
 		}
 	}
@@ -179,15 +190,23 @@ func awaitCalls(ctx context.Context, s *zk.Session, dir string, running func()) 
 //
 // A registration outlives its process until the session expires. To find out
 // whether the call is still running, awaitCall clears the registration's data,
-// and calls running once the data is back (see answerCalls). If an ACL or a limit
-// rejects that question, awaitCall only waits.
-func awaitCall(ctx context.Context, s *zk.Session, path string, running func()) error {
+// and calls running once the data is back (see answerCalls). If ask is false, or
+// if an ACL or a limit rejects that question, awaitCall only waits.
+func awaitCall(ctx context.Context, s *zk.Session, path string, ask bool, running func()) error {
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
-	_, err := s.Txn(ctx, zk.OpSet(path, nil, zk.AnyVersion))
-	asked := err == nil
-	if err := unlessRefused(err); err != nil {
-		return err
+	asked := false
+	if ask {
+		// Write only if the registration still exists, and no other call is
+		// already waiting for its answer.
+		data, _, err := s.Get(ctx, path)
+		if len(data) > 0 {
+			_, err = s.Txn(ctx, zk.OpSet(path, nil, zk.AnyVersion))
+		}
+		asked = err == nil
+		if err := unlessRefused(err); err != nil {
+			return err
+		}
 	}
 	for {
 		data, _, changed, err := s.GetW(watching, path)

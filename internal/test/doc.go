@@ -4,6 +4,7 @@
 // belong to no single internal package:
 //
 //   - apitest tests package zk through its public API.
+//   - contention counts the writes of calls that compete with each other.
 //   - sim runs whole ensembles under faults.
 //   - e2e, a separate module, runs ZooKeeper's real clients.
 //   - manual runs the code that the README and the guides show.

@@ -333,3 +333,24 @@ func TestReplaceWithoutCompetitorsCostsTwoWrites(t *testing.T) {
 		}
 	})
 }
+
+// Most of these calls have a conflict when they take the barrier over.
+func TestSimultaneousCallsKeepABarrierSetAndLiftIt(t *testing.T) {
+	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		wantBarrier := func(m *zk.Member, want bool) error {
+			_, set, err := recipes.NewTree(m, "/").Exists(ctx, "/b", zk.Linearizable)
+			if err == nil && set != want {
+				err = fmt.Errorf("the barrier is set: %v, want %v", set, want)
+			}
+			return err
+		}
+		together(t, func(i int) error {
+			m := c.Member(i % c.Len())
+			return recipes.NewBarrier(m, "/b").Do(ctx, func(context.Context) error {
+				time.Sleep(time.Duration(i%10) * 10 * time.Millisecond)
+				return wantBarrier(m, true)
+			})
+		})
+		testkit.Must(t, wantBarrier(c.Member(0), false))
+	})
+}

@@ -64,5 +64,14 @@ func (p *Pacer) Conflict(ctx context.Context) time.Duration {
 	return rand.N(bound)
 }
 
+// Among shortens a pause from Conflict, for a caller that knows that it competes
+// with only n callers.
+func (p *Pacer) Among(n int, pause time.Duration) time.Duration {
+	if n < p.spread {
+		return pause / time.Duration(p.spread) * time.Duration(n)
+	}
+	return pause
+}
+
 // Begin records that an attempt begins now.
 func (p *Pacer) Begin() { p.began = time.Now() }

@@ -55,6 +55,15 @@ func TestPacerMeasuresPausesInAttempts(t *testing.T) {
 	}
 }
 
+func TestPacerPausesLessAmongFewCallers(t *testing.T) {
+	p := Pacer{spread: 64}
+	for n, want := range map[int]time.Duration{8: 8 * time.Second, 200: 64 * time.Second} {
+		if got := p.Among(n, 64*time.Second); got != want {
+			t.Errorf("among %d callers: got %v, want %v", n, got, want)
+		}
+	}
+}
+
 func TestPacerStopsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -6,7 +6,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/call"
@@ -40,13 +39,13 @@ const (
 )
 
 // largePause returns how long a writer of a large value should pause after a
-// conflict. It returns 0 if the ordinary pause is enough.
-func (t *Ticket) largePause(ctx context.Context, s *zk.Session, dir string) time.Duration {
+// conflict, given the number of queued writers. It returns 0 if the ordinary
+// pause is enough.
+func (t *Ticket) largePause(writers int) time.Duration {
 	if t.ContendedBytes < largeWrite {
 		return 0
 	}
-	queue, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
-	bound := time.Duration(queue.NumChildren) * time.Duration(t.ContendedBytes) * pausePerByte
+	bound := time.Duration(writers) * time.Duration(t.ContendedBytes) * pausePerByte
 	if bound <= minLargePause {
 		return 0
 	}

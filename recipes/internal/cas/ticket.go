@@ -115,7 +115,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		}
 		if t.group == nil {
 			if conflicts > 0 && err == nil {
-				err = sleep(ctx, max(pause, t.largePause(ctx, s, dir)))
+				err = sleep(ctx, max(pause, t.largePause(countWaiters(ctx, s, dir))))
 			}
 			return waited, err
 		}
@@ -128,7 +128,8 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		// would make the attempts of all the other writers fail. The writer
 		// that has waited longest does not back off, so that it cannot starve.
 		if m.cutIn && conflicts > 0 {
-			if pause = max(pause, t.largePause(ctx, s, dir)); pause > 0 {
+			writers := countWaiters(ctx, s, dir)
+			if pause = max(t.pacer.Among(writers, pause), t.largePause(writers)); pause > 0 {
 				err = m.awaitFront(ctx, pause)
 			}
 		}
@@ -182,8 +183,12 @@ func AnyWriterGroup() bool {
 
 // HasWaiters reports whether any writer is in the wait queue at dir.
 func HasWaiters(ctx context.Context, s *zk.Session, dir string) bool {
-	st, _, _ := s.Exists(ctx, dir)
-	return st.NumChildren > 0
+	return countWaiters(ctx, s, dir) > 0
+}
+
+func countWaiters(ctx context.Context, s *zk.Session, dir string) int {
+	st, _, _ := s.Exists(ctx, dir) // after an error, the next read fails too and reports it
+	return st.NumChildren
 }
 
 // join adds the call to the writerGroup for key, and waits for the group's

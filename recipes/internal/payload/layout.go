@@ -24,10 +24,11 @@ type Layout struct {
 	EncodesItself bool    // whether the type has a method that encodes it
 	DecodesItself bool    // whether a pointer to the type has a method that decodes an object
 
-	standIn  reflect.Type
-	zero     func() Object // returns the encoded zero value of the struct
-	exported bool          // whether the struct has an exported field, even one that is not stored
-	opaque   [][]int       // the indexes of the unexported fields in which a protobuf message keeps its data
+	standIn reflect.Type
+	zero    func() Object // returns the encoded zero value of the struct
+	mayLose func() bool   // caches the result of the function mayLose
+	hidden  bool          // whether the struct holds data, but has no field that is exported or stored
+	opaque  [][]int       // the indexes of the unexported fields in which a protobuf message keeps its data
 }
 
 // Field is a field that encoding/json stores. It may belong to an inner struct
@@ -53,12 +54,14 @@ func LayoutOf(t reflect.Type) *Layout {
 			t.Implements(reflect.TypeFor[encoding.TextMarshaler]()) || streams(t.MethodByName("MarshalJSONTo")),
 		DecodesItself: pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) ||
 			streams(pointer.MethodByName("UnmarshalJSONFrom")),
+		mayLose: sync.OnceValue(func() bool { return mayLose(t, map[reflect.Type]bool{}) }),
 	}
 	if t.Kind() == reflect.Struct {
-		l.exported = slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
+		exported := slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
 			return f.IsExported() && !embedsStruct(f)
 		})
 		l.findFields(t)
+		l.hidden = !exported && len(l.Fields) == 0 && holdsData(t)
 	}
 	layouts.Store(t, l)
 	return l

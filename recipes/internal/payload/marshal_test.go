@@ -3,9 +3,11 @@
 package payload
 
 import (
+	"encoding/json"
 	"errors"
 	"math/big"
 	"net/url"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -26,9 +28,18 @@ type (
 	selfEncoded    struct{ to string }
 	pointerEncoded struct{ to string }
 	emptyMessage   struct{ sizeCache int32 }
-	ring           struct {
+	thread         struct { // only a type further round the cycle can lose data
+		Replies []thread
+		Next    *reply
+	}
+	reply struct {
+		Thread *thread
+		Mail   *hidden
+	}
+	ring struct {
 		Next  *ring `json:",omitzero"`
 		Empty struct{}
+		Note  any
 	}
 )
 
@@ -43,6 +54,10 @@ func TestMarshalRejectsStructsThatLoseAllData(t *testing.T) {
 	chain := &chained{to: "ada"}
 	chain.chained = chain
 	type Letter struct{ Mail hidden }
+	var deep any = mail
+	for range plainDepth + 1 {
+		deep = []any{map[string]any{"in": deep}}
+	}
 	for _, v := range []any{
 		mail, &mail, &boxed, []hidden{{}, mail}, [1]hidden{mail}, map[string]*hidden{"a": &mail, "b": nil}, chain,
 		errors.New("x"), Letter{mail}, struct{ *Letter }{&Letter{mail}},
@@ -54,6 +69,7 @@ func TestMarshalRejectsStructsThatLoseAllData(t *testing.T) {
 		struct {
 			Rest map[string]any `json:",embed"` //nolint:staticcheck // an option of Go 1.27
 		}{map[string]any{"mail": mail}},
+		map[string]any{"list": []any{1, nil, mail}}, map[int]any{1: mail}, deep, &thread{Replies: []thread{{Next: &reply{Mail: &mail}}}},
 		map[string]any{"mail": mail}, url.URL{User: url.UserPassword("ada", "secret")},
 	} {
 		if data, err := Marshal(v); !errors.Is(err, zk.ErrBadArguments) {
@@ -65,6 +81,8 @@ func TestMarshalRejectsStructsThatLoseAllData(t *testing.T) {
 func TestMarshalAcceptsOtherValues(t *testing.T) {
 	cycle := &ring{}
 	cycle.Next = cycle
+	loop := map[string]any{}
+	loop["a"], loop["b"] = loop, []any{loop, loop}
 	locked := &struct {
 		sync.Mutex
 		Mu sync.Mutex
@@ -75,7 +93,7 @@ func TestMarshalAcceptsOtherValues(t *testing.T) {
 	defer locked.Mu.Unlock()
 	for _, v := range []any{
 		nil, "{}", struct{}{}, &struct{}{}, hidden{}, &hidden{}, (*hidden)(nil), map[string]struct{}{"a": {}},
-		optional{}, time.Now(), big.NewInt(1), cycle, locked, &emptyMessage{1},
+		optional{}, time.Now(), big.NewInt(1), cycle, ring{Next: &ring{Note: loop}}, locked, &emptyMessage{1},
 		url.URL{Host: "example.com"}, struct{ Zone *time.Location }{}, map[string]any{"error": errors.New("down")},
 		selfEncoded{"ada"}, &pointerEncoded{"ada"}, []pointerEncoded{{"ada"}}, struct{ selfEncoded }{selfEncoded{"ada"}},
 		struct {
@@ -155,6 +173,63 @@ func TestMarshalRejectsOpaqueMessagesThatHoldData(t *testing.T) {
 	} {
 		if _, err := Marshal(v); err != nil {
 			t.Errorf("a %T: got %v, want no error", v, err)
+		}
+	}
+}
+
+type (
+	item struct {
+		SKU   string
+		Count int
+		Added time.Time
+	}
+	order struct {
+		ID     string
+		Labels map[string]string
+		Items  []item
+		ByName map[string]*item
+		Parent *order
+	}
+	webhook struct {
+		Target url.URL
+		Items  []item
+		Body   map[string]any
+	}
+)
+
+// ordinary returns values of types that programs commonly store.
+func ordinary() map[string]any {
+	one := item{"a-1", 2, time.Unix(1e9, 0).UTC()}
+	o, body := order{ID: "o", Labels: map[string]string{"a": "b"}, ByName: map[string]*item{}}, map[string]any{}
+	for i := range 20 {
+		o.Items, o.ByName[strconv.Itoa(i)] = append(o.Items, one), new(one)
+		body[strconv.Itoa(i)] = []any{"text", 1.5, true, map[string]any{"id": 7.0, "tags": []any{"x", nil}}}[i%4]
+	}
+	return map[string]any{
+		"flat": one, "maps of structs": o, "decoded JSON": body,
+		"mixed": webhook{url.URL{Host: "example.com"}, o.Items, map[string]any{"id": 7, "user": "ada"}},
+	}
+}
+
+func TestChecksOfOrdinaryValuesAllocateNothing(t *testing.T) {
+	for name, v := range ordinary() {
+		if n := testing.AllocsPerRun(10, func() { _ = check(v) }); n > 0 {
+			t.Errorf("%s: got %v allocations, want 0", name, n)
+		}
+	}
+}
+
+func BenchmarkMarshal(b *testing.B) {
+	for name, v := range ordinary() {
+		for by, marshal := range map[string]func(any) ([]byte, error){"json": json.Marshal, "payload": Marshal} {
+			b.Run(name+"/"+by, func(b *testing.B) {
+				b.ReportAllocs()
+				for b.Loop() {
+					if _, err := marshal(v); err != nil {
+						b.Fatal(err)
+					}
+				}
+			})
 		}
 	}
 }

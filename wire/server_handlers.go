@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/nocopy"
 	"github.com/zk/zk/internal/zkproto"
 )
 
@@ -28,12 +29,16 @@ func handleExists(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
 }
 
 func handleGetData(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {
-	data, st, z, err := c.listener.Read(c.ctx, r.path, r.watch)
-	if r.path == zkproto.ConfigPath && len(data) > 0 {
-		data = []byte(forClients(string(data)))
-		st.DataLength = len(data)
+	read := &nocopy.Context{Context: c.ctx}
+	empty, st, z, err := c.listener.Read(read, r.path, r.watch)
+	if empty == nil {
+		return zkproto.AppendStat(zkproto.AppendBuffer(b, nil), st), z, err
 	}
-	return zkproto.AppendStat(zkproto.AppendBuffer(b, data), st), z, err
+	if r.path == zkproto.ConfigPath && read.Data != "" {
+		read.Data = forClients(read.Data)
+		st.DataLength = len(read.Data)
+	}
+	return zkproto.AppendStat(zkproto.AppendString(b, read.Data), st), z, err
 }
 
 func handleGetACL(c *conn, r *request, b []byte) ([]byte, zk.Zxid, error) {

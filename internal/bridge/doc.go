@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bridge has no code. The packages below it hold what the recipes share
-// with the engine, the console and zkctl, and what does not belong in the
-// public API:
+// Package bridge has no code. The packages below it hold what the recipes and
+// the ZooKeeper port share with the engine, the console and zkctl, and what
+// does not belong in the public API:
 //
 //   - layout names the recipes' znodes.
 //   - shutdown connects the recipes to their member's graceful shutdown.
@@ -10,8 +10,9 @@
 //   - timings carries the recipes' metrics to package admin.
 //   - jobjson is the JSON in which the REST API and zkctl show jobs.
 //   - backdate tells a queue when a job entered the SQL outbox.
+//   - nocopy saves the ZooKeeper port a copy of the data that it reads.
 //
 // Of the other internal packages, they may import only those in util and
-// platform. The engine imports layout, shutdown and watchqueue, so these three
-// must not import the public packages either.
+// platform. The engine imports layout, shutdown, watchqueue and nocopy, so
+// these four must not import the public packages either.
 package bridge

@@ -157,24 +157,28 @@ func (l *lister) begin(n *state.Znode) {
 	l.dir = n.Path()
 	if n.NumChildren() <= stepSize {
 		l.names = make([]string, 0, n.NumChildren())
-		l.step(&n.Content)
+		l.collect(&n.Content)
 		return
 	}
 	l.rest = l.replica.detachChildren(n)
 }
 
-// step appends up to stepSize more names. The caller holds the read lock.
-func (l *lister) step(c *state.Content) {
-	after, end := "", len(l.names)+stepSize
-	if len(l.names) > 0 {
-		after = l.names[len(l.names)-1]
-	}
+// collect appends the names of c's children. The caller holds the read lock,
+// which collect releases briefly between steps of stepSize names, so c must be
+// a snapshot if it has more children than that.
+//
+// All steps belong to one walk of the b-tree. A walk that resumes at a name is
+// twice as slow, because package btree searches every node for that name.
+func (l *lister) collect(c *state.Content) {
 	// Compute once where a child's name starts within its path. Searching each
 	// path for its last slash would load every path from memory.
 	start := len(strings.TrimSuffix(l.dir, "/")) + 1
-	state.ChildrenAfter(c, l.dir, after, func(n *state.Znode) bool {
+	state.ChildrenAfter(c, l.dir, "", func(n *state.Znode) bool {
+		if len(l.names)%stepSize == 0 && len(l.names) > 0 {
+			l.replica.admitWriter()
+		}
 		l.names = append(l.names, n.Path()[start:])
-		return len(l.names) < end
+		return true
 	})
 }
 
@@ -183,9 +187,7 @@ func (l *lister) step(c *state.Content) {
 func (l *lister) finish() []string {
 	if l.rest != nil {
 		l.names = make([]string, 0, l.rest.NumChildren())
-		for len(l.names) < cap(l.names) {
-			l.replica.ReadAny(func(*state.State) { l.step(l.rest) })
-		}
+		l.replica.ReadAny(func(*state.State) { l.collect(l.rest) })
 	}
 	l.replica.countScanned(len(l.names))
 	return l.names

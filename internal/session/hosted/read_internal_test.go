@@ -4,6 +4,7 @@ package hosted
 
 import (
 	"fmt"
+	"runtime"
 	"testing"
 
 	"github.com/zk/zk/internal/state"
@@ -31,10 +32,18 @@ func TestLargeDirectoryIsListedInSteps(t *testing.T) {
 	}
 	l := begin()
 	write(state.Op{Kind: state.Delete, Path: "/d/00000", Version: -1}, state.Op{Kind: state.Create, Path: "/d/new"})
-	step := l
-	step.step(l.rest)
-	if len(l.names) != 0 || len(step.names) != stepSize {
-		t.Errorf("%d names at first, and %d in one step; want 0 and %d", len(l.names), len(step.names), stepSize)
+	// A writer that waits when the listing goes on gets the lock after one step.
+	step, listed := l, make(chan int, 1)
+	r.ReadAny(func(*state.State) {
+		go r.Update(func(Locked) { listed <- len(step.names) })
+		for r.mu.TryRLock() {
+			r.mu.RUnlock()
+			runtime.Gosched()
+		}
+		step.collect(l.rest)
+	})
+	if n := <-listed; len(l.names) != 0 || n != stepSize {
+		t.Errorf("%d names at first, and %d in one step; want 0 and %d", len(l.names), n, stepSize)
 	}
 	expect := func(l lister, first, last string) {
 		t.Helper()

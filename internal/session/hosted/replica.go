@@ -138,6 +138,13 @@ func (r *Replica) Release(v *state.View) {
 // during which it holds the lock and blocks writes.
 const stepSize = 16 * state.Chunk
 
+// admitWriter lets a writer that waits for the lock run. The caller holds the
+// read lock, and holds it again afterwards.
+func (r *Replica) admitWriter() {
+	r.mu.RUnlock()
+	r.mu.RLock()
+}
+
 // Applied returns the zxid of the last request that was applied.
 func (r *Replica) Applied() state.Zxid {
 	r.mu.RLock()

@@ -134,6 +134,33 @@ func (r *Reader) Bytes() []byte {
 	return r.take(int(n))
 }
 
+// Strings reads a count, and then that many strings. To save allocations, short
+// strings share a copy of a block of the input. The blocks are small, because a
+// caller that keeps one string keeps its whole block alive.
+func (r *Reader) Strings() []string {
+	const blockBytes = 512
+	list := make([]string, r.Count(1))
+	b, block := r.b, "" // block is a copy of the beginning of b
+	for i := range list {
+		if len(b) == 0 || b[0] >= 0x80 || int(b[0]) >= len(b) { // the length has several bytes, or is wrong
+			r.b = b
+			list[i] = r.String()
+			if r.err != nil {
+				return list
+			}
+			b, block = r.b, ""
+			continue
+		}
+		end := 1 + int(b[0])
+		if end > len(block) {
+			block = string(b[:min(len(b), blockBytes)])
+		}
+		list[i], block, b = block[1:end], block[end:], b[end:]
+	}
+	r.b = b
+	return list
+}
+
 // Byte reads one byte.
 func (r *Reader) Byte() byte {
 	p := r.take(1)

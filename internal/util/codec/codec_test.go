@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -212,6 +214,34 @@ func FuzzReader(f *testing.F) {
 		}
 		if r.Err() != nil && (r.Len() != 0 || r.Bytes() != nil) {
 			t.Fatal("something to read after an error")
+		}
+	})
+}
+
+// Strings reads exactly what Count and String read, and fails where they fail.
+func FuzzStrings(f *testing.F) {
+	const count = 400
+	b := AppendUvarint(nil, count)
+	for i := range count / 2 {
+		b = AppendString(AppendString(b, strings.Repeat(string(rune('a'+i%26)), i*7%150)), "")
+	}
+	for size := 0; size < len(b); size += 997 {
+		f.Add(b[:size])
+	}
+	f.Add(b)
+	f.Add(append(b, 7))
+	f.Add([]byte{2, 1, 'a', 0x80, 0})
+	f.Fuzz(func(t *testing.T, b []byte) {
+		slow, fast := NewReader(b), NewReader(slices.Clone(b))
+		want := make([]string, slow.Count(1))
+		for i := range want {
+			want[i] = slow.String()
+		}
+		input := fast.b
+		got := fast.Strings()
+		clear(input)
+		if !slices.Equal(got, want) || fast.Err() != slow.Err() || fast.Len() != slow.Len() {
+			t.Errorf("got %q, %v and %d more bytes; want %q, %v and %d", got, fast.Err(), fast.Len(), want, slow.Err(), slow.Len())
 		}
 	})
 }

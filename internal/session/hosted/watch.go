@@ -23,6 +23,21 @@ func (s *Session) Register(r *watch.Receiver, full string, kind watch.Kind) stat
 // ACLChangedAfter reports whether any ACL may have changed after zxid z.
 func (s *Session) ACLChangedAfter(z state.Zxid) bool { return s.m.Watches.ACLChangedAfter(z) }
 
+// ValueLocked returns the value of the znode at the absolute path full, to be
+// sent with an event. It returns nil if the znode is missing or the session may
+// not read it. The caller holds the state's lock, as a Sink does when it gets
+// the event of a change.
+func (s *Session) ValueLocked(full string) *watch.Value {
+	t := s.m.Replica.st
+	n, code := s.find(t, full)
+	// A session ends only after it has got the events of the restore or the
+	// snapshot that ends it, but it must not read the new tree.
+	if code != 0 || s.endedBy(t.Session(s.ID)) != 0 {
+		return nil
+	}
+	return &watch.Value{Data: n.Data(), Stat: n.Stat()}
+}
+
 // watchOnce sets a one-shot watch, unless r is nil. The caller holds the read
 // lock.
 func (s *Session) watchOnce(r *watch.Receiver, full string, kind watch.Kind) state.Code {

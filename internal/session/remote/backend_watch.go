@@ -48,6 +48,9 @@ func (s *Session) deliver(r *watch.Receiver, ev *Event) {
 	if ended, _ := r.Ended(); ended {
 		return
 	}
+	if r.Latest != nil {
+		r.Latest.Store(ev.Value)
+	}
 	if r.Receive(watch.Event{Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}) {
 		if quiet, ok := s.overflowed.Allow(); ok {
 			s.Log.Warn("watch overflow: its consumer is too slow", "session", s.ID, "path", ev.Path, "more", quiet)
@@ -65,7 +68,10 @@ func (s *Session) Watch(
 ) (state.Zxid, error) {
 	q := Request{Kind: KindWatch, Watch: WatchNode + WatchKind(kind)}
 	if r.Access {
-		q.N = WatchAccess
+		q.N |= WatchAccess
+	}
+	if r.Latest != nil {
+		q.N |= WatchValues
 	}
 	p, err := s.call(ctx, at, q, r)
 	if err != nil {

@@ -130,15 +130,28 @@ func (c *Conn) Drained() bool {
 func (c *Conn) SendEvent(ev *Event, marked *uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.sendEventLocked(ev, marked, c.fullLocked())
+}
+
+// SendValue is like SendEvent, but for a watch whose client needs only the
+// newest value. It sends the overflow marker much earlier, as soon as the event
+// might have to wait for an acknowledgement. Values therefore never pile up
+// behind a slow client, and neither do the events that would have carried them.
+func (c *Conn) SendValue(ev *Event, marked *uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sendEventLocked(ev, marked, c.pacer.flight+len(c.queued.b)+ev.size() > minFlight)
+}
+
+func (c *Conn) sendEventLocked(ev *Event, marked *uint64, overflow bool) {
 	if c.total-uint64(len(c.queued.b)) < *marked {
 		return
 	}
-	full := c.fullLocked()
-	if full {
-		ev.Type = watch.EventOverflow
+	if overflow {
+		ev.Type, ev.Value = watch.EventOverflow, nil
 	}
 	c.queueLocked(ev)
-	if full {
+	if overflow {
 		*marked = c.total
 	}
 	c.startLocked()

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/zk/zk/internal/session"
@@ -84,7 +83,7 @@ func ReadHello(b []byte) (Hello, error) {
 	h.Ensemble, h.Seen = r.String(), state.Zxid(r.Varint())
 	h.Session, h.Timeout = state.SessionID(r.Varint()), time.Duration(r.Varint())
 	h.MaxEphemerals, h.MaxWatches = int(r.Int32()), int(r.Int32())
-	h.Password, h.Name, h.Digests = r.String(), r.String(), readStrings(&r)
+	h.Password, h.Name, h.Digests = r.String(), r.String(), r.Strings()
 	return h, done(&r)
 }
 
@@ -141,7 +140,7 @@ func ReadWelcome(b []byte) (Welcome, error) {
 		return Welcome{}, ErrMalformed
 	}
 	w := Welcome{
-		Ensemble: Ensemble{r.String(), r.Uvarint()}, Members: readStrings(&r),
+		Ensemble: Ensemble{r.String(), r.Uvarint()}, Members: r.Strings(),
 		Code: state.Code(r.Int32()), Reason: r.String(), Session: state.SessionID(r.Varint()),
 		Timeout: time.Duration(r.Varint()), Margin: time.Duration(r.Varint()), Lease: time.Duration(r.Varint()),
 		Limits: session.Limits{
@@ -180,7 +179,7 @@ const (
 	KindNames     Kind = 10 // Path, After, page size in N; Nodes with only their paths, More
 	KindNumbered  Kind = 11 // Path, After, page size in N; Nodes, More
 	KindPreceding Kind = 12 // Path, After, page size in N; Nodes with the nearest first, More
-	KindWatch     Kind = 13 // Path, Watch, a token or WatchAccess in N; the zxid in N
+	KindWatch     Kind = 13 // Path, Watch, a token or flags in N; the zxid in N
 	KindResume    Kind = 14 // like KindWatch, plus Since; none
 	KindOpenView  Kind = 15 // none; the zxid in N
 	KindViewGet   Kind = 16 // View, Path; one entry in Nodes
@@ -203,9 +202,11 @@ const (
 	FeedStale    = 4
 )
 
-// WatchAccess is a flag in the N field of a request that sets a persistent
-// watch. It asks for EventACL events too.
-const WatchAccess = 1
+// The flags in the N field of a request that sets a persistent watch.
+const (
+	WatchAccess = 1 // asks for EventACL events too
+	WatchValues = 2 // asks for Event.Value, with WatchNode only; a member may ignore the flag
+)
 
 // WatchKind says which events a watch gets.
 type WatchKind uint8
@@ -295,6 +296,7 @@ const (
 	tagReply = 1
 	tagEvent = 2
 	tagEnd   = 3
+	tagValue = 4 // an Event that has a Value
 )
 
 // Node is a znode in a Reply.
@@ -377,7 +379,7 @@ func readReply(r *codec.Reader, asBytes func(id uint64) bool) *Reply {
 	p := &Reply{
 		ID: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Now: r.Varint(), Code: state.Code(r.Int32()),
 		N: r.Varint(), Reason: r.String(), More: r.Bool(),
-		Names: readStrings(r), ACL: state.DecodeACL(r), Outcome: state.ReadOutcome(r),
+		Names: r.Strings(), ACL: state.DecodeACL(r), Outcome: state.ReadOutcome(r),
 	}
 	p.Nodes = make([]Node, r.Count(15))
 	for i := range p.Nodes {
@@ -408,11 +410,34 @@ type Event struct {
 	Type  watch.EventType
 	Path  string
 	Zxid  state.Zxid
+	Value *watch.Value // nil unless the watch has WatchValues, and may be nil even then
 }
 
 // Append implements Message.
 func (e *Event) Append(b []byte) []byte {
-	return codec.AppendString(appendInts(append(b, tagEvent, byte(e.Type)), int64(e.Watch), int64(e.Zxid)), e.Path)
+	tag := byte(tagEvent)
+	if e.Value != nil {
+		tag = tagValue
+	}
+	b = codec.AppendString(appendInts(append(b, tag, byte(e.Type)), int64(e.Watch), int64(e.Zxid)), e.Path)
+	if e.Value != nil {
+		b = state.AppendStat(codec.AppendString(b, e.Value.Data), &e.Value.Stat)
+	}
+	return b
+}
+
+func (e *Event) size() int {
+	size := headerBytes + len(e.Path)
+	if e.Value != nil {
+		size += len(e.Value.Data) + 128 // for the Stat
+	}
+	return size
+}
+
+func readEvent(r *codec.Reader) *Event {
+	return &Event{
+		Type: watch.EventType(r.Byte()), Watch: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Path: r.String(),
+	}
 }
 
 // End tells the client that its session is closed or has expired. It is the
@@ -435,10 +460,12 @@ func ReadResponse(b []byte, asBytes func(id uint64) bool) (m Message, err error)
 		m = readReply(&r, asBytes)
 		return m, done(&r)
 	case tagEvent:
-		m = &Event{
-			Type: watch.EventType(r.Byte()), Watch: uint64(r.Varint()), Zxid: state.Zxid(r.Varint()), Path: r.String(),
-		}
+		m = readEvent(&r)
 		return m, done(&r)
+	case tagValue:
+		ev := readEvent(&r)
+		ev.Value = &watch.Value{Data: r.String(), Stat: state.ReadStat(&r)}
+		return ev, done(&r)
 	case tagEnd:
 		return End{}, done(&r)
 	}
@@ -465,23 +492,4 @@ func appendStrings(b []byte, list []string) []byte {
 		b = codec.AppendString(b, s)
 	}
 	return b
-}
-
-// readStrings decodes a list of strings. To save allocations, short strings
-// share a block of memory. The blocks are small, because a caller that keeps
-// one string keeps its whole block alive.
-func readStrings(r *codec.Reader) []string {
-	const blockBytes = 256
-	list := make([]string, r.Count(1))
-	var block strings.Builder
-	for i := range list {
-		b := r.Bytes()
-		if block.Cap()-block.Len() < len(b) {
-			block.Reset()
-			block.Grow(max(len(b), min(len(b)+r.Len(), blockBytes)))
-		}
-		block.Write(b)
-		list[i] = block.String()[block.Len()-len(b):]
-	}
-	return list
 }

@@ -24,7 +24,7 @@ var _ = []any{
 	Welcome{Ensemble{"", 0}, 0, "", 0, "", 0, 0, 0, nil, nil, session.Limits{}, 0, 0, 0},
 	Request{0, 0, "", "", 0, 0, 0, 0, 0, nil, false},
 	Reply{0, 0, 0, 0, "", 0, false, []Node{{"", "", false, false, state.Stat{}}}, nil, nil, state.Outcome{}, nil, false, nil},
-	Event{0, 0, "", 0},
+	Event{0, 0, "", 0, nil},
 }
 
 func samplesOf[T any](t *testing.T, f *samples.File, encode func(*T, []byte) []byte, read func([]byte) (T, error)) samples.Message[T] {
@@ -64,6 +64,7 @@ func TestFormatsOfMessages(t *testing.T) {
 	stat := state.Stat{
 		Czxid: 1, Mzxid: 2, Pzxid: 3, Ctime: 4, Mtime: 5, Version: 6, Cversion: 7, Aversion: 8, Owner: 9, DataLength: 10, NumChildren: 11,
 	}
+	responses.Pin("event-value", &Event{Watch: 3, Type: watch.EventChanged, Path: "/p", Zxid: 5, Value: &watch.Value{Data: "d", Stat: stat}})
 	reply := func(more, stale bool) *Reply {
 		return &Reply{
 			ID: 1, Zxid: 2, Now: 3, Code: state.ErrNoNode, Reason: "r", N: 4, More: more, Stale: stale,
@@ -93,6 +94,7 @@ func TestFormatsOfNumbers(t *testing.T) {
 	f.Pin("tenant-kinds", numbers(KindTenant, KindFront))
 	f.Pin("feed-flags", numbers(FeedChildren, FeedWait, FeedStale))
 	f.Pin("watches", numbers(WatchNode, WatchSubtree, WatchChildSet, WatchCreated, WatchOnceData, WatchOnceAbsent, WatchOnceChildren))
+	f.Pin("watch-flags", numbers(WatchAccess, WatchValues))
 	f.Pin("events", numbers(
 		watch.EventCreated, watch.EventDeleted, watch.EventChanged, watch.EventChildren, watch.EventOverflow, watch.EventSession))
 	f.Pin("changes", numbers(state.Created, state.Deleted, state.Changed, state.Children, state.ACLChanged))

@@ -75,7 +75,8 @@ func readAsSent(b []byte) (Message, error) {
 }
 
 func FuzzResponse(f *testing.F) {
-	fuzzDecoder(f, readAsSent, End{}, &Event{Watch: 1, Type: watch.EventDeleted, Path: "/p", Zxid: 2}, &Reply{
+	changed := &Event{Watch: 1, Type: watch.EventChanged, Path: "/p", Zxid: 2, Value: &watch.Value{Data: "d", Stat: stat}}
+	fuzzDecoder(f, readAsSent, End{}, changed, &Event{Watch: 1, Type: watch.EventDeleted, Path: "/p", Zxid: 2}, &Reply{
 		ID: 1, Zxid: 2, Now: 3, Code: state.ErrNoNode, Reason: "r", N: 4, More: true, Stale: true,
 		Nodes: []Node{{"/p", "d", true, false, stat}}, Names: []string{"n"}, ACL: []state.ACL{{Perm: 1, Scheme: "s", ID: "i"}},
 		Outcome: state.Outcome{Zxid: 5, Steps: []state.Result{{Path: "/q", Stat: stat}}},

@@ -140,6 +140,10 @@ func (c *server) resume(q *Request, r *watch.Receiver) error {
 	})
 }
 
+// maxEventValue is the size of the largest data that is sent with an event. It
+// is small, because writes wait while the data is copied for each client.
+const maxEventValue = 4 << 10
+
 // relay returns a receiver that sends its events to the client, or nil if the
 // request sets no watch.
 func (c *server) relay(q *Request) *watch.Receiver {
@@ -147,6 +151,7 @@ func (c *server) relay(q *Request) *watch.Receiver {
 		return nil
 	}
 	id, kind, marked := q.ID, q.Watch, uint64(0)
+	values := kind == WatchNode && q.N&WatchValues != 0
 	r := &watch.Receiver{Relay: true, Once: kind.Once(), Grant: kind == WatchCreated, Access: kind.hasAccess(q.N)}
 	r.Sink = watch.Func(func(ev watch.Event) {
 		m := &Event{Watch: id, Type: ev.Type, Path: ev.Path, Zxid: ev.Zxid}
@@ -158,6 +163,11 @@ func (c *server) relay(q *Request) *watch.Receiver {
 		case kind.Once():
 			c.forget(id)
 			c.conn.Send(m)
+		case values && (ev.Type == watch.EventCreated || ev.Type == watch.EventChanged):
+			if v := c.s.ValueLocked(ev.Path); v != nil && len(v.Data) <= maxEventValue {
+				m.Value = v
+			}
+			c.conn.SendValue(m, &marked)
 		case kind != WatchCreated:
 			c.conn.SendEvent(m, &marked)
 		case ev.Type == watch.EventDeleted && marked == 0:

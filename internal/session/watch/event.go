@@ -27,6 +27,13 @@ type Event struct {
 	Zxid    state.Zxid
 }
 
+// Value is the data and the Stat that a znode had after the transaction that
+// caused an event.
+type Value struct {
+	Data string
+	Stat state.Stat
+}
+
 // Kind says which events a watch gets.
 type Kind uint8
 

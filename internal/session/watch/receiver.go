@@ -20,6 +20,13 @@ type Receiver struct {
 	Access bool   // the receiver also gets EventACL
 	Port   bool   // Sink forwards events to a ZooKeeper client, whose protocol has no EventOverflow
 
+	// Latest is set if the consumer of a Node watch needs only the znode's
+	// newest value. A client then asks its member to send values with the
+	// events. Before it passes an event to Receive, which may merge or drop the
+	// event, it stores the event's value here, or nil if the event has none. A
+	// member ignores the field, because its reads cost no message.
+	Latest *atomic.Pointer[Value]
+
 	dropping bool // an overflow marker was sent, and events are dropped until the Channel is empty
 	ended    bool
 	lost     bool  // the receiver ended because its session did

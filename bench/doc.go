@@ -14,6 +14,7 @@
 //	cd bench && go test -run '^$' -bench Million -benchtime 1x -timeout 30m
 //	cd bench && go test -run '^$' -bench Floor -benchtime 1x
 //	cd bench && go test -run '^$' -bench Zones -benchtime 1x
+//	cd bench && go test -run '^$' -bench Arrivals -benchtime 1x
 //	cd bench && go test -run Cost -v
 //
 // All servers run on the local machine, and a system that is not installed is

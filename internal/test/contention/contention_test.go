@@ -118,6 +118,7 @@ var (
 	replaceJob  = enqueue(recipes.EnqueueOptions{ID: "a", Replace: true, Delay: time.Minute})
 	jobWithID   = enqueue(recipes.EnqueueOptions{ID: "a", Keep: time.Hour})
 	jobs        = times(callers, enqueue(recipes.EnqueueOptions{}))
+	tenantJobs  = times(callers, enqueue(recipes.EnqueueOptions{Tenant: "a", Delay: time.Hour}))
 	curatorJobs = times(callers, func(c caller) error { return c.curatorQueue().Put(c.ctx, c.i) })
 )
 
@@ -213,6 +214,15 @@ var calls = []struct {
 	{"Queue.SetTenantLimit", nil, func(c caller) error { return c.queue().SetTenantLimit(c.ctx, 4) }},
 	{"Tenant.SetLimit", nil, func(c caller) error { return c.queue().Tenant("a").SetLimit(c.ctx, c.i) }},
 	{"Tenant.SetPaused", nil, func(c caller) error { return c.queue().Tenant("a").SetPaused(c.ctx, c.i%2 == 0) }},
+	{"Tenant.Hold", nil, func(c caller) error {
+		return c.queue().Tenant("a").Hold(c.ctx, time.Minute+time.Duration(c.i)*time.Second)
+	}},
+	{"Tenant.Cancel", tenantJobs, func(c caller) error { return errOf(c.queue().Tenant("a").Cancel(c.ctx)) }},
+	{"Tenant.Delete", tenantJobs, func(c caller) error { return errOf(c.queue().Tenant("a").Delete(c.ctx)) }},
+	{"Queue.RunNow", tenantJobs, func(c caller) error { return errOf(c.queue().RunNow(c.ctx, recipes.JobDelayed)) }},
+	{"Queue.Purge beside a running job", func(c caller) error { return errors.Join(jobs(c), errOf(c.queue().Receive(c.ctx))) },
+		func(c caller) error { return errOf(c.queue().Purge(c.ctx, recipes.JobWaiting)) }},
+	{"Queue.Redrive", jobs, func(c caller) error { return errOf(c.queue().Redrive(c.ctx, recipes.NewQueue[int](c.s, "/to"))) }},
 	{"Queue.Take", jobs, func(c caller) error { return errOf(c.queue().Take(c.ctx)) }},
 	{"Queue.TryTake", jobs, func(c caller) error { return errOf2(c.queue().TryTake(c.ctx)) }},
 	{"Queue.Receive", jobs, func(c caller) error { return errOf(c.queue().Receive(c.ctx)) }},

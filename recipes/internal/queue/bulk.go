@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/zk/zk"
@@ -184,14 +183,15 @@ type bulkChange struct {
 	missing error         // the error for the first named job that does not exist
 	unread  []listedEntry // entries for which only the Znode has been read so far
 	batch   []listedEntry
-	steps   []zk.Op // the operations of batch
-	bytes   int     // the size of batch
+	steps   int // the number of operations in batch
+	bytes   int // the size of batch
 	changed int
 }
 
 type listedEntry struct {
-	e entry
-	z storedEntry
+	e   entry
+	z   storedEntry
+	ops []zk.Op // set once the entry is in a batch
 }
 
 // run changes the jobs that choose passes to b.add, and returns how many it
@@ -255,7 +255,7 @@ func (b *bulkChange) add(ctx context.Context, e entry, read zk.Znode) error {
 	if !b.q.mayHave(e, b.status, b.now) || !b.status.allows(attemptsOf(read.Stat)) {
 		return nil
 	}
-	b.unread = append(b.unread, listedEntry{e, storedEntry{Znode: read}})
+	b.unread = append(b.unread, listedEntry{e: e, z: storedEntry{Znode: read}})
 	if len(b.unread) < maxReadTogether {
 		return nil
 	}
@@ -289,10 +289,11 @@ func (b *bulkChange) load(ctx context.Context) error {
 
 func (b *bulkChange) addLoaded(ctx context.Context, e entry, z storedEntry) error {
 	z.rest = nil
-	b.batch = append(b.batch, listedEntry{e, z})
-	b.steps = append(b.steps, b.guardedOps(e, z)...)
+	ops := b.guardedOps(e, z)
+	b.batch = append(b.batch, listedEntry{e, z, ops})
+	b.steps += len(ops)
 	b.bytes += len(z.Path) + len(z.Data)
-	if len(b.steps) < maxBulkOps && b.bytes < maxBulkBytes {
+	if b.steps < maxBulkOps && b.bytes < maxBulkBytes {
 		return nil
 	}
 	return b.flush(ctx)
@@ -302,29 +303,46 @@ func (b *bulkChange) guardedOps(e entry, z storedEntry) []zk.Op {
 	return slices.Insert(b.ops(e, z), 0, zk.OpCheckAbsent(b.q.claimPath(e)))
 }
 
+// commit writes a batch in one transaction. If that is rejected, commit returns
+// the entries that are still worth another write, together with the rejection.
+func (b *bulkChange) commit(ctx context.Context, batch []listedEntry) (rest []listedEntry, err error) {
+	var steps []zk.Op
+	jobs := 0
+	for _, l := range batch {
+		steps, jobs = append(steps, l.ops...), jobs+len(l.z.items)
+	}
+	if _, err = b.s.Txn(ctx, steps...); err == nil {
+		b.changed += jobs
+	}
+	if err == nil || zk.MaybeApplied(err) {
+		return nil, err
+	}
+	gone := make([]bool, len(batch))
+	readEach(b.s, batch, func(i int, l listedEntry) { gone[i] = outOfReach(b.q.recheck(ctx, b.s, b.op, l.e)) })
+	for i, l := range batch {
+		if !gone[i] {
+			rest = append(rest, l)
+		}
+	}
+	return rest, err
+}
+
 // flush writes the current batch, and starts a new one.
 func (b *bulkChange) flush(ctx context.Context) error {
-	batch, steps := b.batch, b.steps
-	b.batch, b.steps, b.bytes = nil, nil, 0
-	if len(batch) == 0 {
-		return nil
-	}
-	_, refused := b.s.Txn(ctx, steps...)
-	if zk.MaybeApplied(refused) {
-		return refused
-	}
-	// A single claimed job is enough to make the whole batch fail, so fall back
-	// to one transaction per entry. Send these transactions concurrently,
-	// because otherwise they could not keep up with the workers that are
-	// claiming the jobs.
-	errs := make([]error, len(batch))
-	if refused != nil {
-		var all sync.WaitGroup
-		for i, l := range batch {
-			all.Go(func() { errs[i] = b.alone(ctx, l.e, l.z) })
+	batch := b.batch
+	b.batch, b.steps, b.bytes = nil, 0, 0
+	// A single claimed job is enough to make the whole batch fail, so try once
+	// more without the jobs that are out of reach.
+	for try := 0; try < 2 && len(batch) > 0; try++ {
+		var err error
+		if batch, err = b.commit(ctx, batch); zk.MaybeApplied(err) {
+			return err
 		}
-		all.Wait()
 	}
+	// Fall back to one transaction per entry. Send these concurrently, because
+	// otherwise they could not keep up with the workers that are claiming the jobs.
+	errs := make([]error, len(batch))
+	together(batch, func(i int, l listedEntry) { errs[i] = b.alone(ctx, l.e, l.z) })
 	var failure error
 	for i, err := range errs {
 		switch {

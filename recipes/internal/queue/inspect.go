@@ -216,6 +216,22 @@ func outOfReach(err error) bool {
 	return errors.Is(err, errNoJob) || errors.Is(err, fault.ErrNotAcquired)
 }
 
+// recheck reads the entry e again after a batch that included it was rejected.
+// The result is an error for which outOfReach is true if another write would be
+// in vain. Without this read, each of many callers that change the same jobs
+// would go on to try every job that the first caller has already changed.
+func (q store) recheck(ctx context.Context, s *zk.Session, op string, e entry) error {
+	st, _, err := s.Exists(ctx, q.entryPath(e))
+	switch {
+	case err != nil:
+		return err
+	case !e.matches(st):
+		return noJob(op, q.entryPath(e))
+	}
+	_, err = q.unclaimedOp(ctx, s, e, st)
+	return err
+}
+
 // unclaimedOp returns a guard that fails if the entry e, whose Stat is st, is
 // claimed. If the entry is claimed already, unclaimedOp fails with
 // ErrNotAcquired.

@@ -169,7 +169,8 @@ func (r *redriver[T]) flush(ctx context.Context) error {
 
 // write moves a batch of dead letters in one transaction. A single dead letter
 // can cause the transaction to be rejected, for example because it is claimed
-// or does not fit in the destination. write then splits the batch in half
+// or does not fit in the destination. write then leaves out the dead letters
+// that are out of reach. If there are none, it splits the batch in half
 // recursively, until that dead letter is handled on its own.
 func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
 	if len(batch) == 0 {
@@ -187,13 +188,31 @@ func (r *redriver[T]) write(ctx context.Context, batch []batchedMove) error {
 	if err == nil || zk.MaybeApplied(err) {
 		return err
 	}
-	if len(batch) == 1 {
+	switch rest := r.withinReach(ctx, batch); {
+	case len(rest) < len(batch):
+		return r.write(ctx, rest)
+	case len(batch) == 1:
 		return r.skip(r.moveAlone(ctx, batch[0].e))
 	}
 	if err := r.write(ctx, batch[:len(batch)/2]); err != nil {
 		return err
 	}
 	return r.write(ctx, batch[len(batch)/2:])
+}
+
+// withinReach returns the moves of a rejected batch whose dead letters still
+// exist and are not claimed.
+func (r *redriver[T]) withinReach(ctx context.Context, batch []batchedMove) (rest []batchedMove) {
+	errs := make([]error, len(batch))
+	readEach(r.s, batch, func(i int, m batchedMove) { errs[i] = r.from.store().recheck(ctx, r.s, "redrive", m.e) })
+	for i, m := range batch {
+		if !outOfReach(errs[i]) {
+			rest = append(rest, m)
+		} else if r.named {
+			r.skipped = cmp.Or(r.skipped, errs[i])
+		}
+	}
+	return rest
 }
 
 // skip filters the error from moving one dead letter. If the error affects only

@@ -78,7 +78,7 @@ func (t Tenant[T]) pages(ctx context.Context, l *listing, size int, fn func([]li
 		if z.Stat.Czxid > l.dir.Pzxid && l.isNew(e) {
 			break
 		}
-		if page = append(page, listedEntry{e, storedEntry{Znode: z}}); len(page) == size {
+		if page = append(page, listedEntry{e: e, z: storedEntry{Znode: z}}); len(page) == size {
 			if !fn(page) {
 				return nil
 			}

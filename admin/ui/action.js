@@ -48,6 +48,18 @@ export async function attempt(pending, run) {
   running.delete(pending);
 }
 
+/**
+ * Reads what a dialog has to show, and then opens the dialog. It does nothing more if the read fails or is aborted.
+ * @template T
+ * @param {string} pending is shown during the read @param {() => Promise<T>} load @param {(loaded: T) => Promise<boolean> | void} open
+ */
+export async function prepare(pending, load, open) {
+  /** @type {Promise<boolean> | void} */
+  let acted = undefined;
+  await attempt(pending, async () => { acted = open(await load()); });
+  return acted;
+}
+
 /** Returns the note for a form's pending request. @param {string} text */
 export const pendingNote = (text) => h("p", { class: "note pending", role: "status" }, text);
 

@@ -3,6 +3,7 @@
 import { confirmAction } from "./action.js";
 import { at, call, randomKey } from "./api.js";
 import { h } from "./dom.js";
+import { describe } from "./scope.js";
 
 export const pathInput = (/** @type {object} */ props) => h("input", { pattern: "/.*[^\\/]", autocapitalize: "off", ...props });
 
@@ -14,8 +15,8 @@ const enqueueOptions = [
   ["delay", "Delay", "30s"], ["tenant", "Tenant", ""],
 ];
 
-/** Returns an option's value. Days become hours, because the API has no unit d. @param {HTMLInputElement} input */
-const valueOf = ({ name, value }) => (["keep", "window", "delay"].includes(name) ? value.trim().replace(/^(\d+)d/, (_, days) => `${24 * days}h`) : value);
+/** Returns an option's value. Days become hours, because the API has no unit d, and a tenant loses the spaces that were pasted with it. @param {HTMLInputElement} input */
+const valueOf = ({ name, value }) => (["keep", "window", "delay"].includes(name) ? value.trim().replace(/^(\d+)d/, (_, days) => `${24 * days}h`) : name === "tenant" ? value.trim() : value);
 
 /**
  * Enqueues a job, and throws an error if it is a duplicate.
@@ -39,20 +40,23 @@ async function send(path, query, data) {
 
 /**
  * Shows a dialog for a new job, and enqueues the job.
- * @param {string} path the queue's path, or "" to let the user enter it
+ * @param {import("./scope.js").Scope} scope if its path is "" or it has no tenant, the user can enter them
  * @returns {Promise<string>} the queue's path, or "" if the dialog was canceled
  */
-export async function enqueue(path) {
+export async function enqueue(scope) {
+  const { path, tenant } = scope, options = enqueueOptions.filter(([name]) => !tenant || name !== "tenant");
   const to = pathInput({ name: "queue", required: true, placeholder: "/app/jobs", value: path });
   const data = h("textarea", { name: "job", rows: 4, spellcheck: "false" }), json = h("input", { type: "checkbox", checked: true });
-  const inputs = enqueueOptions.map(([name, , example]) => h("input", { name, placeholder: example && `such as ${example}` }));
+  const inputs = options.map(([name, , example]) => h("input", { name, placeholder: example && `such as ${example}` }));
   const body = [
     !path && h("label", null, "Queue", to), h("label", null, "Job", data), h("label", { class: "check" }, json, "Must be valid JSON"),
-    h("div", { class: "options", role: "group", "aria-label": "Options" }, inputs.map((input, i) => h("label", null, enqueueOptions[i][1], input))),
+    h("div", { class: "options", role: "group", "aria-label": "Options" }, inputs.map((input, i) => h("label", null, options[i][1], input))),
   ];
   const run = async () => {
     if (json.checked) JSON.parse(data.value);
-    return send(to.value, new URLSearchParams(inputs.filter((input) => input.value).map((input) => [input.name, valueOf(input)])), data.value);
+    const query = new URLSearchParams(inputs.map((input) => [input.name, valueOf(input)]).filter(([, value]) => value));
+    if (tenant) query.set("tenant", tenant);
+    return send(to.value, query, data.value);
   };
-  return await confirmAction({ title: path ? `Enqueue a job in ${path}` : "Enqueue a job", body, label: "Enqueue", run }) ? to.value : "";
+  return await confirmAction({ title: path ? `Enqueue a job ${tenant ? "for" : "in"} ${describe(scope)}` : "Enqueue a job", body, label: "Enqueue", run }) ? to.value : "";
 }

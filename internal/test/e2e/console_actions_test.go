@@ -383,7 +383,7 @@ func TestConsoleFiltersByTenant(t *testing.T) {
 
 	b.open("/write/#/queues/dead")
 	b.until(`[...document.querySelectorAll("[data-label=tenant] a")].find((a) => a.innerText === "globex" && (a.click(), true)) !== undefined`)
-	b.shows(".summary", "1 match.")
+	b.shows(".summary .tenant", "1 job,")
 	b.click("[data-redrive-all]")
 	b.confirm()
 	wantJobs(t, dead, "a dead")

@@ -49,8 +49,8 @@ function setLimit(scope, setting, value, label, title = `Limit ${describe(scope)
 
 /** Returns the buttons that pause a queue and set its limit. @param {Button} button @param {string} path @param {QueueState} q */
 export const queueButtons = (button, path, q) => [
-  button("pause", q.paused ? "Resume" : "Pause", () => (q.paused ? resume : pause)({ path })),
-  button("limit", "Set limit", () => setLimit({ path }, "limit", q.limit, "Jobs that may run at a time, on all workers together (0 for no limit)")),
+  button("pause", q.paused ? "Resume queue" : "Pause queue", () => (q.paused ? resume : pause)({ path })),
+  button("limit", "Limit queue", () => setLimit({ path }, "limit", q.limit, "Jobs that may run at a time, on all workers together (0 for no limit)")),
 ];
 
 /** Returns the button that sets a queue's limit for each tenant. @param {Button} button @param {string} path @param {AbortSignal} signal */

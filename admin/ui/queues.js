@@ -54,7 +54,7 @@ export function queues(page, ctx) {
 }
 
 /** Reports whether a page of jobs needs a column for their tenants. @param {JobPage} q */
-const hasTenants = (q) => q.jobs.some((job) => job.tenant);
+const hasTenants = (q) => !q.tenant && q.jobs.some((job) => job.tenant);
 
 /** Shows a warning if there is no queue at path, links to the queues that hold its dead letters, and an overview of its tenants. @param {Context} ctx @param {string} path @param {Filter} filter */
 function queueNotes(ctx, path, filter) {
@@ -167,7 +167,7 @@ function queue(page, ctx, path) {
       h("span", { class: "buttons" }, ctx.may("write") && bulkButtons(q, asked)),
     ],
     empty: "There are no jobs.",
-    unmatched: (q) => q.tenant?.items === 0 && "No job in this queue has a tenant of exactly this name.",
+    unmatched: (q) => q.tenant?.items === 0 && "This queue has no jobs of this tenant. The name must match exactly.",
     rows: (q, asked) => {
       reselect(q, asked);
       return q.jobs.map((job) => row(job, q, asked));

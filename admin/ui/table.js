@@ -68,6 +68,6 @@ export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, 
     const shown = cursors, after = shown.at(-1) ?? "";
     const params = new URLSearchParams({ ...(typeof query === "function" ? query(values) : { ...query, ...values, limit: String(pageSize) }), ...(after && { after }) });
     return get(`${route}?${params}`, signal).then((answer) => view(answer, { values, signal, after }, shown), failed);
-  }, () => h("p", { class: "empty loading", role: "status" }, "Loading…"));
+  }, () => h("p", { class: "empty", role: "status" }, "Loading…"));
   return { refresh, filter: (label) => filter.search("match", label) };
 }

@@ -70,7 +70,7 @@ export function tenants(page, ctx, path) {
     unmatched: (_, { values }) => (values.show === "all" ? "No tenant has jobs or settings." : "No tenant is paused or held."),
     rows: (found) => found.tenants.map((t) => h("tr", { "data-key": t.name },
       h("td", { class: "wrap" }, tenantLink(path, t.name)), h("td", { "data-label": "jobs" }, count(t.items)), h("td", { "data-label": "running" }, count(t.taken)),
-      h("td", null, h("span", { class: "buttons" }, tenantBadges(t))), h("td", { class: "actions" }, ctx.may("write") && tenantButtons(button, path, t)))),
+      h("td", { class: "settings" }, h("span", { class: "buttons" }, tenantBadges(t))), h("td", { class: "actions" }, ctx.may("write") && tenantButtons(button, path, t)))),
   });
   page.append(h("p", null, h("a", { href: "#/queues" }, "← Queues")),
     h("div", { class: "bar" }, h("h1", null, path), queueTabs(path, "tenants"), h("span", { class: "space" }), filter.choice("show", "Tenants to show", selections)), list);

@@ -274,7 +274,8 @@ func TestConsoleNeverActsOnAnOldFilter(t *testing.T) {
 	})
 	close(release)
 	h.rows(1)
-	h.offersNo("dialog, [data-delete-selected], #old *")
+	h.offersNo("dialog, [data-delete-selected]")
+	h.gone("#old *")
 	h.click("[data-purge]")
 	h.shows("dialog", "Delete 1 dead letter of the tenant acme in /hooks-dead?")
 	h.confirm()
@@ -380,7 +381,7 @@ func TestConsoleTenantBoxTakesAPastedName(t *testing.T) {
 	h.open("/write/#/queues/hooks")
 	h.until(`/exact/.test(document.querySelector("[name=tenant]")?.placeholder)`)
 	h.do(chromedp.SendKeys("[name=tenant]", "customer ", chromedp.ByQuery))
-	h.shows("#page", "No job in this queue has a tenant of exactly this name.")
+	h.shows("#page", "The name must match exactly.")
 	h.do(chromedp.KeyEvent(tenant[len("customer "):] + " "))
 	h.shows(".tenant", "2 jobs")
 	h.do(chromedp.KeyEvent(kb.Tab))
@@ -404,14 +405,14 @@ func TestConsoleNamesTenantsInDialogs(t *testing.T) {
 	h.click("tbody tr:nth-child(1) [type=checkbox]")
 	h.click("tbody tr:nth-child(6) [type=checkbox]")
 	h.shows("[data-delete-selected]", "2 selected")
-	for _, dialog := range []struct{ button, tenants string }{
-		{"[data-delete-selected]", "2 tenants: acme (1), <i>globex</i> (1)"},
-		{"[data-redrive-all]", "2 tenants: acme (5), <i>globex</i> (1), and 1 job without a tenant"},
-		{"tbody [data-delete]", "Tenant: acme"},
+	for _, dialog := range []struct{ name, button, tenants string }{
+		{"selected", "[data-delete-selected]", "2 tenants: acme (1), <i>globex</i> (1)"},
+		{"all", "[data-redrive-all]", "2 tenants: acme (5), <i>globex</i> (1), and 1 job without a tenant"},
+		{"one", "tbody [data-delete]", "Tenant: acme"},
 	} {
 		h.click(dialog.button)
 		h.shows("dialog", dialog.tenants)
-		h.fits("dialog-" + strings.Trim(dialog.button, "tbody []"))
+		h.fits("dialog-" + dialog.name)
 		h.do(chromedp.KeyEvent(kb.Escape))
 		h.gone("dialog")
 	}

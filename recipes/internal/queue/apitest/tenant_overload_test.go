@@ -80,11 +80,15 @@ func TestConcurrentHoldsCostAFewWritesEach(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 				c.Network().Latency(500*time.Microsecond, 500*time.Microsecond)
-				var tenants [3]recipes.Tenant[string]
-				for i := range tenants {
+				for i := range 3 {
 					c.SlowDisk(i, 2*time.Millisecond)
-					tenants[i] = recipes.NewQueue[string](session(t, ctx, c.Member(i)), "/jobs").Tenant("a")
 				}
+				// The calls of one client keep their order, so the shortest hold wins.
+				client, err := c.Client(ctx, "worker")
+				must(t, err)
+				defer client.Close()
+				tenant := recipes.NewQueue[string](client, "/jobs").Tenant("a")
+				wantTenantStats(t, ctx, tenant, recipes.TenantStats{})
 				writes := func() int64 {
 					return c.Member(0).Stats().Writes + c.Member(1).Stats().Writes + c.Member(2).Stats().Writes
 				}
@@ -96,7 +100,7 @@ func TestConcurrentHoldsCostAFewWritesEach(t *testing.T) {
 					d := time.Minute + time.Duration(i)*step
 					end = time.Now().Add(d)
 					calls.Go(func() {
-						if err := tenants[i%3].Hold(ctx, d); err != nil {
+						if err := tenant.Hold(ctx, d); err != nil {
 							t.Error(err)
 						}
 					})
@@ -106,7 +110,7 @@ func TestConcurrentHoldsCostAFewWritesEach(t *testing.T) {
 				if t.Logf("%d writes", n); n > 6*callers {
 					t.Errorf("%d calls cost %d writes, want at most 6 each", callers, n)
 				}
-				if st, err := tenants[0].Stats(ctx); st.HeldUntil.Before(end.Add(-5*time.Millisecond)) || err != nil {
+				if st, err := tenant.Stats(ctx); st.HeldUntil.Before(end.Add(-5*time.Millisecond)) || err != nil {
 					t.Errorf("got %+v, %v, want a hold until %v", st, err, end)
 				}
 			})

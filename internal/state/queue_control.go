@@ -45,5 +45,6 @@ func writesAtMost(o *Op, bytes int) bool {
 }
 
 func (t *tree) isQueue(path string) bool {
-	return t.Find(zkpath.Join(path, layout.QueueEntries)) != nil || t.Find(zkpath.Join(path, layout.QueueWaiters)) != nil
+	return t.Find(zkpath.Join(path, layout.QueueEntries)) != nil ||
+		t.Find(zkpath.Join(path, layout.QueueWaiters)) != nil
 }

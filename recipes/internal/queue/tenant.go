@@ -163,9 +163,9 @@ func (t Tenant[T]) hold(ctx context.Context, s *zk.Session, d time.Duration) err
 		if !cas.IsConflict(err) {
 			return err
 		}
-		// Callers whose holds differ in length would keep their order from round to
-		// round, and the shortest hold might win each time. A random pause shuffles
-		// them, so that each write serves about half of the remaining callers.
+		// If the callers' holds differ in length and the callers keep their order,
+		// the shortest hold could win every round. A random pause shuffles them, so
+		// that each write serves about half of the remaining callers.
 		if conflicts > 0 {
 			pause := call.Backoff{Base: min(4*time.Since(began), maxHoldPause), Max: maxHoldPause}
 			if err := pause.Wait(ctx, 0); err != nil {

@@ -71,10 +71,12 @@ import (
 // members are already waiting in it. Joining costs one write. Several
 // transactions of the same member share one place in the queue.
 //
-// If many transactions compete for a znode of 1 KiB or more, one that writes at
-// least 1 KiB may also pause after a conflict. The pause grows with the length
-// of the queue, and with the size of the transaction's writes or of the
-// contended znodes, whichever is smaller.
+// A transaction that does not get its turn within a second may run out of turn.
+// It then pauses after repeated conflicts, for a time that grows with their
+// number and with how long an attempt takes. If many transactions compete for a
+// znode of 1 KiB or more, the pause also grows with the length of the queue, and
+// with the size of the transaction's writes or of the contended znodes, whichever
+// is smaller.
 //
 // # Znodes
 //

@@ -331,6 +331,31 @@ func TestDistantClientReplacesABusyJob(t *testing.T) {
 	})
 }
 
+// These calls give up waiting for each other, because each takes over a second.
+func TestFewSlowCallsLeaveNoTimeUnused(t *testing.T) {
+	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		const calls, each = 8, 1500 * time.Millisecond
+		testkit.Must(t, recipes.NewTree(c.Member(0), "/").Put(ctx, "/z", nil))
+		began := time.Now()
+		var wg sync.WaitGroup
+		for range calls {
+			wg.Go(func() {
+				err := recipes.Atomically(ctx, c.Member(0), func(tx *recipes.Tx) error {
+					time.Sleep(each)
+					return errors.Join(errOf2(tx.Get("/z")), tx.Set("/z", nil))
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		wg.Wait()
+		if took := time.Since(began); took > (calls+2)*each {
+			t.Errorf("%d calls of %v each took %v", calls, each, took)
+		}
+	})
+}
+
 func TestReplaceWithoutCompetitorsCostsTwoWrites(t *testing.T) {
 	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		s, err := c.Member(0).Session(ctx)

@@ -73,5 +73,8 @@ func (p *Pacer) Among(n int, pause time.Duration) time.Duration {
 	return pause
 }
 
+// Shortest returns how long the quickest attempt that ended in a conflict took.
+func (p *Pacer) Shortest() time.Duration { return p.shortest }
+
 // Begin records that an attempt begins now.
 func (p *Pacer) Begin() { p.began = time.Now() }

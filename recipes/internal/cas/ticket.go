@@ -30,6 +30,7 @@ type Ticket struct {
 	leaves   bool         // the next write also removes the group from the wait queue
 	unqueued bool         // don't queue: the session is unable to, or the call ahead hangs
 	pacer    wait.Pacer   // spaces out the attempts that the call makes out of turn
+	crowd    int          // the size of the group when the call gave up waiting for it, or 0
 
 	// ContendedBytes is the size of the call's last write that had a conflict,
 	// but at most the size of the contended znodes.
@@ -90,6 +91,10 @@ const (
 	// limits the delay that other writers suffer if a writer crashes in the
 	// middle of a change.
 	writerTimeout = time.Second
+
+	// fewCallers is how many callers can all retry without a pause, and still make
+	// only a few writes each.
+	fewCallers = 10
 )
 
 // Await blocks until it is this call's turn to write. dir is the directory of
@@ -115,7 +120,11 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		}
 		if t.group == nil {
 			if conflicts > 0 && err == nil {
-				err = sleep(ctx, max(pause, t.largePause(countWaiters(ctx, s, dir))))
+				writers := countWaiters(ctx, s, dir)
+				if t.amongFewSlowCalls(writers) {
+					pause = 0
+				}
+				err = sleep(ctx, max(pause, t.largePause(writers)))
 			}
 			return waited, err
 		}
@@ -162,6 +171,14 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 	}
 	t.unqueued = true // the queue is only for fairness, so continue without it
 	return waited, nil
+}
+
+// amongFewSlowCalls reports whether the call has left a small group whose calls
+// take longer than writerTimeout, as they do if the caller's function is slow.
+// A pause of several such attempts would save few writes, and cost many seconds.
+// writers is the number of groups in the wait queue.
+func (t *Ticket) amongFewSlowCalls(writers int) bool {
+	return t.crowd > 0 && t.crowd*max(writers, 1) <= fewCallers && t.pacer.Shortest() >= writerTimeout
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
@@ -232,6 +249,7 @@ func (t *Ticket) join(ctx context.Context, key writerGroupKey, met bool) (waited
 		}
 		err = nil
 	}
+	t.crowd = m.calls
 	m.removeCall()
 	writerGroups.Unlock()
 	t.unqueued = true

@@ -53,7 +53,7 @@ func (m *Message[T]) postpone() (delay time.Duration, over bool) {
 	if past.Count <= 0 {
 		past = postponements{Since: now.UnixMilli()}
 	}
-	// The history was written together with the entry, so they have one Mtime.
+	// The history was written together with the entry, whose Mtime is thus no earlier.
 	if clock.DamagedTime(time.UnixMilli(past.Since), m.stored.Stat.Mtime, now) {
 		past.Since = now.UnixMilli()
 	}

@@ -138,6 +138,7 @@ func ExamplePartitioner() {
 
 	p := recipes.NewPartitioner(m, "/app/mailboxes", "host-a", []string{"inbox", "sent"})
 	p.Quiet = 10 * time.Millisecond
+	p.Planner = recipes.Even(4) // equal shares, and at most four shards moving at a time
 	working := make(chan string)
 	go func() {
 		for range 2 {

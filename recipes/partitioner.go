@@ -4,19 +4,13 @@ package recipes
 
 import (
 	"context"
-	"errors"
-	"hash/fnv"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/call"
-	"github.com/zk/zk/recipes/internal/fault"
+	"github.com/zk/zk/recipes/internal/shard"
 )
 
 // Partitioner divides a set of shards among the instances of a service, so that
@@ -38,10 +32,11 @@ import (
 //
 // # Ownership
 //
-// Each shard has a lock, and only that lock decides who owns the shard.
-// Instances may disagree about who is in the group, because one of them lags or
-// is cut off by a network partition. If they then want the same shard, one
-// waits for the other to release it.
+// The instances elect one of themselves, which decides where the shards should
+// live and stores that plan in the tree. [Partitioner.Assign] or
+// [Partitioner.Planner] makes the plan, and all instances follow it. Each shard
+// also has a lock, and only that lock decides who owns the shard. Neither a bad
+// plan nor an instance that lags behind can therefore give a shard two owners.
 //
 // Suppose that the process that owns a shard is paused for longer than its
 // session's lease. When the process resumes, it keeps working until it next
@@ -51,23 +46,35 @@ import (
 //
 // # Instances with different shards
 //
-// All instances must use the same Assign function, and should have the same
-// list of shards. The lists may differ while you roll out a release that
-// changes them. In that case a warning is logged, the old list is divided among
-// the old instances, and the new list among the new instances. A shard that is
-// in both lists is still worked on by only one instance at a time.
+// The instances' lists of shards may differ while you roll out a release that
+// changes them. An instance never gets a shard that is missing from its own
+// list, and an added shard starts as soon as one instance has it.
+//
+// All instances map keys by a list that is stored with the plan. The stored list
+// changes once all running instances have the same new one. The keys that move
+// to another shard are then not served until every holder of a shard has
+// acknowledged the change or has lost its lock, so that a key never has two
+// owners. The other keys are served throughout.
 //
 // # Cost
 //
-// Joining the group, leaving it, acquiring a shard and releasing a shard cost
-// one write each. When the group changes, each instance computes the assignment
-// once, without sending a message.
+// Moving a shard costs three small writes, or four with Load, however many
+// shards there are. Starting and stopping an instance cost about three writes
+// each. An idle group makes no writes.
 //
-// Each instance sets these local watches:
+// Each running instance keeps a [Cache] of Path, so keep your own data
+// elsewhere. It sets three local watches, and two more for each shard that it
+// owns or waits for.
 //
-//   - two, however many shards it has
-//   - one for each shard that it owns, or two if Addr is set
-//   - two for each shard that it is waiting for
+// # Znodes
+//
+// The plan is stored below PATH/plan, in one znode for each shard. Unless it has
+// a Planner, the last instance to stop deletes the plan.
+//
+// # Access control
+//
+// Every instance must be allowed to read Path, and to read, create, write and
+// delete the znodes below PATH/plan.
 //
 // # Sharing shards with kazoo
 //
@@ -78,7 +85,9 @@ import (
 // that lock.
 //
 // Programs that use kazoo can take part if both sides assign shards in the same
-// way. To match kazoo's default, set Assign to [Deal].
+// way. To match kazoo's default, set Assign to [Deal]. Such a program follows no
+// plan. While one is in the group, Assign makes the plan even if there is a
+// Planner, and a key can have two owners if the lists of shards differ.
 type Partitioner struct {
 	_ noCopy
 
@@ -94,10 +103,9 @@ type Partitioner struct {
 	// Addr is the address at which other instances can reach this one, in any
 	// form, such as host:port. Owner and Route report it to their callers.
 	//
-	// If Addr is set, the instance publishes it in the data of each shard lock
-	// that it holds. Calling Revoke on such a lock overwrites the data, and so
-	// erases the address. If that happens, the instance releases the shard and
-	// queues for the lock again.
+	// The instance publishes Addr in the data of each shard lock that it holds.
+	// Calling Revoke on such a lock overwrites the data, so the instance then
+	// releases the shard and queues for the lock again.
 	Addr string
 
 	// Assign decides which instance should own each shard. It is given the IDs
@@ -105,21 +113,52 @@ type Partitioner struct {
 	// duplicates, and returns a map from shard to ID. A shard that is missing
 	// from the map gets no owner. The default is Rendezvous.
 	//
-	// Assign is called on Run's goroutine, and must return the same result on
-	// all instances.
+	// Only the elected instance calls Assign. While the lists of shards differ,
+	// it calls Assign once for each set of shards that the same instances have.
+	// If Assign panics, the panic is logged, and the last plan stays in effect.
 	Assign func(members, items []string) map[string]string
 
-	// Quiet debounces changes of the group: shards are reassigned once no
-	// instance has joined or left for this long, and at most once in each such
-	// period. Zero means 1 s.
+	// Planner, if not nil, makes the plan instead of Assign. [Even] suits most
+	// services. Write your own function to place shards by the instances' Data,
+	// by load or by an operator's settings.
+	//
+	// The elected instance calls Planner after the [Fleet] has changed, and at
+	// least once in each period of Quiet. Its first call waits for Quiet, so
+	// that other instances can start too. Planner may modify f, and its context
+	// expires after a session timeout. If Planner returns an error or panics,
+	// that is logged, and the last plan stays in effect.
+	//
+	// A shard that the plan leaves out gets no owner, and is not reported as
+	// unserved. If the plan gives a shard to an instance that does not have the
+	// shard in its list, the shard goes to an instance that does.
+	Planner func(ctx context.Context, f Fleet) (Plan, error)
+
+	// Data tells the Planner about this instance, for example its zone or its
+	// weight. It must be valid UTF-8.
+	Data string
+
+	// Load, if not nil, is called under a shard's lock, before Do serves the
+	// shard. Its context is canceled if the shard is lost or moves. If Load
+	// returns nil, the function passed to Run is always called next, so that
+	// function can free what Load has set up.
+	//
+	// If Load returns an error, the shard is released. With a Planner, the error
+	// is logged and reported in [Fleet.Failed], and Load is retried after a
+	// backoff for as long as the plan keeps the shard here. Without a Planner,
+	// the shard fails as described for Retry.
+	Load func(ctx context.Context, item string, h *Held) error
+
+	// Quiet debounces changes of the group for Assign: shards are reassigned
+	// once no instance has joined or left for this long, and at most once in
+	// each such period. Zero means 1 s.
 	//
 	// If instances keep joining and leaving, the shards are reassigned anyway
 	// after three times Quiet, among the instances that have been in the group
 	// for at least Quiet.
 	//
-	// An instance that keeps joining and leaving gets no shards for a while. A
-	// stay in the group counts as short if it lasts less than ten times Quiet.
-	// After two short stays in a row, an instance is left out of assignments
+	// An instance that keeps joining and leaving gets no shards for a while, also
+	// with a Planner. A stay in the group counts as short if it lasts less than
+	// ten times Quiet. After two short stays in a row, an instance is left out
 	// until it has been in the group for ten times Quiet without a break.
 	Quiet time.Duration
 
@@ -133,13 +172,15 @@ type Partitioner struct {
 	// the function has run for a minute.
 	Retry *Backoff
 
-	itemsSet call.Notifier // wakes Run after SetItems
-	routes   routeContexts
+	router shard.Router
+	routes routeContexts
 
 	mu       sync.Mutex // guards the fields below
 	running  bool
-	list     *itemList // nil before the first use
-	replaced bool      // list was set by SetItems, so Items is ignored
+	instance *shard.Instance // nil unless Run has joined the group
+	fleet    *fleetCopy      // nil unless Fleet has been called since the last change
+	list     *shard.List     // nil before the first use
+	replaced bool            // list was set by SetItems, so Items is ignored
 	owned    map[string]*shardOwnership
 }
 
@@ -169,35 +210,11 @@ func NewPartitioner(s zk.SessionSource, path, id string, items []string) *Partit
 func Rendezvous(members, items []string) map[string]string {
 	owners := make(map[string]string, len(items))
 	for _, item := range items {
-		best, highest := "", uint64(0)
-		for _, m := range members {
-			if h := weight(m, item); best == "" || h > highest {
-				best, highest = m, h
-			}
-		}
-		if best != "" {
+		if best := shard.Rendezvous(members, item); best != "" {
 			owners[item] = best
 		}
 	}
 	return owners
-}
-
-// weight hashes an instance's ID and a shard's name with FNV-1a, and mixes the
-// result so that similar names get unrelated hashes. The result must never
-// change, because all instances have to compute the same assignment.
-func weight(member, item string) uint64 {
-	h := fnv.New64a()
-	h.Write([]byte(member))
-	h.Write([]byte{0}) // a separator that no znode's name contains
-	h.Write([]byte(item))
-	return mix(h.Sum64())
-}
-
-// mix makes every bit of the result depend on every bit of x.
-func mix(x uint64) uint64 {
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
 }
 
 // Deal is an alternative for [Partitioner.Assign] that assigns the shards round
@@ -226,211 +243,54 @@ func Deal(members, items []string) map[string]string {
 	return owners
 }
 
-// errMoved is the cause with which a shard's context is canceled when the shard
-// has been assigned to another instance.
-var errMoved = errors.New("recipes: the item is another member's now")
-
-// Run joins the group, and works on the shards that are assigned to this
-// instance until ctx is canceled. For each such shard, it acquires the shard's
-// lock and then calls your function, own, on a separate goroutine. The lock is
-// not released before own has returned. When shards are reassigned, those that
-// remain with this instance are not disturbed.
+// SetItems replaces the list of shards, either before Run or while Run is
+// running. From then on, the Items field is ignored. Call SetItems on every
+// instance, for example whenever a [Live] that holds the list changes.
 //
-// The context passed to own is canceled in these cases:
+// With the next plan, a shard that was added gets an owner, and a shard that no
+// instance has any more is released. With [Rendezvous], all other shards keep
+// their owners. Keys move to their new shards once all running instances have
+// the same list. If the tree or a quota is full, the change may be delayed until
+// there is space, and Run logs a warning.
 //
-//   - The context is canceled if the shard's lock is lost, because the session
-//     was lost or an operator intervened. Run then acquires the lock again.
-//   - It is canceled if the shard is assigned to another instance, or if the
-//     context passed to Run is canceled. In both cases, Run first lets the
-//     running calls of [Partitioner.Do] for that shard finish.
-//
-// If your function returns nil while its shard is still assigned to this
-// instance, the instance keeps the shard. Run calls the function again for that
-// shard only after losing the shard's lock and acquiring it again. If handing
-// over a shard takes longer than a session timeout, Run logs a warning that
-// names the shard.
-//
-// # Stopping
-//
-// When Run begins to stop, it leaves the group immediately. Each shard can then
-// move as soon as your function has returned for that shard, without waiting
-// for the other shards. Run returns only after all calls of your function have
-// returned. By then, Run has either released the shards and left the group, or
-// continues to do so in the background.
-//
-// # Errors
-//
-// Run returns the context's error when ctx is canceled. If your function
-// returns errors while Run is stopping, they are joined to the error that Run
-// returns. Run also stops with an error in these cases:
-//
-//   - Run stops if your function returns an error or calls runtime.Goexit, and
-//     Retry is nil. Returning the error of the function's own context does not
-//     stop Run. Neither does an error that is returned after the shard was lost
-//     or has moved, which is only logged.
-//   - Run stops if a read or a write of the tree fails. It does not stop if the
-//     cause is the end of a session, or a resource limit such as a quota. If
-//     Retry is set, Run also retries when it fails to acquire a shard's lock.
-//
-// Joining the group or locking a shard can fail because the tree is full, or
-// because a quota or a per-session limit has been reached. Run then logs a
-// warning, waits and tries again.
-//
-// If the function that you pass to Run panics and Retry is nil, Run logs the
-// function's stack trace and panics with the same value. If the program crashes
-// as a result, the crash output includes that stack trace too.
-func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, item string, h *Held) error) error {
-	s, err := call.Session(ctx, p.Session, "partition", p.Path)
+// SetItems does not block. If a shard's name is not a valid znode name, SetItems
+// returns [zk.ErrBadArguments] and changes nothing.
+func (p *Partitioner) SetItems(items []string) error {
+	list, err := shard.NewList(p.Path, items)
 	if err != nil {
 		return err
 	}
-	if own == nil {
-		return fault.BadArgument("partition", p.Path, "nil function")
-	}
-	items, err := p.begin()
-	if err != nil {
-		return err
-	}
-	defer func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.running = false
-	}()
-	group := p.group()
-	if p.Quiet < 0 {
-		return fault.BadArgument("partition", p.Path, "a negative Quiet")
-	}
-	var membership *Presence
-	limits := &call.LimitWaiter{Src: p.Session, Warning: "no room to own shards", About: slog.String("path", p.Path)}
-	err = limits.Retry(ctx, func() (err error) {
-		membership, err = group.Join(ctx, p.ID, []byte(p.ID+items.mark))
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	defer func() {
-		rest, cancel := call.FinishContext(ctx, s, s.Timeout())
-		defer cancel()
-		membership.Stop(rest) // after a timeout, the removal continues in the background
-	}()
-	return p.share(ctx, s, limits, group, membership, items, own)
-}
-
-func (p *Partitioner) group() *Group {
-	return &Group{Session: p.Session, Path: zkpath.Join(p.Path, "party"), Layout: Shallow}
-}
-
-// begin marks p as running, and returns its shards.
-func (p *Partitioner) begin() (*itemList, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.running {
-		return nil, fault.BadArgument("partition", p.Path, "it is running")
+	p.list, p.replaced = list, true
+	if p.instance != nil {
+		p.instance.SetList(list)
 	}
-	if !p.replaced {
-		p.list = nil // Items may have changed since the last Run
-	}
-	items, err := p.itemsLocked()
-	p.running = err == nil
-	return items, err
+	return nil
 }
 
-// share is the main loop of Run. It follows changes of the group and of the
-// list of shards, and runs a worker for each shard that is assigned to this
-// instance.
-func (p *Partitioner) share(
-	ctx context.Context,
-	s *zk.Session,
-	limits *call.LimitWaiter,
-	group *Group,
-	membership *Presence,
-	items *itemList,
-	own func(ctx context.Context, item string, h *Held) error,
-) (err error) {
-	d, err := followDirectory(ctx, p.Session, "partition", group.Path)
-	if err != nil {
-		return err
+// current returns the list of shards, and the instance if Run has joined the
+// group.
+func (p *Partitioner) current() (*shard.List, *shard.Instance, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	list, err := p.listLocked()
+	return list, p.instance, err
+}
+
+func (p *Partitioner) listLocked() (_ *shard.List, err error) {
+	if p.list == nil {
+		p.list, err = shard.NewList(p.Path, p.Items)
 	}
-	defer d.close()
-	f := &workers{
-		p:       p,
-		own:     own,
-		limits:  limits,
-		log:     s.Logger().With("path", p.Path),
-		timeout: s.Timeout(),
-		cancels: map[string]context.CancelCauseFunc{},
-		exits:   make(chan shardExit),
-	}
-	defer func() {
-		// Leave the group before stopping the workers, because other instances
-		// do not take over the shards of an instance that is still in the
-		// group.
-		now, cancel := context.WithCancel(ctx)
-		cancel()
-		membership.Stop(now) // the canceled context only starts the removal; Run waits for it later
-		panicked, late := f.stopAll()
-		if panicked != nil {
-			panicked.Repanic()
-		}
-		if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-			err = errors.Join(wait.Cause(ctx), err)
-		}
-		err = errors.Join(err, late)
-	}()
-	b := newBalancer(p, s, items, group.members(d.entries()))
-	defer b.close()
-	var retryItems <-chan time.Time
-	for {
-		select {
-		case <-d.changed():
-			// Ignore ErrNoAuth, because a wrong ACL would otherwise stop all
-			// instances at the same time. They keep their shards until the ACL
-			// is corrected.
-			if err := d.advance(); err != nil && !fault.NoAuth(err) {
-				return err
-			}
-			b.setMembers(group.members(d.entries()))
-		case <-p.itemsSet.Notified():
-			next, err := p.items()
-			if err != nil {
-				return err
-			}
-			if next.mark == b.items.mark {
-				continue
-			}
-			switch err := membership.Set(ctx, []byte(p.ID+next.mark)); {
-			case err == nil:
-				b.setItems(next)
-			case call.AtLimit(err): // keep running and retry later, because the old shards still need their owners
-				limits.Warn(ctx, err)
-				retryItems = time.After(call.RetryBackoff.Max)
-			default:
-				return fault.PreferContextError(ctx, err)
-			}
-		case <-retryItems:
-			p.itemsSet.Notify()
-		case <-b.due.C:
-			if wants := b.assign(); wants != nil {
-				f.wants = wants
-				f.reconcile(ctx)
-			}
-		case <-b.twinStays.C:
-			b.log.Warn("members of a Partitioner share an id, and so one share of the shards: give each its own",
-				"id", p.ID)
-		case gone := <-f.exits:
-			if err := f.recordExit(gone); err != nil || f.panicked != nil {
-				return err
-			}
-			f.start(ctx, gone.item)
-		case <-ctx.Done():
-			return wait.Cause(ctx)
-		}
-	}
+	return p.list, err
+}
+
+func (p *Partitioner) layout() *shard.Layout {
+	return shard.NewLayout(p.Path, (&Group{Layout: Shallow}).id)
 }
 
 // Owned returns the sorted names of the shards that this instance is currently
-// working on.
+// working on. It leaves out the shards that are still loading.
 func (p *Partitioner) Owned() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -26,9 +26,9 @@ type shardOwnership struct {
 	calls  sync.WaitGroup
 }
 
-// beginOwnership records that this instance owns a shard, so that Do accepts
-// calls for it. The shard's handover begins when ctx is canceled.
-func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held, log *slog.Logger) *shardOwnership {
+// beginOwnership begins a period of ownership. The shard's handover begins when
+// ctx is canceled.
+func beginOwnership(ctx context.Context, item string, h *Held, log *slog.Logger) *shardOwnership {
 	t := &shardOwnership{held: h, stopped: make(chan struct{})}
 	t.ending, t.end = context.WithCancelCause(ctx)
 	var cancel context.CancelCauseFunc
@@ -37,16 +37,18 @@ func (p *Partitioner) beginOwnership(ctx context.Context, item string, h *Held, 
 		t.unwatch = warnIfStuck(log, item, h.Session().Timeout())
 		t.handOver(cancel)
 	})
-	if p.Addr != "" {
-		go t.obeyRevoke()
-	}
+	go t.obeyRevoke()
+	return t
+}
+
+// addOwnership makes Do accept calls for a shard.
+func (p *Partitioner) addOwnership(item string, t *shardOwnership) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.owned == nil {
 		p.owned = map[string]*shardOwnership{}
 	}
 	p.owned[item] = t
-	return t
 }
 
 // endOwnership begins the shard's handover if it has not begun yet, waits until
@@ -81,8 +83,8 @@ func warnIfStuck(log *slog.Logger, item string, limit time.Duration) (ended func
 }
 
 // obeyRevoke gives up the shard if its lock is revoked, because Revoke
-// overwrites the lock's data, where other instances look up the owner's
-// address.
+// overwrites the lock's data, where other instances look up who the owner
+// is.
 func (t *shardOwnership) obeyRevoke() {
 	select {
 	case <-t.held.Revoked():

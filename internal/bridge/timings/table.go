@@ -62,6 +62,7 @@ type Table struct {
 	kinds  int           // the number of kinds that count toward maxKinds, in all series
 	inUse  map[Place]int // the number of running calls that use each place
 	stuck  map[Queue]int
+	shards map[*shardGauge]int
 
 	inSession [recipes]map[string]*durations // the same runs as in byPath, keyed by the path in the session
 }
@@ -109,7 +110,7 @@ func Of(m *zk.Member) *Table {
 func newTable() *Table {
 	return &Table{
 		byPath: [recipes]map[string]*series{{}, {}, {}}, inUse: map[Place]int{}, stuck: map[Queue]int{},
-		inSession: [recipes]map[string]*durations{{}, {}, {}},
+		inSession: [recipes]map[string]*durations{{}, {}, {}}, shards: map[*shardGauge]int{},
 	}
 }
 

@@ -205,6 +205,7 @@ var machinery = map[string][]string{
 	"throttle":  {"call"},
 	"cas":       {"call", "contend", "fault"},
 	"publish":   {"call", "cas", "contend", "fault"},
+	"shard":     {"call", "cas", "fault", "publish", "subtree"},
 	"queue":     {"call", "cas", "clock", "contend", "fault", "jobrun", "payload", "throttle"},
 }
 

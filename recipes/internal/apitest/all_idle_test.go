@@ -165,7 +165,7 @@ func TestIdleRecipesCostNothing(t *testing.T) {
 				return p.Stop(context.WithoutCancel(ctx))
 			})
 		}},
-		{"Partitioner", 2 + 3, 0, func(i idler) {
+		{"Partitioner", 3 + 2*3, 0, func(i idler) {
 			p := recipes.NewPartitioner(i.s, "/p", "a", []string{"x", "y", "z"})
 			i.waits(func(ctx context.Context) error {
 				return p.Run(ctx, func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })

@@ -912,6 +912,22 @@ var cookbookRuns = map[string]func(t *testing.T, ctx context.Context, m, other *
 			makes("of the next release")))
 		must(t, migrateOnce(ctx, m))
 	},
+	"loadAndSave, pinShard": func(t *testing.T, ctx context.Context, m, _ *zk.Member) {
+		p := recipes.NewPartitioner(m, "/s", "a", []string{"shard-0"})
+		running, stop := context.WithCancel(ctx)
+		defer stop()
+		save := func(ctx context.Context, shard string, h *recipes.Held) error {
+			_, err := h.Fenced().Create(ctx, "/saved", []byte(shard), zk.Persistent)
+			return err
+		}
+		wants(t, loadAndSave(running, p, func(context.Context, string, *recipes.Held) error { stop(); return nil }, save), context.Canceled)
+		holds(t, ctx, sessionOf(t, m), "/saved", "shard-0")
+		pinShard(p, "large")
+		plan, err := p.Planner(ctx, recipes.Fleet{Items: itemNames(2), Hosts: map[string]recipes.Host{"a": {}, "b": {Data: p.Data}}})
+		if err != nil || plan.Owner("shard-0") != "b" || plan.Owner("shard-1") != "a" {
+			t.Errorf("got %v, %v, want shard-0 on b and shard-1 on a", plan, err)
+		}
+	},
 	"routeRequest, serveRequest": func(t *testing.T, ctx context.Context, m, other *zk.Member) {
 		shards := []string{"only"}
 		owner, router := recipes.NewPartitioner(m, "/s", "a", shards), recipes.NewPartitioner(other, "/s", "b", shards)

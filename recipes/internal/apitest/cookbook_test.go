@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"maps"
 	"math"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/zk/zk"
@@ -338,6 +340,34 @@ func shareItems(ctx context.Context, m *zk.Member, work func(context.Context, st
 	p.Addr = "10.0.0.7:8080" // where the other instances reach this one
 	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
 	return p.Run(ctx, work)
+}
+
+func loadAndSave(ctx context.Context, p *recipes.Partitioner, load func(context.Context, string, *recipes.Held) error, save func(context.Context, string, *recipes.Held) error) error {
+	p.Planner = recipes.Even(4) // equal shares, and at most four shards moving at a time
+	p.Load = load               // Do serves a shard only after this has returned
+	return p.Run(ctx, func(ctx context.Context, shard string, h *recipes.Held) error {
+		<-ctx.Done() // the shard is moving, and its last request has finished
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		return save(saving, shard, h) // ctx itself would make every call fail
+	})
+}
+
+func pinShard(p *recipes.Partitioner, size string) {
+	p.Data = size // "large" or "small"
+	p.Planner = func(ctx context.Context, f recipes.Fleet) (recipes.Plan, error) {
+		f.Items = slices.DeleteFunc(f.Items, func(shard string) bool { return shard == "shard-0" })
+		plan, err := recipes.Even(4)(ctx, f)
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range slices.Sorted(maps.Keys(f.Hosts)) {
+			if h := f.Hosts[id]; h.Data == "large" && !h.Leaving {
+				plan["shard-0"] = []string{id}
+			}
+		}
+		return plan, nil
+	}
 }
 
 func routeRequest(ctx context.Context, p *recipes.Partitioner, user string, forward func(ctx context.Context, addr, user string) error) error {

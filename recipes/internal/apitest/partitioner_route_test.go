@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -311,8 +312,8 @@ func TestPartitionerRouteGivesUpOnADepartedOwner(t *testing.T) {
 				}
 				if name == "idempotent" {
 					must(t, err)
-				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) {
-					t.Errorf("it returned %v, want an error that is MaybeApplied and not Canceled", err)
+				} else if !zk.MaybeApplied(err) || errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "leader") {
+					t.Errorf("it returned %v, want an error that is MaybeApplied, not Canceled, and blames no leader", err)
 				}
 				soon(t, "Run does not return", ran)
 			})

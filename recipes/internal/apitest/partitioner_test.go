@@ -228,23 +228,27 @@ func TestRendezvousMovesFewShards(t *testing.T) {
 func TestPartitionerDebouncesChurn(t *testing.T) {
 	onShardFleet(t, 8, func(t *testing.T, ctx context.Context, f *shardFleet) {
 		f.linger = 20 * time.Second
-		a := f.hire(ctx, f.s[1], "a")
-		f.shared(a)
 		g := &recipes.Group{Session: f.s[2], Path: "/app/shards/party", Layout: recipes.Shallow}
 		var assignments atomic.Int32
-		b := recipes.NewPartitioner(f.s[2], "/app/shards", "b", f.items)
-		b.Quiet = 2 * time.Second
-		b.Assign = func(members, items []string) map[string]string {
-			assignments.Add(1)
-			if !slices.IsSorted(members) || !slices.IsSorted(items) {
-				t.Errorf("got %q, %q, want both sorted", members, items)
+		hire := func(s *zk.Session, id string) *worker {
+			p := recipes.NewPartitioner(s, "/app/shards", id, f.items)
+			p.Quiet = 2 * time.Second
+			p.Assign = func(members, items []string) map[string]string {
+				assignments.Add(1)
+				if !slices.IsSorted(members) || !slices.IsSorted(items) {
+					t.Errorf("got %q, %q, want both sorted", members, items)
+				}
+				return recipes.Rendezvous(members, items)
 			}
-			return recipes.Rendezvous(members, items)
+			some, cancel := context.WithCancel(ctx)
+			w := &worker{f: f, p: p, quit: cancel, done: make(chan error, 1)}
+			go func() { w.done <- p.Run(some, w.own) }()
+			return w
 		}
-		some, cancel := context.WithCancel(ctx)
-		done := make(chan error, 1)
-		w := &worker{f: f, p: b, quit: cancel, done: done}
-		go func() { done <- b.Run(some, w.own) }()
+		a := hire(f.s[1], "a")
+		f.shared(a)
+		assignments.Store(0)
+		w := hire(f.s[2], "b")
 		began := time.Now()
 		for i := range 40 {
 			p := join(t, ctx, g, fmt.Sprint("z", i), "")
@@ -514,11 +518,11 @@ func TestPartitionerCost(t *testing.T) {
 		}()
 		time.Sleep(time.Minute)
 		st := m.Stats()
-		if n := m.Applied() - z; n != 4 || st.LinearReads != before.LinearReads {
-			t.Errorf("%d writes, %d rounds, want 4 and 0", n, st.LinearReads-before.LinearReads)
+		if n := m.Applied() - z; n != 10 || st.LinearReads != before.LinearReads { // 3 to join, 4 for the plan, 3 locks
+			t.Errorf("%d writes, %d rounds, want 10 and 0", n, st.LinearReads-before.LinearReads)
 		}
-		if st.Watches != 2+3 {
-			t.Errorf("%d watches, want 5", st.Watches)
+		if st.Watches != 3+2*3 {
+			t.Errorf("%d watches, want 9", st.Watches)
 		}
 		z = m.Applied()
 		time.Sleep(10 * time.Minute)
@@ -528,8 +532,8 @@ func TestPartitionerCost(t *testing.T) {
 		cancel()
 		wants(t, <-done, context.Canceled)
 		synctest.Wait()
-		if n := m.Applied() - z; n != 4 {
-			t.Errorf("%d writes to go, want 4", n)
+		if n := m.Applied() - z; n != 3+3 {
+			t.Errorf("%d writes to go, want 6", n)
 		}
 		residue(t, ctx, c, "/")
 	})

@@ -121,6 +121,14 @@ func (m Member) Lock(ctx context.Context, path string) (Lock, error) {
 	return recipes.NewLock(m.c.Member(0), path).Acquire(ctx)
 }
 
+// Partition returns a Partitioner, and a function that runs it.
+func (m Member) Partition(id string, items []string) (interface{ Owned() []string }, func(context.Context) error) {
+	p := recipes.NewPartitioner(m.c.Member(0), "/shards", id, items)
+	return p, func(ctx context.Context) error {
+		return p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil })
+	}
+}
+
 func (m Member) Write(ctx context.Context) error {
 	s, err := m.c.Member(0).Session(ctx)
 	if err == nil {

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package mixed
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/zk/zk/recipes"
+)
+
+// Three instances are upgraded one by one, and rolled back. After each step, each
+// shard has one owner. While an old instance runs, the shards are where the old
+// release would put them, although the new instances have a Planner.
+func TestReleasesShareShards(t *testing.T) {
+	var items []string
+	for i := range 30 {
+		items = append(items, fmt.Sprint("shard-", i))
+	}
+	type partitioner = interface{ Owned() []string }
+	for name, added := range map[string][]string{"same list ": nil, "longer list ": {"added"}} {
+		run(t, name, "old1 new1 new2", func(e *ensemble) {
+			ids := []string{"a", "b", "c"}
+			all, stops := map[string]partitioner{}, map[string]func(){}
+			start := func(id, release string) {
+				ctx, cancel := context.WithCancel(e.Context())
+				list := items
+				if release == "new1" {
+					list = slices.Concat(items, added)
+				}
+				p, run := e.m[release].(interface {
+					Partition(id string, items []string) (partitioner, func(context.Context) error)
+				}).Partition(id, list)
+				if p, ok := p.(*recipes.Partitioner); ok {
+					p.Planner = recipes.Even(4)
+				}
+				var running sync.WaitGroup
+				running.Go(func() {
+					if err := run(ctx); ctx.Err() == nil {
+						e.Errorf("%s has stopped: %v", id, err)
+					}
+				})
+				all[id], stops[id] = p, func() { cancel(); running.Wait() }
+			}
+			for _, id := range ids {
+				start(id, "old1")
+				defer func() { stops[id]() }()
+			}
+			for step, release := range strings.Fields("new1 new1 new1 old1 old1 old1") {
+				time.Sleep(12 * time.Second)
+				stops[ids[step%3]]()
+				start(ids[step%3], release)
+				time.Sleep(3 * time.Second)
+				want, owned := items, []string(nil)
+				if step < 5 {
+					want = slices.Concat(items, added)
+				}
+				owners := recipes.Rendezvous(ids, items)
+				for id, p := range all {
+					mine := p.Owned()
+					owned = append(owned, mine...)
+					if step == 2 && len(mine) != 10 && len(mine) != 10+len(added) {
+						e.Errorf("after the upgrade %s owns %d shards, want an even share", id, len(mine))
+					}
+					if step != 2 && added == nil && slices.ContainsFunc(mine, func(item string) bool { return owners[item] != id }) {
+						e.Errorf("step %d: %s owns %q, want its share by Rendezvous", step, id, mine)
+					}
+				}
+				if slices.Sort(owned); !slices.Equal(owned, slices.Sorted(slices.Values(want))) {
+					e.Errorf("step %d: %q are owned, want each shard once", step, owned)
+				}
+			}
+		})
+	}
+}

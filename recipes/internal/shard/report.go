@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package shard
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/recipes/internal/call"
+	"github.com/zk/zk/recipes/internal/fault"
+)
+
+// Status implements recipes.ShardStatus.
+type Status struct {
+	Holder
+	Planned, Failed []string
+	LeftOut         bool
+}
+
+// ReadStatus returns the status of every shard of a group, sorted by shard.
+func ReadStatus(ctx context.Context, session *zk.Session, l *Layout) ([]Status, error) {
+	var s *state
+	err := call.InView(ctx, session, func(v *zk.View) error {
+		s = newState(l)
+		for _, root := range []string{l.party, l.locks, l.plan} {
+			for z, err := range v.Walk(root) {
+				if fault.NoNode(err) {
+					break
+				}
+				if err != nil {
+					return err
+				}
+				s.apply(zk.Znode{}, z)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.derive(nil)
+	items := slices.Concat(s.items, slices.Collect(maps.Keys(s.queues)))
+	if len(s.seats) > 0 || !s.legacy { // otherwise the plan is left over from before a rollback
+		items = slices.Concat(items, s.known[s.keys.list].all(), slices.Collect(maps.Keys(s.entries)))
+	}
+	slices.Sort(items)
+	var all []Status
+	failed := s.failedOn(Load)
+	for _, item := range slices.Compact(items) {
+		all = append(all, Status{s.holder(item), s.planned(item), failed[item], s.entries[item].owner == nobody})
+	}
+	return all, nil
+}
+
+// unserved reports whether a shard should be served, and is not.
+func (s *state) unserved(item string) bool {
+	return s.server(item) == 0 && s.entries[item].owner != nobody && (s.offers(item) || s.known[s.keys.list].has(item))
+}
+
+const (
+	// outageLimit is how long a shard may be unserved before it is reported. A
+	// failover takes less with the default session timeout.
+	outageLimit = 30 * time.Second
+
+	// briefService is how long a shard must be served for its outage to be over.
+	// Otherwise a shard that fails after each start would never be reported.
+	briefService = time.Second
+
+	// reportInterval is how often the elected instance looks for such shards,
+	// and maxReported is how many of them it names in the log.
+	reportInterval = 5 * time.Second
+	maxReported    = 10
+)
+
+// outages tracks since when shards have been unserved.
+type outages struct {
+	since map[string]time.Time
+	ended map[string]time.Time // the beginning of each outage that has ended since swept
+	older map[string]time.Time // the same, for the period before
+	swept time.Time
+}
+
+func newOutages() outages { return outages{since: map[string]time.Time{}} }
+
+func (o *outages) note(item string, unserved bool, now time.Time) {
+	since, known := o.since[item]
+	if unserved == known {
+		return
+	}
+	if age := now.Sub(o.swept); age >= briefService || o.ended == nil {
+		o.older, o.ended, o.swept = o.ended, map[string]time.Time{}, now
+		if age >= 2*briefService {
+			o.older = nil
+		}
+	}
+	if !unserved {
+		delete(o.since, item)
+		o.ended[item] = since
+		return
+	}
+	o.since[item] = now
+	for _, recent := range []map[string]time.Time{o.older, o.ended} {
+		if since, ok := recent[item]; ok {
+			o.since[item] = since
+		}
+	}
+}
+
+func (o *outages) items() []string { return slices.Collect(maps.Keys(o.since)) }
+
+// lasting returns the shards that have been unserved for too long.
+func (o *outages) lasting(now time.Time) []string {
+	return slices.DeleteFunc(o.items(), func(item string) bool { return now.Sub(o.since[item]) < outageLimit })
+}
+
+func (in *Instance) countUnserved() int {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return len(in.outages.lasting(time.Now()))
+}
+
+// watchdog logs the problems of a group that no write reports.
+type watchdog struct {
+	*Instance
+	group           int // the state's groupVersion at the last step
+	twin, lists     lasting
+	keys            lasting
+	nextReport      time.Time
+	unservedWarning call.WarningLimit
+}
+
+// lasting detects that a problem has had the same cause for some time.
+type lasting struct {
+	cause int64 // 0 while there is no problem
+	due   time.Time
+}
+
+func (l *lasting) set(cause int64, due time.Time) {
+	if cause != l.cause {
+		l.cause, l.due = cause, due
+	}
+	if cause == 0 {
+		l.due = time.Time{}
+	}
+}
+
+// fire reports true once for each cause, when it is due.
+func (l *lasting) fire(now time.Time) bool {
+	if l.due.IsZero() || now.Before(l.due) {
+		return false
+	}
+	l.due = time.Time{}
+	return true
+}
+
+func (w *watchdog) step(context.Context) (again time.Time, _ error) {
+	now := time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := w.state
+	if w.group != s.groupVersion {
+		w.group = s.groupVersion
+		w.observe(now)
+	}
+	if w.twin.fire(now) {
+		w.log.Warn("members of a Partitioner share an id, and so one share of the shards: give each its own", "id", w.ID)
+	}
+	if w.lists.fire(now) {
+		w.log.Warn("members of a Partitioner were given different items: each item is shared among those who have it")
+	}
+	if w.keys.fire(now) {
+		w.reportKeys()
+	}
+	if s.elected == w.run && len(w.outages.since) > 0 {
+		if !now.Before(w.nextReport) {
+			w.nextReport = now.Add(reportInterval)
+			w.reportUnserved(now)
+		}
+		again = w.nextReport
+	}
+	for _, due := range []time.Time{w.twin.due, w.lists.due, w.keys.due} {
+		if !due.IsZero() && (again.IsZero() || due.Before(again)) {
+			again = due
+		}
+	}
+	return again, nil
+}
+
+func (w *watchdog) observe(now time.Time) {
+	s := w.state
+	var twin, lists, keys int64
+	i := slices.IndexFunc(s.members, func(m member) bool { return m.id == w.ID })
+	if i >= 0 && i+1 < len(s.members) && s.members[i+1].id == w.ID {
+		twin = int64(s.members[i].token)
+	}
+	if s.elected == w.run {
+		if slices.ContainsFunc(s.members, func(m member) bool { return m.list != 0 && m.list != w.list.digest }) {
+			lists = 1
+		}
+		if s.keys.next != 0 {
+			keys = int64(s.keysStat.Mzxid)
+		}
+	}
+	// After a crash, an instance's znodes can stay for two session timeouts,
+	// because a new Raft leader restarts the timeouts of all sessions.
+	w.twin.set(twin, now.Add(2*w.timeout))
+	w.keys.set(keys, now.Add(3*w.timeout))
+	w.lists.set(lists, now.Add(w.Quiet))
+}
+
+func (w *watchdog) reportKeys() {
+	run, waiting := w.state.unacknowledged()
+	for item, queue := range w.state.queues {
+		if i := slices.IndexFunc(queue, func(c contender) bool { return c.Run == run }); waiting && i >= 0 {
+			w.log.Warn("keys cannot move to their new shards: a holder has not acknowledged the list",
+				"shard", item, "holder", queue[i].ID)
+			return
+		}
+	}
+}
+
+func (w *watchdog) reportUnserved(now time.Time) {
+	items := w.outages.lasting(now)
+	if len(items) == 0 || !w.unservedWarning.Allow() {
+		return
+	}
+	slices.Sort(items)
+	for _, item := range items[:min(len(items), maxReported)] {
+		w.log.Warn("shard stays unserved", "shard", item, "assigned", first(w.state.planned(item)), "unserved", len(items))
+	}
+}

@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package recipes
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+)
+
+// Even returns a function for [Partitioner.Planner] that gives all instances the
+// same number of shards, give or take one, with as few moves as possible. It
+// takes at most the given number of shards away from their owners at a time, and
+// waits until they are loaded before it moves more. A number below 1 counts as
+// 1. Shards that have no owner, such as those of an instance that has crashed,
+// are assigned immediately, whatever the limit.
+//
+// If Load fails, Even moves the shard to an instance on which it has not failed.
+// If it has failed on all instances, it is tried again whenever one of them drops
+// out of [Fleet.Failed]. An instance that has failed to load three shards which
+// others could load is given no more shards in the meantime.
+//
+// Even also works on a part of a Fleet. To balance within a zone, or around
+// pinned shards, call it from your own Planner with fewer Items or Hosts.
+func Even(moves int) func(context.Context, Fleet) (Plan, error) {
+	return func(_ context.Context, f Fleet) (Plan, error) {
+		e := newEvenPlan(f, max(moves, 1))
+		e.place()
+		e.drain()
+		e.balance()
+		return e.plan, nil
+	}
+}
+
+// suspectFailures is how many shards an instance must fail to load before Even
+// blames the instance rather than the shards.
+const suspectFailures = 3
+
+// evenPlan is a plan that Even is making.
+type evenPlan struct {
+	fleet   Fleet
+	plan    Plan
+	hosts   map[string]*evenHost
+	staying []*evenHost // sorted by ID
+	budget  int         // how many more shards may start to move
+}
+
+type evenHost struct {
+	Host
+	id       string
+	items    []string // its shards in the plan
+	failures int      // how many shards it has failed to load, although another instance has not
+}
+
+func newEvenPlan(f Fleet, moves int) *evenPlan {
+	e := &evenPlan{fleet: f, plan: make(Plan, len(f.Items)), hosts: map[string]*evenHost{}, budget: moves}
+	for _, id := range slices.Sorted(maps.Keys(f.Hosts)) {
+		h := &evenHost{Host: f.Hosts[id], id: id}
+		e.hosts[id] = h
+		if !h.Leaving {
+			e.staying = append(e.staying, h)
+		}
+	}
+	for item, ids := range f.Failed {
+		for _, id := range ids {
+			if server := f.Serving[item]; e.hosts[id] != nil && server != "" && server != id {
+				e.hosts[id].failures++
+			}
+		}
+	}
+	return e
+}
+
+func (h *evenHost) has(item string) bool {
+	_, missing := slices.BinarySearch(h.Missing, item)
+	return !missing
+}
+
+// These are the ranks of an instance as a home for a shard, the best first.
+const (
+	healthy = iota
+	suspect // it fails to load other shards
+	failed  // it has failed to load this shard
+	unable  // it does not have the shard in its list
+)
+
+func (e *evenPlan) rank(h *evenHost, item string) int {
+	switch {
+	case !h.has(item):
+		return unable
+	case slices.Contains(e.fleet.Failed[item], h.id):
+		return failed
+	case h.failures >= suspectFailures:
+		return suspect
+	}
+	return healthy
+}
+
+// best returns the instance with the fewest shards among those of the best rank.
+func (e *evenPlan) best(item string, among []*evenHost) (best *evenHost, rank int) {
+	rank = unable
+	for _, h := range among {
+		if rank == healthy && len(h.items) >= len(best.items) {
+			continue
+		}
+		if r := e.rank(h, item); r < rank || r == rank && r != unable && len(h.items) < len(best.items) {
+			best, rank = h, r
+		}
+	}
+	return best, rank
+}
+
+func (e *evenPlan) give(item string, to *evenHost) {
+	e.plan[item] = []string{to.id}
+	to.items = append(to.items, item)
+}
+
+// arriving reports whether a shard is on its way to h. A shard that fails there
+// is not, because it would use up one of the moves forever.
+func (e *evenPlan) arriving(item string, h *evenHost) bool {
+	f := e.fleet
+	return f.Serving[item] != h.id && f.Retrying[item] != h.id && !slices.Contains(f.Failed[item], h.id)
+}
+
+// place keeps the shards where they are if it can, and finds a home for the rest.
+func (e *evenPlan) place() {
+	var homeless []string
+	for _, item := range e.fleet.Items {
+		h := e.hosts[e.fleet.Plan.Owner(item)]
+		if h != nil && h.has(item) && (e.fleet.Serving[item] == h.id || !h.Leaving && e.rank(h, item) != failed) {
+			e.keep(item, h)
+		} else {
+			homeless = append(homeless, item)
+		}
+	}
+	for _, item := range homeless {
+		from := e.hosts[e.fleet.Plan.Owner(item)]
+		to, rank := e.best(item, e.staying)
+		if from != nil && from.has(item) && (rank == unable || rank == failed && !from.Leaving) {
+			to = from
+		}
+		if to != nil {
+			e.keep(item, to)
+		}
+	}
+}
+
+func (e *evenPlan) keep(item string, h *evenHost) {
+	e.give(item, h)
+	if e.arriving(item, h) {
+		e.budget--
+	}
+}
+
+// drain moves the shards of the instances that are leaving.
+func (e *evenPlan) drain() {
+	for _, id := range slices.Sorted(maps.Keys(e.hosts)) {
+		if from := e.hosts[id]; from.Leaving {
+			for i := 0; i < len(from.items) && e.budget > 0; i++ {
+				if to, _ := e.best(from.items[i], e.staying); to != nil {
+					e.give(from.items[i], to)
+					e.budget--
+				}
+			}
+		}
+	}
+}
+
+// balance moves shards from the fullest instances to the emptiest.
+func (e *evenPlan) balance() {
+	for e.budget > 0 && e.moveOne() {
+		e.budget--
+	}
+}
+
+func (e *evenPlan) moveOne() bool {
+	hosts := slices.Clone(e.staying)
+	slices.SortStableFunc(hosts, func(a, b *evenHost) int { return cmp.Compare(len(b.items), len(a.items)) })
+	for _, from := range hosts {
+		emptier := slices.IndexFunc(hosts, func(h *evenHost) bool { return len(h.items)+1 < len(from.items) })
+		if emptier < 0 {
+			return false
+		}
+		for i, item := range from.items {
+			if e.fleet.Serving[item] != from.id {
+				continue
+			}
+			if to, rank := e.best(item, hosts[emptier:]); rank == healthy {
+				from.items = slices.Delete(from.items, i, i+1)
+				e.give(item, to)
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -115,7 +115,7 @@ type Partitioner struct {
 	//
 	// Only the elected instance calls Assign. While the lists of shards differ,
 	// it calls Assign once for each set of shards that the same instances have.
-	// If Assign panics, the panic is logged, and the last plan stays in effect.
+	// If Assign panics, Run panics with the same value.
 	Assign func(members, items []string) map[string]string
 
 	// Planner, if not nil, makes the plan instead of Assign. [Even] suits most

@@ -247,6 +247,8 @@ func (f *workers) obey(ctx, following context.Context, goOn func() bool) error {
 				return err
 			}
 			f.start(gone.item)
+		case err := <-f.in.Panics():
+			return f.recordPanic(err)
 		case <-following.Done():
 			return context.Cause(following)
 		case <-ctx.Done():

@@ -94,10 +94,12 @@ func (c *coordinator) assign() (again time.Time) {
 	if !a.equal(c.assigned) {
 		c.assigned, c.plan, c.compared = a, nil, -1
 		if len(a.lists) > 0 {
-			c.warn(fault.Isolate(func() error {
-				c.plan = a.plan(c.Assign)
-				return nil
-			}))
+			if err := fault.Isolate(func() error { c.plan = a.plan(c.Assign); return nil }); err != nil {
+				select {
+				case c.panics <- err:
+				default: // Run is already stopping
+				}
+			}
 		}
 	}
 	c.current = c.plan != nil
@@ -140,8 +142,8 @@ func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 	})
 	c.pause = time.Duration(len(items)) * pausePerShard
 	if err != nil {
-		if ctx.Err() == nil {
-			c.warn(err)
+		if ctx.Err() == nil && c.failures.Allow() {
+			c.log.Warn("cannot plan the shards: the last plan stays in effect", "err", err)
 		}
 		return c.askAgain
 	}
@@ -149,13 +151,6 @@ func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 	defer c.mu.Unlock()
 	c.plan, c.current = s.complete(plan, items, among), slices.Equal(items, s.items)
 	return c.askAgain
-}
-
-func (c *coordinator) warn(err error) {
-	if err != nil && c.failures.Allow() {
-		c.log.Warn("cannot plan the shards: the last plan stays in effect", "err", err)
-		fault.LogPanic(c.log, "the function that plans the shards panicked", err)
-	}
 }
 
 // storePlan writes the entries that differ from the plan.

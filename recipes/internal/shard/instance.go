@@ -54,6 +54,7 @@ type Instance struct {
 	withdraw     context.CancelFunc
 	goroutines   sync.WaitGroup
 	reassigned   call.Notifier
+	panics       chan error
 
 	mu             sync.Mutex // guards the fields below
 	tree           *subtree.Tree
@@ -79,6 +80,7 @@ func NewInstance(cfg Config, s *zk.Session, list *List) *Instance {
 		Config: cfg, run: hex.EncodeToString(random[:]), first: s, log: s.Logger().With("path", cfg.Path),
 		timeout: s.Timeout(), began: time.Now(), state: newState(cfg.Layout), outages: newOutages(), list: list,
 		mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
+		panics: make(chan error, 1),
 	}
 	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, log: in.log}
 	in.gate = gate{patience: in.timeout, calls: map[*Pass]struct{}{}, drained: func() {
@@ -223,6 +225,9 @@ func (in *Instance) SetList(list *List) {
 	}
 	in.wakeLocked()
 }
+
+// Panics returns a channel that delivers a *fault.PanicError if Assign panics.
+func (in *Instance) Panics() <-chan error { return in.panics }
 
 // Reassigned returns a channel that delivers when Reassignments has news.
 func (in *Instance) Reassigned() <-chan struct{} { return in.reassigned.Notified() }

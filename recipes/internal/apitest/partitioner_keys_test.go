@@ -58,7 +58,8 @@ func TestRolloutOfAListGivesEachKeyOneOwner(t *testing.T) {
 					all, owned := []*recipes.Partitioner{c.get("a"), c.get("b"), c.get("c")}, 0
 					for _, p := range all {
 						mine := p.Owned()
-						if owned += len(mine); len(mine) > 20 || slices.ContainsFunc(mine, func(item string) bool { return !slices.Contains(p.Items, item) }) {
+						owned += len(mine)
+						if len(mine) > 20 || slices.ContainsFunc(mine, func(item string) bool { return !slices.Contains(p.Items, item) }) {
 							t.Errorf("step %d: %s owns %q, want a share of its own list", step, p.ID, mine)
 						}
 					}
@@ -170,6 +171,30 @@ func TestStuckShardHoldsUpNoKeys(t *testing.T) {
 		if got := servers(ctx, "shard-1", b); !slices.Equal(got, []string{"shard-1"}) {
 			t.Errorf("the new shard's key is served under %q, want shard-1", got)
 		}
+	})
+}
+
+// An instance that cannot read which list is in effect serves no key under a lock
+// that it takes afterwards, because the list may have changed without it.
+func TestNewLockServesNoKeysByAnOldList(t *testing.T) {
+	onCrew(t, nil, func(t *testing.T, ctx context.Context, c *crew) {
+		operator, err := c.c.Member(0).NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("ops:secret")}}})
+		must(t, err)
+		a := c.start("a", 12)
+		c.start("b", 12)
+		time.Sleep(2 * time.Second)
+		_, err = operator.SetACL(ctx, "/shards/plan/keys", zk.CreatorACL(), zk.AnyVersion)
+		must(t, err)
+		c.stop("b")
+		c.shares(time.Minute, 12)
+		must(t, a.Do(ctx, shareOf("a", "b")[0], keepItem))
+		wants(t, a.Do(ctx, shareOf("b", "a")[0], keepItem), recipes.ErrNotOwner)
+		if !c.log.Has("cannot store the plan") {
+			t.Error("the log has no warning")
+		}
+		_, err = operator.SetACL(ctx, "/shards/plan/keys", zk.OpenACL(), zk.AnyVersion)
+		must(t, err)
+		must(t, c.request(ctx, a, shareOf("b", "a")[0]))
 	})
 }
 

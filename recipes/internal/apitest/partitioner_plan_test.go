@@ -102,7 +102,8 @@ func (c *crew) shares(after time.Duration, want ...int) {
 	for id := range c.stops {
 		got = append(got, len(c.get(id).Owned()))
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		c.t.Errorf("shares %v, want %v", got, want)
 	}
 }
@@ -288,7 +289,8 @@ func TestPlannerPlacesByDataAndKeepsItsPlan(t *testing.T) {
 		c.stop("a")
 		copiesSeen.Store(false)
 		c.start("c", 3)
-		if time.Sleep(2 * time.Second); !copiesSeen.Load() {
+		time.Sleep(2 * time.Second)
+		if !copiesSeen.Load() {
 			t.Error("the plan has not survived a restart of all instances")
 		}
 	})

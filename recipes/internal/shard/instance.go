@@ -163,6 +163,10 @@ func (in *Instance) Changed() <-chan struct{} {
 	return in.changed
 }
 
+// maxConflicts is how many writes in a row may conflict before that counts as a
+// failure. It happens if an ACL hides a znode that has to be written.
+const maxConflicts = 12
+
 // repeat calls step after each change, and at the time that step returns unless
 // that is zero, until ctx is done. If step fails, repeat logs the error and
 // backs off. It never gives up, because whatever refuses one instance's write
@@ -178,9 +182,10 @@ func (in *Instance) repeat(ctx context.Context, step func(context.Context) (agai
 		case errors.Is(err, errCramped):
 			continue
 		default:
+			passing := outdated(err) && attempt < maxConflicts
 			if call.AtLimit(err) {
 				in.Limits.Warn(ctx, err)
-			} else if !outdated(err) && !fault.SessionOver(err) && ctx.Err() == nil && warnings.Allow() {
+			} else if !passing && !fault.SessionOver(err) && ctx.Err() == nil && warnings.Allow() {
 				in.log.Warn("cannot store the plan of the shards; retrying", "err", err)
 			}
 			retry := time.Now().Add(call.RetryBackoff.Bound(attempt))
@@ -188,7 +193,7 @@ func (in *Instance) repeat(ctx context.Context, step func(context.Context) (agai
 				again = retry
 			}
 			attempt++
-			if !outdated(err) { // so that not every change causes a write that fails
+			if !passing { // so that not every change causes a write that fails
 				wait.Sleep(ctx, call.RetryBackoff.Base)
 			}
 		}

@@ -166,7 +166,8 @@ func (w *watchdog) step(context.Context) (again time.Time, _ error) {
 		w.observe(now)
 	}
 	if w.twin.fire(now) {
-		w.log.Warn("members of a Partitioner share an id, and so one share of the shards: give each its own", "id", w.ID)
+		w.log.Warn("members of a Partitioner share an id, and so one share of the shards: give each its own",
+			"id", w.ID)
 	}
 	if w.lists.fire(now) {
 		w.log.Warn("members of a Partitioner were given different items: each item is shared among those who have it")
@@ -229,6 +230,7 @@ func (w *watchdog) reportUnserved(now time.Time) {
 	}
 	slices.Sort(items)
 	for _, item := range items[:min(len(items), maxReported)] {
-		w.log.Warn("shard stays unserved", "shard", item, "assigned", first(w.state.planned(item)), "unserved", len(items))
+		w.log.Warn("shard stays unserved",
+			"shard", item, "assigned", first(w.state.planned(item)), "unserved", len(items))
 	}
 }

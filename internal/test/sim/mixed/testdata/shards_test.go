@@ -71,7 +71,8 @@ func TestReleasesShareShards(t *testing.T) {
 						e.Errorf("step %d: %s owns %q, want its share by Rendezvous", step, id, mine)
 					}
 				}
-				if slices.Sort(owned); !slices.Equal(owned, slices.Sorted(slices.Values(want))) {
+				slices.Sort(owned)
+				if !slices.Equal(owned, slices.Sorted(slices.Values(want))) {
 					e.Errorf("step %d: %q are owned, want each shard once", step, owned)
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,16 +134,30 @@ func TestKeysWaitForAHolderThatIsCutOff(t *testing.T) {
 		client, err := c.Client(ctx, "far")
 		must(t, err)
 		a, far := routable(c.Member(0), "a", itemNames(4)), routable(client, "far", itemNames(4))
-		a.Planner, far.Planner = recipes.Even(1), recipes.Even(1)
+		var paused atomic.Bool // keys do not move before there is a plan for the new list
+		a.Planner = func(_ context.Context, f recipes.Fleet) (recipes.Plan, error) {
+			if paused.Load() {
+				return nil, errEnough
+			}
+			for _, item := range f.Items {
+				f.Plan[item] = []string{"a"}
+				if slices.Contains(itemNames(4), item) {
+					f.Plan[item] = []string{"far"}
+				}
+			}
+			return f.Plan, nil
+		}
 		defer runShards(t, ctx, a, keepItem)()
 		time.Sleep(100 * time.Millisecond)
 		defer runShards(t, ctx, far, keepItem)()
 		time.Sleep(2 * time.Second)
+		paused.Store(true)
 		must(t, far.SetItems(itemNames(16)))
+		must(t, a.SetItems(itemNames(16)))
 		time.Sleep(time.Second)
 		c.ClientNetwork().Isolate("far")
 		defer c.ClientNetwork().Heal()
-		must(t, a.SetItems(itemNames(16)))
+		paused.Store(false)
 		for range 150 {
 			time.Sleep(100 * time.Millisecond)
 			for _, key := range moving {

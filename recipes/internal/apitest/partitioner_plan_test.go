@@ -346,7 +346,8 @@ func TestEvenLeavesAFailingFunctionInPlace(t *testing.T) {
 			return nil
 		})
 		time.Sleep(3 * time.Second)
-		c.owns(c.start("b", 8), 40*time.Second, 4)
+		c.owns(c.start("b", 8), 100*time.Millisecond, 4)
+		time.Sleep(40 * time.Second)
 		if f, _ := a.Fleet(); f.Plan.Owner("shard-7") != "a" || !c.log.Has("shard=shard-7 assigned=a") {
 			t.Errorf("shard-7 is planned on %q, want a and a warning", f.Plan["shard-7"])
 		}

@@ -142,7 +142,7 @@ func (c candidates) add(dir, kind string) { c[dir] = cmp.Or(kind, c[dir]) }
 // If there are more than maxEphemerals ephemeral znodes, it stops early, and
 // its second result is false.
 func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candidates, all bool) {
-	locks := slices.ContainsFunc(kinds, func(k string) bool { return k != kindQueue && k != kindSchedule })
+	locks := slices.ContainsFunc(kinds, hasHolders)
 	dirs, left := candidates{}, maxEphemerals
 	for _, id := range slices.Sorted(maps.Keys(f.names)) {
 		if f.names[id].Ephemerals == 0 {
@@ -155,7 +155,7 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candida
 				return dirs, false
 			}
 			part, dir := recipes.PartOf(zkpath.Base(p)), zkpath.Parent(p)
-			if part == recipes.PartNone && zkpath.Base(dir) != layout.QueueWaiters {
+			if base := zkpath.Base(dir); part == recipes.PartNone && base != layout.QueueWaiters && base != layout.ShardParty {
 				continue
 			}
 			if kind := internalDirs[zkpath.Base(dir)]; kind != "" {
@@ -186,6 +186,8 @@ var internalDirs = map[string]string{
 	layout.SemaphoreLeases:  kindSemaphore,
 	layout.SemaphoreWaiters: kindSemaphore,
 	layout.CronRunners:      kindSchedule,
+	layout.ShardParty:       kindPartitioner,
+	layout.ShardPlan:        kindPartitioner,
 }
 
 // isInternal reports whether dir is a subdirectory of the recipe at its
@@ -196,7 +198,8 @@ func (f *finder) isInternal(dir string) bool {
 		return false
 	}
 	kind, _ := f.classify(zkpath.Parent(dir))
-	return kind == owner
+	// internalDirs cannot list ShardLocks, because a semaphore uses the same name.
+	return kind == owner || kind == kindPartitioner && zkpath.Base(dir) == layout.ShardLocks
 }
 
 // scanResult lists the recipes that one scan of the tree has found.
@@ -328,6 +331,8 @@ func (f *finder) classify(dir string) (string, error) {
 		kind = kindSemaphore
 	case names[layout.CronStatus]:
 		kind = kindSchedule
+	case f.isPartitioner(dir, names):
+		kind = kindPartitioner
 	case queued != "":
 		// A name such as block-0000000001 may belong to ordinary data as well
 		// as to a lock's contender, so require the znode to be ephemeral.

@@ -55,7 +55,7 @@ func (certifiedTransport) Certificates(context.Context) []*x509.Certificate {
 
 // scrapeEveryMetric returns the metrics of a leader, with those that appear only
 // sometimes. It has a certificate, a disk of known size, a schedule that has run,
-// a lock, a queue with a stuck job, and a slow follower.
+// a lock, a Partitioner, a queue with a stuck job, and a slow follower.
 func scrapeEveryMetric(t *testing.T) (scrape string) {
 	cfg := zktest.Config{Configure: func(_ int, cfg *zk.Config) { cfg.Transport = certifiedTransport{cfg.Transport} }}
 	rig.Bubble(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -64,6 +64,8 @@ func scrapeEveryMetric(t *testing.T) (scrape string) {
 		c.ResizeDisk(leader, 1<<30)
 		runOnce(ctx, s, "/cron", nil)
 		must(t, recipes.NewLock(s, "/lock").Do(ctx, func(context.Context, *recipes.Held) error { return nil }))
+
+		defer runShards(ctx, recipes.NewPartitioner(s, "/shards", "a", []string{"0"}))()
 
 		q, finish := recipes.NewQueue[string](s, "/queue"), make(chan struct{})
 		must(t, q.PutAll(ctx, "quick", "stuck"))

@@ -34,14 +34,14 @@ var timingMetrics = map[timings.Recipe]struct{ summary, histogram, oldest, label
 		"Runs of scheduled jobs on this member."},
 }
 
-// recipeMetrics returns the metrics of locks, queues and schedules, sorted by
-// name.
+// recipeMetrics returns the metrics of locks, queues, schedules and shards,
+// sorted by name.
 func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) {
-	complete := false
+	complete, unserved := false, timings.Of(h.Member).UnservedShards()
 	s, err := h.Member.ReadOnlySession(zk.SessionConfig{Name: "metrics", Auth: h.MetricsAuth}) // needs no quorum
 	if err == nil {
 		defer s.Close()
-		list, complete = h.storedRecipeMetrics(ctx, s)
+		list, complete = h.storedRecipeMetrics(ctx, s, unserved)
 	} else if errors.Is(err, zk.ErrAuthFailed) || errors.Is(err, zk.ErrBadArguments) {
 		return nil, reject(http.StatusInternalServerError, "AuthFailed", "invalid Handler.MetricsAuth: "+err.Error())
 	}
@@ -49,6 +49,7 @@ func (h *Handler) recipeMetrics(ctx context.Context) (list []metric, err error) 
 		name: "zk_recipes_search_complete", kind: gauged, value: oneIf(complete),
 		help: "0 if the tree is too large to search all of it for queues and schedules, or cannot be read.",
 	})
+	list = append(list, shardMetrics(unserved)...)
 	table := timings.Of(h.Member)
 	for _, r := range table.Read() {
 		list = append(list, runMetrics(r)...)
@@ -103,14 +104,17 @@ func runMetrics(r timings.Reading) []metric {
 // from the tree, through the session s. Known queues and schedules that get no
 // metrics, for example because s may not read them, are counted in the metric
 // zk_recipes_omitted. If the member cannot serve reads, storedRecipeMetrics
-// returns nothing.
-func (h *Handler) storedRecipeMetrics(ctx context.Context, s *zk.Session) (list []metric, complete bool) {
+// returns nothing. It adds the Partitioners that it finds to unserved.
+func (h *Handler) storedRecipeMetrics(
+	ctx context.Context, s *zk.Session, unserved map[string]int,
+) (list []metric, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	kinds := []string{kindQueue, kindSchedule}
 	var found, closed []place
 	err := withFinder(ctx, h.Member, s, func(f *finder) (err error) {
-		found, complete, err = f.search(ctx, &h.recipeCache, Caller{Auth: h.MetricsAuth}.identity(), "/", kinds)
+		caller := Caller{Auth: h.MetricsAuth}.identity()
+		found, complete, err = f.search(ctx, &h.recipeCache, caller, "/", append(kinds, kindPartitioner))
 		closed = f.closed
 		return err
 	})
@@ -142,6 +146,7 @@ func (h *Handler) storedRecipeMetrics(ctx context.Context, s *zk.Session) (list 
 			help: "Known queues or schedules without gauges: beyond the first 100, or not readable.",
 		})
 	}
+	h.shardOutages.count(ctx, s, pathsOf(found, kindPartitioner), unserved)
 	return list, complete
 }
 

@@ -155,3 +155,8 @@ groups:
         expr: time() - zk_cron_next_run_timestamp_seconds > 600 unless ignoring (schedule) zk_is_leader == 0
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.schedule }} is {{ $value | humanizeDuration }} overdue: no instance runs it, or its last run has not ended."}
+      - alert: ZkShardsUnserved # aggregates, because an ACL may hide the shards from a leader that runs no instance
+        expr: max by (namespace, job, partitioner) (zk_unserved_shards) > 0 # add any other label that tells your ensembles apart
+        for: 2m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $value }} shards of {{ $labels.partitioner }} stay unserved: zkctl shards --unserved lists them."}

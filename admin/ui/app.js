@@ -10,6 +10,7 @@ import { onNavigate, place, unsaved } from "./place.js";
 import { queues } from "./queues.js";
 import { locks } from "./recipes.js";
 import { schedules } from "./schedules.js";
+import { shards } from "./shards.js";
 import { tree } from "./tree.js";
 
 /** @typedef {import("./api.js").Status} Status */
@@ -35,6 +36,7 @@ const pages = [
   { name: "recipes", title: "Locks", icon: "M7 11V8a5 5 0 0 1 10 0v3M5 11h14v9H5z", show: locks },
   { name: "queues", title: "Queues", icon: "M4 6h16M4 12h16M4 18h9M17 15l3 3-3 3", show: queues },
   { name: "schedules", title: "Schedules", icon: "M12 4a8 8 0 1 0 0 16 8 8 0 0 0 0-16M12 8v4l3 2", show: schedules },
+  { name: "shards", title: "Shards", icon: "M4 4h7v7H4zM13 4h7v7h-7zM4 13h7v7H4zM13 13h7v7h-7z", show: shards },
   { name: "sessions", title: "Sessions", icon: "M4 6h16v10H4zM9 20h6M12 16v4", show: sessions },
   { name: "members", title: "Members", icon: "M12 4v5M12 9l-6 6M12 9l6 6M9 4h6M4 15h4v4H4zM16 15h4v4h-4z", show: members },
 ];
@@ -139,7 +141,7 @@ document.addEventListener("keydown", (ev) => {
   else if (ev.key === "/") {
     ev.preventDefault();
     /** @type {HTMLInputElement | null} */ (document.querySelector("main input[type=search]"))?.focus();
-  } else if (ev.key === "?") say("1 to 7: pages · /: search · in the tree: arrows, Enter, Home, End · e: edit · Esc: cancel");
+  } else if (ev.key === "?") say("1 to 8: pages · /: search · in the tree: arrows, Enter, Home, End · e: edit · Esc: cancel");
 });
 onNavigate(route);
 

@@ -9,6 +9,7 @@
 //   - watchqueue gives the watch of a Cache a larger event buffer.
 //   - timings carries the recipes' metrics to package admin.
 //   - jobjson is the JSON in which the REST API and zkctl show jobs.
+//   - shardjson is the JSON in which they show shards.
 //   - backdate tells a queue when a job entered the SQL outbox.
 //
 // Of the other internal packages, they may import only those in util and

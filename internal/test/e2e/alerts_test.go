@@ -60,6 +60,10 @@ var alertCases = []struct{ name, series, want string }{
 	{"jobs keep failing, and run in between", `a zk_queue_failing_jobs{queue="/q"} 2x9 0 2x9`, "ZkQueueFailing"},
 	{"a short outage has failed some jobs", `a zk_queue_failing_jobs{queue="/q"} 0x12 9x4 0x2`, ""},
 	{"a job ignores its timeout", `a zk_stuck_jobs{queue="/q"} 1x20`, "ZkJobStuck"},
+	{"shards stay unserved, which each member reports", `
+		a zk_unserved_shards{partitioner="/p"} 2x20; b zk_unserved_shards{partitioner="/p"} 2x20
+		s zk_unserved_shards{partitioner="/p"} 0x20`, "ZkShardsUnserved"},
+	{"a shard has taken a minute to load", `a zk_unserved_shards{partitioner="/p"} 0x18 1 1`, ""},
 	{"a stopped member", `a zk_up 0x20; a zk_state_hash_mismatches_total 1x20`, "ZkMemberStopped ZkStateDiffers"},
 	{"a slow disk", `
 		a zk_is_leader 0x20; b zk_is_leader 1x20

@@ -217,6 +217,7 @@ func (a *app) commands() *cobra.Command {
 	add("Job queues and schedules",
 		(&queueCommands{a.conn, a.out, a.stdin}).command(), (&scheduleCommands{a.conn, a.out}).command(),
 	)
+	add("Shards", shardsCommand(a.conn, a.out))
 	add("Servers and members",
 		ensemble.statusCommand(), ensemble.topCommand(), ensemble.membersCommand(),
 		ensemble.sessionsCommand(), ensemble.wordCommand(), ensemble.configCommand(),

@@ -106,6 +106,7 @@ var inputRules = map[string]inputRule{
 	"set":                  {globals: sessionFlags, json: true, emptyFrom: 2},
 	"setAcl":               sessionRule(),
 	"setquota":             sessionRule(),
+	"shards":               sessionRule(),
 	"stat":                 sessionRule(),
 	"sync":                 sessionRule(),
 	"watch":                sessionRule(),

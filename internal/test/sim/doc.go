@@ -36,10 +36,13 @@
 //   - It compares znodes with the values that their owners last wrote.
 //   - It compares timestamps and sequence numbers with zxids.
 //   - It compares the members with each other.
+//   - It compares the locks under which a Partitioner serves the same key,
+//     while the list of shards and the plan keep changing.
 //
 // After all faults have been healed, writes must succeed, and so must every
-// call that is waiting in a recipe. To show that the checkers can detect a
-// violation, each of them has a test that feeds it invalid histories.
+// call that is waiting in a recipe. Every shard must be served again. To show
+// that the checkers can detect a violation, each of them has a test that feeds
+// it invalid histories.
 //
 // # Other simulations
 //
@@ -49,6 +52,8 @@
 // their disks, while other members are down, slow or partitioned. The callers
 // in this test only write, and every member must end up with every write. The
 // test compares the members' whole trees at equal zxids, and again at the end.
+//
+// TestKeysHaveOneOwner runs only the sharded service of the main simulation.
 //
 // TestLastingFaults heals the faults of only a majority of the voters, and
 // leaves the other members degraded. The healthy members and a client must keep

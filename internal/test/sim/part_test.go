@@ -69,6 +69,7 @@ func (r *run) kinds() []part {
 		r.prefetchPart(),
 		r.writeOrderPart(),
 		r.tenantsPart(),
+		r.keysPart(),
 	}
 }
 

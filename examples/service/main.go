@@ -26,6 +26,7 @@
 // You can send requests to any instance:
 //
 //	curl '127.0.0.1:8001/hello?user=ada'
+//	curl -u root:PASSWORD 127.0.0.1:8001/zk/api/v1/shards/service/shards
 //	curl -X PUT 127.0.0.1:8001/settings -d '{"Greeting": "Hi", "Shards": 64}'
 //	curl -X POST '127.0.0.1:8001/mail?to=ada@example.com&key=welcome-ada'
 //	curl 127.0.0.1:8001/mail/welcome-ada            # its status; DELETE cancels it

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -25,7 +26,8 @@ func needsSIGTERM(t *testing.T) {
 }
 
 // Three instances with 1,000 shards are restarted one after the other, and then
-// one is killed. No routed request fails, and no report is made twice.
+// one is killed. No routed request fails, the shares become equal again, and no
+// report is made twice.
 func TestRollingRestartLosesNoRequest(t *testing.T) {
 	testsize.SkipByDefault(t, "it restarts real processes under load")
 	needsSIGTERM(t)
@@ -77,6 +79,12 @@ func TestRollingRestartLosesNoRequest(t *testing.T) {
 		f.awaitPage(in, "/zk/readyz", "")
 		in.balancer.Unlock()
 		awaitOwners("all instances to own shards", all)
+		f.await("equal shares", func() bool {
+			page, _ := f.call(in, "GET", "/zk/api/v1/shards/service/shards?limit=1000", "")
+			return !slices.ContainsFunc(f.instances, func(in *instance) bool {
+				return strings.Count(page, `"addr":"`+in.args.Web+`"`) < 333
+			})
+		})
 	}
 	awaitOwners("all instances to own shards", all)
 	for _, in := range f.instances {
@@ -156,6 +164,7 @@ func TestServiceRunsStandalone(t *testing.T) {
 	in := f.instances[0]
 	f.mustCall(in, "PUT", "/settings", `{"Greeting": "Hi", "Shards": 1}`)
 	f.awaitPage(in, "/hello?user=ada", "^Hi, ada, from shard-0 ")
+	f.awaitPage(in, "/hello?user=bob", `^Hi, bob, from shard-0 \(visit ([2-9]|\d\d+)\)`)
 	if _, err := f.call(in, "PUT", "/settings", `{"Greeting": "Bad", "Shards": 0}`); !strings.Contains(fmt.Sprint(err), "400") {
 		t.Errorf("invalid settings: %v, want status 400", err)
 	}

@@ -8,16 +8,20 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
 )
 
-// shards spreads users over the instances.
+// shards spreads users over the instances. Each shard has a state in its
+// owner's memory, which here is only the number of visits since it was loaded.
 type shards struct {
 	*recipes.Partitioner
 	settings *recipes.Live[settings]
+	visits   *sync.Map // an *atomic.Int64 for each shard that is loaded
 }
 
 // openShards sets up the shards. It blocks until it can read the settings,
@@ -28,11 +32,13 @@ func openShards(ctx context.Context, m *zk.Member, addr string) (shards, error) 
 		return shards{}, err
 	}
 	p := recipes.NewPartitioner(m, "/service/shards", m.ID(), shardNames(live.Get().Shards))
-	p.Addr, p.Quiet = addr, 200*time.Millisecond // requests wait about this long while a shard moves
-	// Without Retry, a shard that cannot be loaded would stop its owner, move
-	// to the next instance, and stop that instance too, until none is left.
+	s := shards{p, live, new(sync.Map)}
+	p.Addr, p.Load = addr, s.load
+	p.Planner = recipes.Even(50)     // equal shares, and at most 50 shards on the move
+	p.Quiet = 200 * time.Millisecond // the first plan waits this long for other instances
+	// Without Retry, an error of one shard's function would stop the instance.
 	p.Retry = &recipes.Backoff{Base: time.Second, Max: time.Minute}
-	return shards{p, live}, nil
+	return s, nil
 }
 
 func shardNames(n int) (names []string) {
@@ -42,9 +48,18 @@ func shardNames(n int) (names []string) {
 	return names
 }
 
+// load runs under the shard's lock, before Do serves the shard. If it fails,
+// Even moves the shard to another instance.
+func (s shards) load(_ context.Context, shard string, _ *recipes.Held) error {
+	s.visits.Store(shard, new(atomic.Int64)) // a real service would read the shard's state from its database
+	return nil
+}
+
 func (s shards) run(ctx context.Context) error {
 	return s.Run(ctx, func(ctx context.Context, shard string, _ *recipes.Held) error {
-		return nil // a shard with state would load it here, wait for ctx, and save it
+		<-ctx.Done() // the shard has moved or is lost, or this instance is stopping
+		s.visits.Delete(shard)
+		return nil
 	})
 }
 
@@ -81,7 +96,12 @@ func (s shards) hello(r *http.Request) (answer string, err error) {
 func (s shards) owned(r *http.Request) (answer string, err error) {
 	user := r.FormValue("user")
 	err = s.Do(r.Context(), user, func(_ context.Context, shard string, _ *recipes.Held) error {
-		answer = fmt.Sprintf("%s, %s, from %s at %s\n", s.settings.Get().Greeting, user, shard, s.Addr)
+		state, ok := s.visits.Load(shard)
+		if !ok { // the shard's lock has been lost during this call
+			return recipes.ErrNotOwner
+		}
+		n := state.(*atomic.Int64).Add(1)
+		answer = fmt.Sprintf("%s, %s, from %s (visit %d) at %s\n", s.settings.Get().Greeting, user, shard, n, s.Addr)
 		return nil
 	})
 	return answer, err

@@ -15,6 +15,7 @@
 //	cd bench && go test -run '^$' -bench Floor -benchtime 1x
 //	cd bench && go test -run '^$' -bench Zones -benchtime 1x
 //	cd bench && go test -run Cost -v
+//	cd bench && go test ./shards -bench . -benchtime 1x -timeout 30m
 //
 // All servers run on the local machine, and a system that is not installed is
 // skipped. The package is a separate module, so that users of zk do not depend

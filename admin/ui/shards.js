@@ -18,7 +18,7 @@ const unservedHref = (/** @type {string} */ path) => `${href("shards", path)}?un
 /** Sums up a Partitioner's shards, with a link to the unserved ones. @param {string} path @param {ShardCounts} [c] */
 export const shardCounts = (path, c) => (!c ? ["No shards can be read"] : [
   `${many(c.total, "shard")} on ${many(c.owners, "instance")}, `, c.leftOut > 0 && `${count(c.leftOut)} left out by the plan, `,
-  c.unserved ? h("a", { class: "late", href: unservedHref(path) }, `${count(c.unserved)} unserved`) : "none unserved",
+  c.unserved ? h("a", { class: "late nowrap", href: unservedHref(path) }, `${count(c.unserved)} unserved`) : "none unserved",
 ]);
 
 /** @param {Shard} s */

@@ -155,10 +155,11 @@ func (f *finder) occupiedDirs(ctx context.Context, kinds []string) (dirs candida
 				return dirs, false
 			}
 			part, dir := recipes.PartOf(zkpath.Base(p)), zkpath.Parent(p)
-			if base := zkpath.Base(dir); part == recipes.PartNone && base != layout.QueueWaiters && base != layout.ShardParty {
+			base := zkpath.Base(dir)
+			if part == recipes.PartNone && base != layout.QueueWaiters && base != layout.ShardParty {
 				continue
 			}
-			if kind := internalDirs[zkpath.Base(dir)]; kind != "" {
+			if kind := internalDirs[base]; kind != "" {
 				dirs.add(zkpath.Parent(dir), kind)
 			}
 			if queue, ok := strings.CutSuffix(dir, layout.CuratorClaimsSuffix); ok && part == recipes.PartItem {

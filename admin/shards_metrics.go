@@ -18,8 +18,9 @@ import (
 func shardMetrics(unserved map[string]int) (list []metric) {
 	for _, path := range slices.Sorted(maps.Keys(unserved)) {
 		list = append(list, metric{
-			name: "zk_unserved_shards", kind: gauged, labels: []label{{"partitioner", path}}, value: float64(unserved[path]),
-			help: "Shards that have been unserved for 30 s or more, without those that the plan leaves out.",
+			name: "zk_unserved_shards", kind: gauged, labels: []label{{"partitioner", path}},
+			value: float64(unserved[path]),
+			help:  "Shards that have been unserved for 30 s or more, without those that the plan leaves out.",
 		})
 	}
 	return list

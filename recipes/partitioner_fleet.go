@@ -113,7 +113,8 @@ func (s ShardStatus) Unserved() bool { return !s.Serving && !s.LeftOut }
 // Partitioner that never runs. In a group that stores no plan, such as one of
 // kazoo's, Shards finds only the shards that are locked.
 //
-// Shards reads all znodes of the group. It can return the usual read errors.
+// Shards reads all znodes of the group. It can return the usual read errors,
+// including [zk.ErrNoAuth] if an ACL hides any of those znodes.
 func (p *Partitioner) Shards(ctx context.Context) (shards []ShardStatus, err error) {
 	err = call.EachSession(ctx, p.Session, "shards", p.Path, func(s *zk.Session) error {
 		all, err := shard.ReadStatus(ctx, s, p.layout())

@@ -417,6 +417,20 @@ func TestRunFailsIfAnACLRefusesThePlan(t *testing.T) {
 	}
 }
 
+func TestShardsDoesNotTakeAHiddenLockForAFreeOne(t *testing.T) {
+	onCrew(t, nil, func(t *testing.T, ctx context.Context, c *crew) {
+		if got := c.unserved(); got != nil {
+			t.Errorf("%q are unserved before there is a group, want none", got)
+		}
+		p := c.start("a", 2)
+		c.shares(2*time.Second, 2)
+		_, err := c.session().SetACL(ctx, "/shards/locks/shard-0", []zk.ACL{{Perm: zk.PermDelete, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
+		must(t, err)
+		_, err = p.Shards(ctx)
+		wants(t, err, zk.ErrNoAuth)
+	})
+}
+
 // PART-L11.
 func TestShardsMoveWithoutRoom(t *testing.T) {
 	const long = "an-instance-with-a-long-id"

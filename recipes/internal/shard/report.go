@@ -26,14 +26,8 @@ func ReadStatus(ctx context.Context, session *zk.Session, l *Layout) ([]Status, 
 	err := call.InView(ctx, session, func(v *zk.View) error {
 		s = newState(l)
 		for _, root := range []string{l.party, l.locks, l.plan} {
-			for z, err := range v.Walk(root) {
-				if fault.NoNode(err) {
-					break
-				}
-				if err != nil {
-					return err
-				}
-				s.apply(zk.Znode{}, z)
+			if err := s.readSubtree(v, root); err != nil {
+				return err
 			}
 		}
 		return nil
@@ -53,6 +47,29 @@ func ReadStatus(ctx context.Context, session *zk.Session, l *Layout) ([]Status, 
 		all = append(all, Status{s.holder(item), s.planned(item), failed[item], s.entries[item].owner == nobody})
 	}
 	return all, nil
+}
+
+// readSubtree adds the znodes at and below root to s. It fails if an ACL hides
+// one of them, which would otherwise look like a shard without an owner.
+func (s *state) readSubtree(v *zk.View, root string) error {
+	unseen := 1
+	for z, err := range v.Walk(root) {
+		if fault.NoNode(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		s.apply(zk.Znode{}, z)
+		unseen += z.Stat.NumChildren - 1
+	}
+	if unseen == 0 {
+		return nil
+	}
+	if _, err := v.Get(root); fault.NoNode(err) {
+		return nil
+	}
+	return fault.OpError("shards", root, zk.ErrNoAuth)
 }
 
 // unserved reports whether a shard should be served, and is not.

@@ -222,6 +222,7 @@ type Holder struct {
 	Token          zk.Token
 	Session        zk.SessionID
 	Loading        bool
+	Revoked        bool // Revoke has overwritten its address, so it is giving the shard up
 }
 
 func (s *state) holder(item string) Holder {
@@ -233,6 +234,7 @@ func (s *state) holder(item string) Holder {
 	h := Holder{Item: item, ID: c.ID, Addr: c.Addr, Token: c.token, Session: c.session, Loading: c.Loading}
 	if h.ID == "" {
 		h.ID = s.idOf(c.session)
+		h.Revoked = slices.ContainsFunc(s.members, func(m member) bool { return m.session == c.session && m.run != "" })
 	}
 	return h
 }

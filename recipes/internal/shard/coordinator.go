@@ -28,6 +28,7 @@ const pausePerShard = 2 * time.Microsecond
 type coordinator struct {
 	*Instance
 	writer writer
+	term   zk.Token // the token of the seat with which it was elected when the step began
 
 	plan     map[string][]string // what should be stored; nil if that is not known
 	current  bool                // plan is for the members and the lists of the moment
@@ -43,6 +44,7 @@ type coordinator struct {
 func (c *coordinator) step(ctx context.Context) (again time.Time, err error) {
 	c.mu.Lock()
 	elected, behind := c.state.elected == c.run, c.zxid < c.writer.written
+	c.term = c.state.seats[c.run].token
 	c.mu.Unlock()
 	if !elected {
 		c.plan, c.current, c.assigned, c.askAgain = nil, false, assignment{}, time.Time{}
@@ -156,7 +158,6 @@ func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 // storePlan writes the entries that differ from the plan.
 func (c *coordinator) storePlan(ctx context.Context) error {
 	c.mu.Lock()
-	s := c.state
 	var changes []change
 	if c.plan != nil && c.compared != c.entriesVersion {
 		changes = c.differences()
@@ -164,9 +165,8 @@ func (c *coordinator) storePlan(ctx context.Context) error {
 			c.compared = c.entriesVersion
 		}
 	}
-	seat := s.seats[c.run].token
 	c.mu.Unlock()
-	return c.writer.store(ctx, seat, changes)
+	return c.writer.store(ctx, c.term, changes)
 }
 
 // differences requires c.mu.
@@ -210,12 +210,12 @@ func (c *coordinator) storeKeys(ctx context.Context, planned bool) (wrote bool, 
 	if s.keysStat.Czxid == 0 {
 		ch.kind = create
 	}
-	same, seat := k == s.keys, s.seats[c.run].token
+	same := k == s.keys
 	c.mu.Unlock()
 	if same {
 		return false, nil
 	}
-	err = c.writer.store(ctx, seat, []change{ch})
+	err = c.writer.store(ctx, c.term, []change{ch})
 	return err == nil, err
 }
 
@@ -235,9 +235,8 @@ func (c *coordinator) deleteUnusedLists(ctx context.Context) error {
 			changes = append(changes, change{kind: remove, path: s.partPath(d, i)})
 		}
 	}
-	seat := s.seats[c.run].token
 	c.mu.Unlock()
-	return c.writer.store(ctx, seat, changes)
+	return c.writer.store(ctx, c.term, changes)
 }
 
 // coordinate runs a coordinator until ctx is done.

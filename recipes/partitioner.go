@@ -145,7 +145,8 @@ type Partitioner struct {
 	// If Load returns an error, the shard is released. With a Planner, the error
 	// is logged and reported in [Fleet.Failed], and Load is retried after a
 	// backoff for as long as the plan keeps the shard here. Without a Planner,
-	// the shard fails as described for Retry.
+	// the shard fails as described for Retry. A panic counts as an error if Retry
+	// is set, and otherwise makes Run panic.
 	Load func(ctx context.Context, item string, h *Held) error
 
 	// Quiet debounces changes of the group for Assign: shards are reassigned

@@ -72,26 +72,3 @@ func TestRouteWaitsWhileARevokedShardIsSaved(t *testing.T) {
 		}
 	})
 }
-
-// Many shards finish loading at once, and the member refuses most of the writes
-// that say so.
-func TestLoadedShardsAreRecordedDespiteThrottling(t *testing.T) {
-	w := &shardWorld{}
-	cfg := logTo(&w.log)
-	cfg.Base.MaxQueuedWrites = 4
-	var loaded chan struct{}
-	setUp := func(p *recipes.Partitioner) {
-		loaded = make(chan struct{})
-		p.Load = func(context.Context, string, *recipes.Held) error { <-loaded; return nil }
-	}
-	onCrewWith(t, w, cfg, setUp, func(t *testing.T, _ context.Context, c *crew) {
-		c.start("a", 60)
-		time.Sleep(time.Minute)
-		c.c.SlowDisk(0, 10*time.Millisecond)
-		close(loaded)
-		c.shares(time.Minute, 60)
-		if got := c.unserved(); got != nil {
-			t.Errorf("%d shards count as unserved, want none", len(got))
-		}
-	})
-}

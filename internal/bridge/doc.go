@@ -9,6 +9,7 @@
 //   - watchqueue gives the watch of a Cache a larger event buffer.
 //   - timings carries the recipes' metrics to package admin.
 //   - jobjson is the JSON in which the REST API and zkctl show jobs.
+//   - shardjson is the JSON in which they show shards.
 //   - backdate tells a queue when a job entered the SQL outbox.
 //   - nocopy saves the ZooKeeper port a copy of the data that it reads.
 //

@@ -124,7 +124,7 @@ func TestImports(t *testing.T) {
 		{"the root has no idea that they exist", only("."), local("wire", "admin", "recipes", "zktest", "cmd", "examples", "integrations")},
 		{"the root knows nothing of HTTP", only("."), below("net/http")},
 		{"what the root rests on does not know it",
-			except(in("internal"), in("internal/test", "internal/zkproto", "internal/bridge/jobjson", "internal/bridge/timings")),
+			except(in("internal"), in("internal/test", "internal/zkproto", "internal/bridge/jobjson", "internal/bridge/shardjson", "internal/bridge/timings")),
 			except(ours, local("internal"))},
 		{"they do not know who agrees through them", in("internal/state", "internal/raftnet", "internal/raftstore"), local("internal/ensemble")},
 		{"consensus knows neither watches nor live sessions", in("internal/ensemble"), local("internal/session")},
@@ -144,6 +144,7 @@ func TestImports(t *testing.T) {
 		{"a bridge is no way into the engine", in("internal/bridge"), except(local("internal"), shared)},
 		{"recipes and members share it, so it knows neither", in("internal/bridge/shutdown"), ours},
 		{"only the console and zkctl show jobs", except(product, in("admin", "cmd")), local("internal/bridge/jobjson")},
+		{"only the console and zkctl list shards", except(product, in("admin", "cmd")), local("internal/bridge/shardjson")},
 		{"only the recipes and the console share timings", except(product, in("recipes", "admin")), local("internal/bridge/timings")},
 		{"only the recipes take part in a graceful shutdown, and only a Cache needs more room than a watch's channel has",
 			in("wire", "admin", "cmd"), local("internal/bridge/shutdown", "internal/bridge/watchqueue")},
@@ -205,6 +206,7 @@ var machinery = map[string][]string{
 	"throttle":  {"call"},
 	"cas":       {"call", "contend", "fault"},
 	"publish":   {"call", "cas", "contend", "fault"},
+	"shard":     {"call", "cas", "fault", "publish", "subtree"},
 	"queue":     {"call", "cas", "clock", "contend", "fault", "jobrun", "payload", "throttle"},
 }
 

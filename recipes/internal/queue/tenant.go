@@ -9,8 +9,8 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/internal/util/zkpath"
-	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -18,7 +18,6 @@ import (
 const (
 	maxTenantBytes = 128
 	noTenants      = "only layout Kazoo has tenants"
-	maxHoldPause   = time.Second // between the writes of one call of Hold
 )
 
 // Tenant implements recipes.Tenant.
@@ -144,12 +143,11 @@ func (t Tenant[T]) hold(ctx context.Context, s *zk.Session, d time.Duration) err
 	// to a millisecond.
 	ttl := d.Truncate(time.Millisecond) + time.Millisecond
 	var end time.Time
-	for conflicts := 0; ; conflicts++ {
-		began := time.Now()
+	for pacer := wait.NewPacer(); ; {
 		z, err := cas.Peek(ctx, s, t.holdPath(), zk.Linearizable)
 		// Compute the end only once, so that a concurrent hold of the same length
 		// serves this call too. The read has brought the session's time up to date.
-		if conflicts == 0 {
+		if end.IsZero() {
 			end = s.Now().Add(d)
 		}
 		if err != nil || !holdEnd(z).Before(end) {
@@ -163,14 +161,8 @@ func (t Tenant[T]) hold(ctx context.Context, s *zk.Session, d time.Duration) err
 		if !cas.IsConflict(err) {
 			return err
 		}
-		// If the callers' holds differ in length and the callers keep their order,
-		// the shortest hold could win every round. A random pause shuffles them, so
-		// that each write serves about half of the remaining callers.
-		if conflicts > 0 {
-			pause := call.Backoff{Base: min(4*time.Since(began), maxHoldPause), Max: maxHoldPause}
-			if err := pause.Wait(ctx, 0); err != nil {
-				return err
-			}
+		if err := pacer.Pause(ctx); err != nil {
+			return err
 		}
 	}
 }

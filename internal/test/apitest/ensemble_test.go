@@ -644,6 +644,25 @@ func TestCloseSucceedsOnlyIfTheSessionIsClosed(t *testing.T) {
 	}
 }
 
+// A recipe that asks its SessionSource for the next session after ErrClosed
+// would spin for as long as Close waits for a leader.
+func TestSessionThatIsClosingIsNotHandedOut(t *testing.T) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		client, err := c.Client(ctx, "client")
+		must(t, err)
+		s, err := client.NewSession(ctx, zk.SessionConfig{})
+		must(t, err)
+		c.ClientNetwork().Latency(time.Second, time.Second)
+		closed := make(chan error)
+		go func() { closed <- s.Close() }()
+		synctest.Wait()
+		if _, err := s.Session(ctx); !errors.Is(err, zk.ErrClosed) {
+			t.Errorf("got %v, want ErrClosed", err)
+		}
+		must(t, <-closed)
+	})
+}
+
 // The member completes a Close that gave up, and a second Close reports that.
 // An expired session counts as closed.
 func TestSecondCloseReportsTheOutcome(t *testing.T) {

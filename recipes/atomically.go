@@ -71,8 +71,8 @@ import (
 // members are already waiting in it. Joining costs one write. Several
 // transactions of the same member share one place in the queue.
 //
-// A transaction that does not get its turn within a second may run out of turn.
-// It then pauses after repeated conflicts, for a time that grows with their
+// A transaction that does not get its turn within a second may go ahead without
+// it. It then pauses after repeated conflicts, for a time that grows with their
 // number and with how long an attempt takes. If many transactions compete for a
 // znode of 1 KiB or more, the pause also grows with the length of the queue, and
 // with the size of the transaction's writes or of the contended znodes, whichever

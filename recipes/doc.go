@@ -195,7 +195,7 @@
 // session's limit rejects one of its operations. It returns the error, and so
 // does [Again]. If the function that you passed to [Election.Run] or
 // [Partitioner.Run] returns an error about one of these limits, Run returns
-// that error too.
+// that error too, unless [Partitioner.Retry] is set.
 //
 // # Holding and losing
 //

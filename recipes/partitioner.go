@@ -32,11 +32,12 @@ import (
 //
 // # Ownership
 //
-// The instances elect one of themselves, which decides where the shards should
-// live and stores that plan in the tree. [Partitioner.Assign] or
-// [Partitioner.Planner] makes the plan, and all instances follow it. Each shard
-// also has a lock, and only that lock decides who owns the shard. Neither a bad
-// plan nor an instance that lags behind can therefore give a shard two owners.
+// The instance that has been in the group longest is elected to decide where the
+// shards should live. It makes a plan with its own [Partitioner.Assign] or
+// [Partitioner.Planner], and stores the plan in the tree for all instances to
+// follow. Each shard also has a lock, and only that lock decides who owns the
+// shard. Neither a bad plan nor an instance that lags behind can therefore give
+// a shard two owners.
 //
 // Suppose that the process that owns a shard is paused for longer than its
 // session's lease. When the process resumes, it keeps working until it next

@@ -17,9 +17,9 @@ import (
 // are assigned immediately, whatever the limit.
 //
 // If Load fails, Even moves the shard to an instance on which it has not failed.
-// If it has failed on all instances, it is tried again whenever one of them drops
-// out of [Fleet.Failed]. An instance that has failed to load three shards which
-// others could load is given no more shards in the meantime.
+// A shard that has failed on all instances is tried again once [Fleet.Failed] no
+// longer lists one of them. While Fleet.Failed lists an instance for three shards
+// that others have loaded, Even avoids giving that instance more shards.
 //
 // Even also works on a part of a Fleet. To balance within a zone, or around
 // pinned shards, call it from your own Planner with fewer Items or Hosts.

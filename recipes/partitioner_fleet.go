@@ -38,8 +38,8 @@ type Fleet struct {
 	// is added to that. Only instances that have a Planner report failures.
 	Failed map[string][]string
 
-	// Retrying has the shards whose planned owner has recently had to retry them
-	// for a reason other than Load, with that owner's ID.
+	// Retrying maps a shard to the ID of its planned owner, if the shard has
+	// recently failed on that instance for a reason other than Load.
 	Retrying map[string]string
 }
 

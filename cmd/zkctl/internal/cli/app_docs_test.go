@@ -159,7 +159,7 @@ func TestHelpExamplesRun(t *testing.T) {
 	}
 	elsewhere := map[string]string{
 		"zkctl": "TestDocumentedOutputMatches", "serve": "TestServe of internal/test/manual", "members": "TestDocumentedTasksWork", "add": "TestMembersReplacesMember", "reconfig": "TestMembersReplacesMember", "status": "TestStatusShowsServersAndClients",
-		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "recover-quorum": "TestRecoverQuorumKeepsSurvivorRunning", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatchPrintsChanges", "setquota": "TestCommands: there is none below a chroot",
+		"migrate": "TestMigrateCopiesUnderWrites", "recover": "TestRecoverServesFromOneMember", "recover-quorum": "TestRecoverQuorumKeepsSurvivorRunning", "inspect": "TestInspectShowsDirectoryAndLog", "watch": "TestWatchPrintsChanges", "setquota": "TestCommands: there is none below a chroot", "shards": "TestShardsListsOwners",
 	}
 	ran := 0
 	var all func(cmd *cobra.Command)

@@ -30,7 +30,9 @@ func (s *state) newAssignment(among []member) assignment {
 }
 
 // plan calls assign, usually once, and returns a plan that has a key for each
-// shard of a.lists.
+// shard of a.lists. assign always gets a member's whole list, even if only a few
+// of its shards are to be placed, because it may rely on their number or their
+// positions.
 func (a assignment) plan(assign func(members, items []string) map[string]string) map[string][]string {
 	plan := map[string][]string{}
 	for _, share := range a.shares() {
@@ -40,7 +42,7 @@ func (a assignment) plan(assign func(members, items []string) map[string]string)
 				ids = append(ids, m.id)
 			}
 		}
-		owners := assign(slices.Compact(ids), slices.Clone(share.items))
+		owners := assign(slices.Compact(ids), slices.Clone(a.shortest(share.lists).names))
 		for _, item := range share.items {
 			// Beside members that follow no plan, a shard can be in several shares.
 			if id, taken := owners[item], plan[item] != nil; id != "" && (!taken || a.follows(id)) {
@@ -51,6 +53,16 @@ func (a assignment) plan(assign func(members, items []string) map[string]string)
 		}
 	}
 	return plan
+}
+
+// shortest returns the shortest of the given lists, of which one must be known.
+func (a assignment) shortest(lists []digest) (shortest *List) {
+	for _, d := range lists {
+		if l := a.lists[d]; l != nil && (shortest == nil || len(l.names) < len(shortest.names)) {
+			shortest = l
+		}
+	}
+	return shortest
 }
 
 func (a assignment) follows(id string) bool {

@@ -65,6 +65,7 @@ type Instance struct {
 	roster         roster
 	outages        outages
 	list           *List
+	listed         time.Time // when the instance got list
 	leaving        bool
 	mine           map[string]bool // the shards that this instance should own
 	news           map[string]bool // the changes to mine since the last call of Reassignments
@@ -82,6 +83,7 @@ func NewInstance(cfg Config, s *zk.Session, list *List) *Instance {
 		mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
 		panics: make(chan error, 1),
 	}
+	in.listed = in.began
 	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, log: in.log}
 	in.gate = gate{patience: in.timeout, calls: map[*Pass]struct{}{}, drained: func() {
 		in.mu.Lock()
@@ -224,7 +226,7 @@ func (in *Instance) SetList(list *List) {
 		return
 	}
 	before := in.list
-	in.list = list
+	in.list, in.listed = list, time.Now()
 	for _, item := range slices.Concat(before.names, list.names) {
 		in.followLocked(item)
 	}
@@ -271,7 +273,27 @@ func (in *Instance) AwaitLock(ctx context.Context, lock zk.Token) {
 // Admit returns a Pass for a call of Do, or nil while the key is moving to
 // another shard. cancel is called if the call delays such a move for too long.
 func (in *Instance) Admit(key string, cancel context.CancelCauseFunc) *Pass {
+	in.mu.Lock()
+	early := in.earlyLocked(key)
+	in.mu.Unlock()
+	if early {
+		return nil
+	}
 	return in.gate.enter(key, cancel)
+}
+
+// earlyLocked reports whether key names a shard that the stored list is about to
+// get. A request for that shard has to wait, because the stored list would hash
+// the name to another shard. The other members have Quiet to publish the same
+// list. If one keeps another list, the name is an ordinary key, so that it does
+// not wait for a whole rollout.
+func (in *Instance) earlyLocked(key string) bool {
+	s := in.state
+	if stored := s.known[s.keys.list]; stored == nil || stored.has(key) || !in.list.has(key) {
+		return false
+	}
+	differs := func(m member) bool { return m.run != in.run && m.list != in.list.digest }
+	return time.Since(in.listed) < in.Quiet || !slices.ContainsFunc(s.members, differs)
 }
 
 // Fleet returns the group as the instance last saw it.
@@ -285,6 +307,9 @@ func (in *Instance) Fleet() Fleet {
 func (in *Instance) Item(key string) string {
 	in.mu.Lock()
 	list := cmp.Or(in.state.known[in.state.keys.list], in.list)
+	if in.earlyLocked(key) {
+		list = in.list
+	}
 	in.mu.Unlock()
 	return list.Of(key)
 }

@@ -116,7 +116,8 @@ type Partitioner struct {
 	//
 	// Only the elected instance calls Assign. While the lists of shards differ,
 	// it calls Assign once for each set of shards that the same instances have.
-	// If Assign panics, Run panics with the same value.
+	// Each call gets the whole list of one of those instances. If Assign
+	// panics, Run panics with the same value.
 	Assign func(members, items []string) map[string]string
 
 	// Planner, if not nil, makes the plan instead of Assign. [Even] suits most
@@ -124,10 +125,11 @@ type Partitioner struct {
 	// by load or by an operator's settings.
 	//
 	// The elected instance calls Planner after the [Fleet] has changed, and at
-	// least once in each period of Quiet. Its first call waits for Quiet, so
-	// that other instances can start too. Planner may modify f, and its context
-	// expires after a session timeout. If Planner returns an error or panics,
-	// that is logged, and the last plan stays in effect.
+	// least once in each period of Quiet. It makes no call until it has been in
+	// the group for Quiet, so that other instances can join too. Planner may
+	// modify f, and its context expires after a session timeout. If Planner
+	// returns an error or panics, that is logged, and the last plan stays in
+	// effect.
 	//
 	// A shard that the plan leaves out gets no owner, and is not reported as
 	// unserved. If the plan gives a shard to an instance that does not have the

@@ -296,6 +296,27 @@ func TestPlannerPlacesByDataAndKeepsItsPlan(t *testing.T) {
 	})
 }
 
+func TestFirstPlanWaitsForQuietAfterASlowJoin(t *testing.T) {
+	onCrew(t, nil, func(t *testing.T, ctx context.Context, c *crew) {
+		const stall = 1500 * time.Millisecond
+		c.setUp = func(p *recipes.Partitioner) {
+			p.Planner = func(ctx context.Context, f recipes.Fleet) (recipes.Plan, error) {
+				if len(f.Plan) == 0 && len(f.Hosts) != 2 {
+					t.Errorf("the first plan is for %d instances, want 2", len(f.Hosts))
+				}
+				return recipes.Even(1)(ctx, f)
+			}
+			if p.ID == "a" {
+				c.c.StallDisk(0, stall)
+			}
+		}
+		c.start("a", 4)
+		time.Sleep(stall + 300*time.Millisecond)
+		c.start("b", 4)
+		c.shares(2*time.Second, 2, 2)
+	})
+}
+
 // PART-L10.
 func TestEvenMovesShardsThatFailToLoad(t *testing.T) {
 	var repaired atomic.Bool

@@ -110,10 +110,13 @@ func (c *coordinator) assign() (again time.Time) {
 
 func (c *coordinator) askPlanner(ctx context.Context) (again time.Time) {
 	now := time.Now()
-	if ready := c.began.Add(c.Quiet); now.Before(ready) {
-		return ready // instances that start together should all be in the first plan
-	}
 	c.mu.Lock()
+	// Instances that start together should all be in the first plan. The wait
+	// counts from the seat, because they may all have waited for a quorum.
+	if ready := c.seated.Add(c.Quiet); now.Before(ready) {
+		c.mu.Unlock()
+		return ready
+	}
 	s := c.state
 	if s.version == c.asked && now.Before(c.askAgain) {
 		c.mu.Unlock()

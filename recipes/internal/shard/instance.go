@@ -44,7 +44,6 @@ type Instance struct {
 	first   *zk.Session // the session at the start
 	log     *slog.Logger
 	timeout time.Duration // of the session
-	began   time.Time
 	gate    gate
 
 	seat, member publish.Publisher
@@ -66,6 +65,7 @@ type Instance struct {
 	outages        outages
 	list           *List
 	listed         time.Time // when the instance got list
+	seated         time.Time // when the instance first saw its seat; zero while it has none
 	leaving        bool
 	mine           map[string]bool // the shards that this instance should own
 	news           map[string]bool // the changes to mine since the last call of Reassignments
@@ -79,11 +79,10 @@ func NewInstance(cfg Config, s *zk.Session, list *List) *Instance {
 	rand.Read(random[:])
 	in := &Instance{
 		Config: cfg, run: hex.EncodeToString(random[:]), first: s, log: s.Logger().With("path", cfg.Path),
-		timeout: s.Timeout(), began: time.Now(), state: newState(cfg.Layout), outages: newOutages(), list: list,
+		timeout: s.Timeout(), listed: time.Now(), state: newState(cfg.Layout), outages: newOutages(), list: list,
 		mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
 		panics: make(chan error, 1),
 	}
-	in.listed = in.began
 	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, log: in.log}
 	in.gate = gate{patience: in.timeout, calls: map[*Pass]struct{}{}, drained: func() {
 		in.mu.Lock()
@@ -113,6 +112,11 @@ func (in *Instance) Update(tree *subtree.Tree, zxid zk.Zxid) (changed bool) {
 		}
 	}
 	in.tree, in.zxid = tree, zxid
+	if _, ok := s.seats[in.run]; !ok {
+		in.seated = time.Time{}
+	} else if in.seated.IsZero() {
+		in.seated = now
+	}
 	if s.regrouped {
 		if s.derive(in.list) {
 			in.entriesVersion++

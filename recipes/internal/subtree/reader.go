@@ -75,18 +75,23 @@ func (r *Reader) Refresh(tree *Tree, todo *Backlog) (*Tree, error) {
 		if err != nil {
 			return nil, err
 		}
+		changed := znodes[:0]
 		for i, z := range znodes {
-			old, _ := tree.Get(some[i])
 			dir := zkpath.Parent(some[i])
-			switch _, reachable := tree.Get(dir); {
+			_, reachable := search(changed, dir)
+			if !reachable {
+				_, reachable = tree.Get(dir)
+			}
+			switch old, _ := tree.Get(some[i]); {
 			case z.Path == "" || z.Path != r.Root && !reachable:
 				if tree = tree.remove(some[i]); !below(some[i]) {
 					gone = some[i]
 				}
 			case z != old:
-				tree = tree.put(z)
+				changed = append(changed, z)
 			}
 		}
+		tree = tree.put(changed...)
 	}
 	for _, path := range opened {
 		if tree, err = r.open(tree, path); err != nil {

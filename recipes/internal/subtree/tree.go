@@ -5,6 +5,7 @@ package subtree
 import (
 	"hash/maphash"
 	"slices"
+	"sort"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
@@ -124,26 +125,46 @@ func merge(a, b *Tree) *Tree {
 	return b.with(merge(a, b.left), b.right)
 }
 
-// put returns a version of t that contains z, replacing any znode with the same
-// path.
-func (t *Tree) put(z zk.Znode) *Tree {
-	n := newNode(z)
-	return t.insert(n)
+// put returns a version of t that contains the znodes, which must be sorted and
+// distinct. They replace any znodes with the same paths. It copies each node of t
+// at most once, so one call is much cheaper than a call for each znode.
+func (t *Tree) put(sorted ...zk.Znode) *Tree {
+	if len(sorted) == 0 {
+		return t
+	}
+	if t == nil {
+		return grow(sorted)
+	}
+	i, found := search(sorted, t.z.Path)
+	n, after := t.with(t.left.put(sorted[:i]...), nil), sorted[i:]
+	if found {
+		n.z, after = after[0], after[1:]
+	}
+	n.right = t.right.put(after...)
+	return n.sink()
 }
 
-func (t *Tree) insert(n *Tree) *Tree {
-	if t == nil || n.above(t) {
-		n.left, _, n.right = t.split(n.z.Path)
-		return n
+// search finds path among sorted znodes, like slices.BinarySearch.
+func search(sorted []zk.Znode, path string) (i int, found bool) {
+	return sort.Find(len(sorted), func(i int) int { return zkpath.Compare(path, sorted[i].Path) })
+}
+
+// sink moves t below the descendants that belong above it, and returns the new
+// root. It modifies t and those descendants, which put has just created, so no
+// other version of the tree shares them.
+func (t *Tree) sink() *Tree {
+	left, right := t.left, t.right
+	switch {
+	case left != nil && left.above(t) && (right == nil || left.above(right)):
+		t.left = left.right
+		left.right = t.sink()
+		return left
+	case right != nil && right.above(t):
+		t.right = right.left
+		right.left = t.sink()
+		return right
 	}
-	switch c := zkpath.Compare(n.z.Path, t.z.Path); {
-	case c == 0:
-		n.left, n.right = t.left, t.right
-		return n
-	case c < 0:
-		return t.with(t.left.insert(n), t.right)
-	}
-	return t.with(t.left, t.right.insert(n))
+	return t
 }
 
 // remove returns a version of t without the znode at path.
@@ -175,6 +196,10 @@ func (t *Tree) Ascend(fn func(zk.Znode) bool) bool {
 func differ(a, b *Tree, fn func(old, now *Tree)) {
 	switch {
 	case a == b:
+	case a != nil && b != nil && a.z.Path == b.z.Path: // the usual case, which needs no split
+		differ(a.left, b.left, fn)
+		fn(a, b)
+		differ(a.right, b.right, fn)
 	case a == nil || b != nil && b.above(a):
 		before, at, after := a.split(b.z.Path)
 		differ(before, b.left, fn)
@@ -204,21 +229,28 @@ func differ(a, b *Tree, fn func(old, now *Tree)) {
 // added. Diff detects this by comparing zxids, because version numbers start
 // over when a znode is recreated.
 func Diff[C any](a, b *Tree, change func(old, now zk.Znode) C) []C {
-	var removed, rest []C
+	var removed []*Tree
+	var rest [][2]*Tree // the old node, which may be nil, and the new one
 	differ(a, b, func(old, now *Tree) {
 		if old != nil && (now == nil || old.z.Stat.Czxid != now.z.Stat.Czxid) {
-			removed = append(removed, change(old.z, zk.Znode{}))
+			removed = append(removed, old)
 			old = nil
 		}
-		switch {
-		case now == nil:
-		case old == nil:
-			rest = append(rest, change(zk.Znode{}, now.z))
-		case old.z.Stat.Mzxid != now.z.Stat.Mzxid || old.z.Stat.Version != now.z.Stat.Version ||
-			old.z.Data != now.z.Data:
-			rest = append(rest, change(old.z, now.z))
+		if now != nil && (old == nil || old.z.Stat.Mzxid != now.z.Stat.Mzxid ||
+			old.z.Stat.Version != now.z.Stat.Version || old.z.Data != now.z.Data) {
+			rest = append(rest, [2]*Tree{old, now})
 		}
 	})
-	slices.Reverse(removed)
-	return append(removed, rest...)
+	list := slices.Grow([]C(nil), len(removed)+len(rest))
+	for _, old := range slices.Backward(removed) {
+		list = append(list, change(old.z, zk.Znode{}))
+	}
+	for _, pair := range rest {
+		var old zk.Znode
+		if pair[0] != nil {
+			old = pair[0].z
+		}
+		list = append(list, change(old, pair[1].z))
+	}
+	return list
 }

@@ -198,3 +198,44 @@ func TestTreapDiffSkipsSharedNodes(t *testing.T) {
 		t.Errorf("got %d changes, want 20", n)
 	}
 }
+
+// One call of put with many znodes has the result of a call for each, and leaves
+// the old version as it was.
+func TestPutOfManyZnodes(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	var tree *Tree
+	for round := range 200 {
+		var batch []zk.Znode
+		want := tree
+		for i, oneIn := 0, 1+r.IntN(40); i < 300; i++ {
+			if path := fmt.Sprintf("/%03d", i); r.IntN(oneIn) == 0 {
+				batch = append(batch, zk.Znode{Path: path, Data: fmt.Sprint(round)})
+				want = want.put(batch[len(batch)-1])
+			}
+		}
+		before, got := changes(nil, tree), tree.put(batch...)
+		if err := cmp.Or(got.sound(), tree.sound()); err != nil {
+			t.Fatalf("round %d: %v", round, err)
+		}
+		if !slices.Equal(changes(nil, got), changes(nil, want)) || !slices.Equal(changes(nil, tree), before) {
+			t.Fatalf("round %d: the new version is wrong, or the old one has changed", round)
+		}
+		tree = got
+		for range 100 {
+			tree = tree.remove(fmt.Sprintf("/%03d", r.IntN(300)))
+		}
+	}
+}
+
+// A batch copies the nodes that lead to its znodes once, not once for each znode.
+func TestPutCopiesEachNodeOnce(t *testing.T) {
+	var paths []string
+	for i := range 10000 {
+		paths = append(paths, fmt.Sprintf("/%05d", i))
+	}
+	all := znodes(paths...)
+	tree := grow(all)
+	if got := testing.AllocsPerRun(1, func() { tree.put(all[5000:5256]...) }); got > 2*256 {
+		t.Errorf("replacing 256 neighbours took %v allocations, want at most 512", got)
+	}
+}

@@ -15,7 +15,7 @@ import (
 // List is an immutable list of shards. A nil List has no shards.
 type List struct {
 	names  []string // sorted and distinct
-	hashes []uint64 // hashes[i] is the hash of names[i]
+	hashes []uint64 // hashes[i] is the hash of names[i], after startMix
 	digest digest
 }
 
@@ -33,7 +33,7 @@ func listOf(names []string) *List {
 	l, sum := &List{names: names, hashes: make([]uint64, len(names))}, fnv.New64a()
 	for i, item := range names {
 		sum.Write(append([]byte(item), 0))
-		l.hashes[i] = weight("", item)
+		l.hashes[i] = startMix(weight("", item))
 	}
 	l.digest = digest(sum.Sum64())
 	return l
@@ -57,13 +57,28 @@ func (l *List) Of(key string) (item string) {
 	if l.has(key) {
 		return key
 	}
-	hash, highest := weight(key, ""), uint64(0)
-	for i, h := range l.hashes {
-		if w := mix(hash ^ h); i == 0 || w > highest {
-			item, highest = l.names[i], w
+	if len(l.hashes) == 0 {
+		return ""
+	}
+	return l.names[heaviest(l.hashes, startMix(weight(key, "")))]
+}
+
+// heaviest returns the first index at which a shard's hash, combined with the
+// key's hash by xor and mixed, has the highest value.
+//
+// Every request pays for this loop, so it does only the middle step of mix for
+// each shard. The first step distributes over xor, and is already applied to the
+// arguments. The last step keeps the upper 31 bits, which rule out most shards.
+func heaviest(shards []uint64, key uint64) (best int) {
+	var highest, least uint64
+	for i, h := range shards {
+		if x := continueMix(key ^ h); x >= least {
+			if w := finishMix(x); w > highest {
+				best, highest, least = i, w, w>>33<<33
+			}
 		}
 	}
-	return item
+	return best
 }
 
 // partSize is the size of the parts in which a list is stored. A full tree
@@ -116,8 +131,13 @@ func weight(member, item string) uint64 {
 }
 
 // mix makes every bit of the result depend on every bit of x.
-func mix(x uint64) uint64 {
-	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
-	x = (x ^ x>>27) * 0x94d049bb133111eb
-	return x ^ x>>31
+func mix(x uint64) uint64 { return finishMix(continueMix(startMix(x))) }
+
+func startMix(x uint64) uint64 { return x ^ x>>30 }
+
+func continueMix(x uint64) uint64 {
+	x *= 0xbf58476d1ce4e5b9
+	return (x ^ x>>27) * 0x94d049bb133111eb
 }
+
+func finishMix(x uint64) uint64 { return x ^ x>>31 }

@@ -54,8 +54,10 @@ func WithMissing(t reflect.Type, stored, defaults json.RawMessage) (merged json.
 			taken = append(taken, name+"."+inner)
 		}
 	}
-	if merged, err := json.Marshal(out); err == nil && len(taken) > 0 {
-		return merged, taken
+	if len(taken) > 0 {
+		if merged, err := json.Marshal(out); err == nil {
+			return merged, taken
+		}
 	}
 	return stored, nil
 }

@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
@@ -256,12 +257,16 @@ func (p *printer) print(text string) error {
 // table prints rows in aligned columns. It prints the heading only if the
 // standard output is a terminal, so that scripts do not have to skip it.
 func (p *printer) table(heading string, rows func(*tabwriter.Writer)) error {
-	w := tabwriter.NewWriter(p.out, 0, 0, 2, ' ', 0)
+	buffer := bufio.NewWriter(p.out) // a tabwriter writes each cell and its padding separately
+	w := tabwriter.NewWriter(buffer, 0, 0, 2, ' ', 0)
 	if isTerminalFile(p.stdout) {
 		fmt.Fprintln(w, heading)
 	}
 	rows(w)
-	return w.Flush()
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	return buffer.Flush()
 }
 
 func orDash(s string) string {

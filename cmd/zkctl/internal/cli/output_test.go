@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"text/tabwriter"
 	"time"
 )
 
@@ -37,4 +38,23 @@ func TestStepsWithoutACountReportTheirTime(t *testing.T) {
 			t.Errorf("it printed %q, want a line at 5s and one at 10s", got)
 		}
 	})
+}
+
+// recordedWrites has one element for each call of Write.
+type recordedWrites []string
+
+func (w *recordedWrites) Write(p []byte) (int, error) {
+	*w = append(*w, string(p))
+	return len(p), nil
+}
+
+// Each write to the standard output costs a goroutine and a system call.
+func TestLongTableTakesFewWrites(t *testing.T) {
+	var writes recordedWrites
+	err := (&printer{out: &writes}).table("A\tB", func(w *tabwriter.Writer) {
+		fmt.Fprint(w, strings.Repeat("a\tb\n", 1000))
+	})
+	if got := strings.Join(writes, ""); err != nil || got != strings.Repeat("a  b\n", 1000) || len(writes) > 2 {
+		t.Errorf("got %d bytes in %d writes, %v; want 5000 bytes in at most 2", len(got), len(writes), err)
+	}
 }

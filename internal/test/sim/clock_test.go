@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"sync"
 	"testing"
@@ -76,6 +77,16 @@ func (c *timestampCheck) see(st zk.Stat) {
 	defer c.mu.Unlock()
 	c.seeLocked(st.Czxid, st.Ctime)
 	c.seeLocked(st.Mzxid, st.Mtime)
+}
+
+// seeZnode is like see, for any znode of the tree. The end of a tenant's turn
+// raises the Pzxid and the Mtime of a queue's entry, but not its Mzxid (DM-142).
+func (c *timestampCheck) seeZnode(z zk.Znode) {
+	st := z.Stat
+	if path.Base(path.Dir(z.Path)) == "entries" && st.Pzxid > st.Czxid {
+		st.Mzxid, st.Mtime = st.Czxid, st.Ctime
+	}
+	c.see(st)
 }
 
 func (c *timestampCheck) seeLocked(z zk.Zxid, at time.Time) {

@@ -403,7 +403,7 @@ func (r *run) sample(ctx context.Context) {
 				continue
 			}
 			if n%8 == 0 {
-				if sum, zxid, err := fingerprint(m, r.timestamps.see); err == nil {
+				if sum, zxid, err := fingerprint(m, r.timestamps.seeZnode); err == nil {
 					if err := r.digests.take(m.ID(), sum, zxid); err != nil {
 						r.t.Error(err)
 					}
@@ -469,7 +469,7 @@ func (r *run) check() {
 			break
 		}
 		if z.Path != "/zookeeper/config" { // it changes without a zxid
-			r.timestamps.see(z.Stat)
+			r.timestamps.seeZnode(z)
 		}
 		if o := z.Stat.EphemeralOwner; o != 0 && !alive[o] { // DM-124
 			r.t.Errorf("%s outlived its session %v", z.Path, o)

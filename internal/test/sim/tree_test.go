@@ -158,7 +158,7 @@ var fingerprintSeed = maphash.MakeSeed()
 
 // fingerprint is the digest of a member's znodes, and the zxid it belongs to.
 // The configuration is left out: it changes without a zxid.
-func fingerprint(m *zk.Member, see func(zk.Stat)) (sum uint64, zxid zk.Zxid, err error) {
+func fingerprint(m *zk.Member, see func(zk.Znode)) (sum uint64, zxid zk.Zxid, err error) {
 	var h maphash.Hash
 	h.SetSeed(fingerprintSeed)
 	var b []byte
@@ -171,7 +171,7 @@ func fingerprint(m *zk.Member, see func(zk.Stat)) (sum uint64, zxid zk.Zxid, err
 			if strings.HasPrefix(z.Path, "/zookeeper") {
 				continue
 			}
-			see(z.Stat)
+			see(z)
 			st := z.Stat
 			b = append(append(append(b[:0], z.Path...), 0), z.Data...)
 			for _, n := range []int64{

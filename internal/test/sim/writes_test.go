@@ -101,7 +101,7 @@ func (e *memberRun) sample() {
 				continue
 			}
 			m := e.c.Member(i)
-			if sum, zxid, err := fingerprint(m, e.stamps.see); err == nil {
+			if sum, zxid, err := fingerprint(m, e.stamps.seeZnode); err == nil {
 				if err := e.digests.take(m.ID(), sum, zxid); err != nil {
 					e.t.Error(err)
 				}

@@ -138,7 +138,6 @@ func ExamplePartitioner() {
 
 	p := recipes.NewPartitioner(m, "/app/mailboxes", "host-a", []string{"inbox", "sent"})
 	p.Quiet = 10 * time.Millisecond
-	p.Planner = recipes.Even(4) // equal shares, and at most four shards moving at a time
 	working := make(chan string)
 	go func() {
 		for range 2 {
@@ -157,6 +156,32 @@ func ExamplePartitioner() {
 	// Output:
 	// [inbox sent]
 	// context canceled []
+}
+
+// Even is an ordinary function, so your own Planner can call it, and so can a
+// test. Here host-b has just joined, and may load one shard at a time.
+func ExampleEven() {
+	fleet := recipes.Fleet{
+		Items:   []string{"s1", "s2", "s3", "s4"},
+		Hosts:   map[string]recipes.Host{"host-a": {}, "host-b": {}},
+		Plan:    recipes.Plan{},
+		Serving: map[string]string{},
+	}
+	for _, shard := range fleet.Items {
+		fleet.Plan[shard], fleet.Serving[shard] = []string{"host-a"}, "host-a"
+	}
+	plan, err := recipes.Even(1)(context.Background(), fleet)
+	if err != nil {
+		log.Fatal(err)
+	}
+	shares := map[string]int{}
+	for _, shard := range fleet.Items {
+		shares[plan.Owner(shard)]++
+	}
+	fmt.Println(shares)
+
+	// Output:
+	// map[host-a:3 host-b:1]
 }
 
 // An instance registers its service, and others find it by its name.

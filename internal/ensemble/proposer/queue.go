@@ -71,12 +71,10 @@ type Proposer struct {
 	cfg  Config
 	life context.Context // canceled when the member stops
 
-	wake      chan struct{}  // the queue has grown, or a batch in flight has finished
-	launched  chan *Inflight // passes sent batches from Run to supervise, in order
-	newEpoch  chan struct{}  // a new term has begun, so the batches in flight may have been lost
-	newLeader chan struct{}  // the leader has changed, so a failed send should be retried now
-	rejoined  chan struct{}  // Joined has renumbered the batches in flight
-	listed    chan struct{}  // closed by list, once the member knows the zxid at which it joined
+	wake      chan struct{} // the queue has grown, or a batch in flight has finished
+	resend    *time.Timer   // fires when the oldest batch must be sent again; set only by scheduleLocked
+	newEpoch  chan struct{} // a new term has begun, so the batches in flight may have been lost
+	listed    chan struct{} // closed by list, once the member knows the zxid at which it joined
 	list      func()
 	epochTerm atomic.Uint64 // the term of the last call of EpochBegan
 
@@ -126,11 +124,11 @@ func (b *Inflight) fail(err error) {
 // New returns a Proposer that works until life is canceled. The caller must
 // start [Proposer.Run].
 func New(life context.Context, cfg Config) *Proposer {
-	listed := make(chan struct{})
+	listed, resend := make(chan struct{}), time.NewTimer(ResendAfter)
+	resend.Stop()
 	return &Proposer{
-		cfg: cfg, life: life, launched: make(chan *Inflight, MaxInflight),
-		rejoined: make(chan struct{}, 1), listed: listed, list: sync.OnceFunc(func() { close(listed) }),
-		wake: make(chan struct{}, 1), newEpoch: make(chan struct{}, 1), newLeader: make(chan struct{}, 1),
+		cfg: cfg, life: life, listed: listed, list: sync.OnceFunc(func() { close(listed) }),
+		wake: make(chan struct{}, 1), resend: resend, newEpoch: make(chan struct{}, 1),
 	}
 }
 

@@ -23,38 +23,61 @@ func Patience(size int) time.Duration {
 	return ResendAfter * time.Duration(1+size/state.MaxEntryBytes)
 }
 
-// attempt is one call of Config.Send.
+// attempt describes the latest call of Config.Send for a batch.
 type attempt struct {
-	term   uint64
-	result chan error
+	count         int    // how many calls there have been, including this one
+	term          uint64 // the term in which the call began
+	failed        bool
+	leaderChanged bool // LeaderChanged has been called since the call began
 }
 
-// launch sends a batch for the first time, and hands it to supervise.
+// launch sends a batch for the first time.
 func (p *Proposer) launch(b *Inflight) {
 	select {
 	case <-p.listed:
 		p.send(b)
 	case <-p.life.Done():
-		return
-	}
-	select {
-	case p.launched <- b:
-	case <-p.life.Done():
 	}
 }
 
-// supervise watches the oldest batch in flight and resends it when necessary,
-// until the member stops. Later batches are not resent on a timeout: they
-// cannot be applied before the oldest batch, and extra copies would only
-// compete with it.
+// supervise resends batches when necessary, until the member stops. As long as
+// batches are applied in time, nothing wakes it.
+//
+// Several copies of a batch may therefore be in transit, but the state applies
+// only the first.
 func (p *Proposer) supervise() {
 	for {
 		select {
-		case b := <-p.launched:
-			p.drive(b)
+		case <-p.resend.C:
+			if all, _ := p.sentBatches(); len(all) > 0 {
+				p.send(all[0])
+			}
+		case <-p.newEpoch:
+			p.resendAll()
 		case <-p.life.Done():
 			return
 		}
+	}
+}
+
+// scheduleLocked sets the time at which supervise resends the oldest batch in
+// flight, counting from now. It must be called when another batch becomes the
+// oldest, and when the oldest batch is sent, rejected or made void.
+//
+// Later batches are not resent on a timeout: they cannot be applied before the
+// oldest batch, and extra copies would only compete with it.
+func (p *Proposer) scheduleLocked() {
+	switch b := p.inflight.oldest(); {
+	case b == nil || b.attempt.count == 0:
+		p.resend.Stop()
+	case b.void, b.attempt.failed && b.attempt.leaderChanged: // the error may come from the old leader
+		p.resend.Reset(0)
+	case b.attempt.failed:
+		p.resend.Reset(wait.Backoff(b.attempt.count - 1))
+	default:
+		// A large call is always alone in its batch, so the size of the first
+		// call determines the timeout.
+		p.resend.Reset(p.cfg.Load.Stretch(Patience(len(b.calls[0].Raw))))
 	}
 }
 
@@ -69,90 +92,79 @@ func (p *Proposer) EpochBegan(term uint64) {
 // LeaderChanged tells the proposer that the leader may have changed. If a send
 // has failed, or is about to fail, it is then retried without the usual
 // backoff.
-func (p *Proposer) LeaderChanged() { wait.Signal(p.newLeader) }
-
-// drive blocks until batch b is done or the member stops. It sends the batch
-// again if the leader has rejected it, if the state has ignored it, or if a
-// later term has begun without the batch having been applied. It also sends the
-// batch again once the timeout that [Patience] returns has passed.
-//
-// Several copies of the batch may therefore be in transit, but the state
-// applies only the first.
-func (p *Proposer) drive(b *Inflight) {
-	for n := 0; ; n++ {
-		last, void := p.attemptOf(b)
-		// A large call is always alone in its batch, so the size of the first
-		// call determines the timeout.
-		timer := time.NewTimer(p.cfg.Load.Stretch(Patience(len(b.calls[0].Raw))))
-		backingOff, leaderChanged := false, false
-		for waiting := !void; waiting; {
-			select {
-			case <-b.done:
-				return
-			case <-p.life.Done():
-				return
-			case err := <-last.result:
-				backingOff = err != nil
-				if backingOff {
-					timer.Reset(wait.Backoff(n))
-					waiting = !leaderChanged // the error may come from the old leader, so try the new one now
-				}
-			case <-p.newEpoch: // the signal may be left over from the previous batch
-				waiting = last.term >= p.epochTerm.Load()
-				p.resendBehind(b)
-			case <-p.newLeader:
-				waiting, leaderChanged = !backingOff, true
-			case <-p.rejoined:
-				_, void = p.attemptOf(b)
-				waiting = !void
-			case <-timer.C:
-				waiting = false
-			}
+func (p *Proposer) LeaderChanged() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, b := range p.inflight.batches {
+		b.attempt.leaderChanged = true
+		if i == 0 && b.attempt.failed {
+			p.scheduleLocked()
 		}
-		p.send(b)
 	}
 }
 
-// resendBehind is called after a new leader has been elected. It resends all
-// batches in flight except the oldest, which its caller handles. Waiting until
-// each batch has become the oldest would be slower, because the batches would
-// make their round trips one after the other. resendBehind pauses briefly
-// between sends, so that the batches get their connections in order.
-func (p *Proposer) resendBehind(oldest *Inflight) {
-	p.mu.Lock()
-	all := slices.Clone(p.inflight.batches)
-	p.mu.Unlock()
-	p.cfg.Go(func() {
-		for _, b := range all {
-			if b != oldest && wait.Sleep(p.life, minSpacing) {
-				p.send(b)
-			}
+// resendAll is called after a new leader has been elected. It resends the
+// oldest batch in flight, unless that was last sent in the new leader's term,
+// and all batches behind it. Waiting until each batch has become the oldest
+// would be slower, because the batches would make their round trips one after
+// the other. resendAll pauses briefly between sends, so that the batches get
+// their connections in order.
+func (p *Proposer) resendAll() {
+	all, term := p.sentBatches()
+	for i, b := range all {
+		if i == 0 && term < p.epochTerm.Load() || i > 0 && wait.Sleep(p.life, minSpacing) {
+			p.send(b)
 		}
-	})
+	}
 }
 
-func (p *Proposer) attemptOf(b *Inflight) (last attempt, void bool) {
+// sentBatches returns the batches in flight, and the term in which the oldest
+// was last sent. It returns no batches if Run has yet to launch the oldest.
+func (p *Proposer) sentBatches() (all []*Inflight, term uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return b.attempt, b.void
+	b := p.inflight.oldest()
+	if b == nil || b.attempt.count == 0 {
+		return nil, 0
+	}
+	return slices.Clone(p.inflight.batches), b.attempt.term
 }
 
 // send starts a new attempt to send b, without waiting for the result.
 func (p *Proposer) send(b *Inflight) {
-	result := make(chan error, 1)
 	p.mu.Lock()
-	if b.attempt.result != nil {
+	count := b.attempt.count + 1
+	if count > 1 {
 		p.cfg.Stats.Redrives.Add(1)
 	}
-	b.attempt, b.void = attempt{p.cfg.Term(), result}, false
+	b.attempt, b.void = attempt{count: count, term: p.cfg.Term()}, false
+	if b == p.inflight.oldest() {
+		p.scheduleLocked()
+	}
 	p.mu.Unlock()
 	p.cfg.Go(func() {
 		select {
 		case <-b.done: // another copy was applied while this goroutine waited to run
 		default:
-			result <- p.cfg.Send(p.sending(b))
+			if p.cfg.Send(p.sending(b)) != nil {
+				p.sendFailed(b, count)
+			}
 		}
 	})
+}
+
+// sendFailed records that the attempt with the given count has failed, unless a
+// later attempt to send b has begun.
+func (p *Proposer) sendFailed(b *Inflight, count int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if b.attempt.count != count {
+		return
+	}
+	b.attempt.failed = true
+	if b == p.inflight.oldest() {
+		p.scheduleLocked()
+	}
 }
 
 // sending marks b as sent, and returns its current encoding, which Joined may

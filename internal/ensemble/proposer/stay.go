@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/zk/zk/internal/state"
-	"github.com/zk/zk/internal/util/wait"
 )
 
 // When a member leaves the ensemble, the state forgets it, and also forgets
@@ -53,8 +52,8 @@ func (p *Proposer) Joined(at state.Zxid) {
 		b.Joined, b.Number, b.Acked = at, p.number, 0
 		b.Data = state.AppendBatch(nil, &b.Batch)
 		b.void = b.sent
-		wait.Signal(p.rejoined)
 	}
+	p.scheduleLocked()
 	p.mu.Unlock()
 	for _, b := range lost {
 		b.fail(errForgotten)

@@ -37,7 +37,7 @@ const (
 // that header, so the Leader and Candidate fields are left empty.
 func decodeRequest(kind byte, b []byte, from string) (any, error) {
 	r := codec.NewReader(b)
-	header := raft.RPCHeader{ProtocolVersion: protocolVersion(&r), ID: []byte(from), Addr: []byte(from)}
+	header := newHeader(protocolVersion(&r), from)
 	var req any
 	var err error
 	switch kind {
@@ -309,7 +309,7 @@ func appendResponse(b []byte, resp any) ([]byte, error) {
 // resp is unchanged.
 func decodeResponse(b []byte, from string, resp any) error {
 	r := codec.NewReader(b)
-	header := raft.RPCHeader{ProtocolVersion: protocolVersion(&r), ID: []byte(from), Addr: []byte(from)}
+	header := newHeader(protocolVersion(&r), from)
 	var set func()
 	switch resp := resp.(type) {
 	case *raft.AppendEntriesResponse:
@@ -341,6 +341,13 @@ func decodeResponse(b []byte, from string, resp any) error {
 	}
 	set()
 	return nil
+}
+
+// newHeader returns the header of a message from the member with the given ID.
+// The ID also serves as the address, and both fields share their memory.
+func newHeader(version raft.ProtocolVersion, from string) raft.RPCHeader {
+	id := []byte(from)
+	return raft.RPCHeader{ProtocolVersion: version, ID: id, Addr: id}
 }
 
 // protocolVersion reads raft's protocol version. It does not validate the

@@ -35,6 +35,9 @@ type inbox struct {
 	permit     chan struct{} // a semaphore that must be held to submit a request to raft
 	installing atomic.Int32  // the number of snapshots being installed
 
+	// Raft responds on this channel. Only the holder of the permit uses it.
+	response chan raft.RPCResponse
+
 	mu      sync.Mutex
 	current raftRequest // the request that raft is handling; zero if there is none
 }
@@ -51,6 +54,7 @@ func newInbox(ctx context.Context, cfg Config, spawn func(func()) bool) *inbox {
 		flushed:     cfg.Flushed,
 		consumer:    make(chan raft.RPC),
 		permit:      make(chan struct{}, 1),
+		response:    make(chan raft.RPCResponse, 1),
 	}
 }
 
@@ -85,18 +89,18 @@ func (in *inbox) setCurrent(w raftRequest) {
 	in.current = w
 }
 
-// submit passes a request to raft, and returns the channel on which raft will
-// respond. The caller must hold the permit.
-func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) (<-chan raft.RPCResponse, error) {
-	response := make(chan raft.RPCResponse, 1)
-	rpc.RespChan = response
+// submit passes a request to raft. The caller must hold the permit. If submit
+// succeeds, the caller must receive from in.response or call await before it
+// releases the permit.
+func (in *inbox) submit(ctx context.Context, w raftRequest, rpc raft.RPC) error {
+	rpc.RespChan = in.response
 	select {
 	case in.consumer <- rpc:
 		w.since = time.Now()
 		in.setCurrent(w)
-		return response, nil
+		return nil
 	case <-ctx.Done():
-		return nil, errAbandoned
+		return errAbandoned
 	}
 }
 
@@ -112,30 +116,32 @@ func (in *inbox) deliver(ctx context.Context, w raftRequest, cmd any) (raft.RPCR
 		in.release()
 		return raft.RPCResponse{}, errAbandoned
 	}
-	response, err := in.submit(ctx, w, raft.RPC{Command: cmd})
-	if err != nil {
+	if err := in.submit(ctx, w, raft.RPC{Command: cmd}); err != nil {
 		in.release()
 		return raft.RPCResponse{}, err
 	}
 	select {
-	case got := <-response:
+	case got := <-in.response:
 		in.release()
 		return got, nil
 	case <-ctx.Done():
 	}
 	in.spawn(func() {
 		defer in.release()
-		in.await(response)
+		in.await()
 	})
 	return raft.RPCResponse{}, errAbandoned
 }
 
 // await waits until raft responds or the Net is closed.
-func (in *inbox) await(response <-chan raft.RPCResponse) (raft.RPCResponse, error) {
+func (in *inbox) await() (raft.RPCResponse, error) {
 	select {
-	case got := <-response:
+	case got := <-in.response:
 		return got, nil
 	case <-in.ctx.Done():
+		// Raft may still respond, and the next request must not take that
+		// response for its own.
+		in.response = make(chan raft.RPCResponse, 1)
 		return raft.RPCResponse{}, ErrClosed
 	}
 }
@@ -287,12 +293,11 @@ func (in *inbox) install(
 	in.installing.Add(1)
 	defer in.installing.Add(-1)
 	w.install = contents
-	response, err := in.submit(ctx, w, raft.RPC{Command: cmd, Reader: contents})
-	if err != nil {
+	if err := in.submit(ctx, w, raft.RPC{Command: cmd, Reader: contents}); err != nil {
 		return got, err
 	}
 	close(begun)
-	if got, err = in.await(response); err != nil {
+	if got, err = in.await(); err != nil {
 		return got, err
 	}
 	if r, ok := got.Response.(*raft.InstallSnapshotResponse); !ok || got.Error != nil || !r.Success {
@@ -316,11 +321,10 @@ func (in *inbox) install(
 func (in *inbox) appendOwn(
 	ctx context.Context, w raftRequest, a *raft.AppendEntriesRequest,
 ) (*raft.AppendEntriesResponse, error) {
-	response, err := in.submit(ctx, w, raft.RPC{Command: a})
-	if err != nil {
+	if err := in.submit(ctx, w, raft.RPC{Command: a}); err != nil {
 		return nil, err
 	}
-	got, err := in.await(response)
+	got, err := in.await()
 	if err != nil {
 		return nil, err
 	}

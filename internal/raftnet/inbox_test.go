@@ -4,6 +4,7 @@ package raftnet
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"strings"
@@ -238,4 +239,27 @@ func TestStalledSnapshotYieldsToNewerTerm(t *testing.T) {
 			})
 		})
 	}
+}
+
+// While the Net is closing, a request may still reach raft after the Net has
+// stopped waiting for the response to the previous one.
+func TestLateResponseIsNotTakenForTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		closed, cancel := context.WithCancel(t.Context())
+		cancel()
+		in := newInbox(closed, Config{}, nil)
+		go in.appendOwn(t.Context(), raftRequest{}, &raft.AppendEntriesRequest{})
+		first := <-in.consumer
+		synctest.Wait()
+		first.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
+
+		want := &raft.AppendEntriesResponse{}
+		go func() {
+			second := <-in.consumer
+			second.Respond(want, nil)
+		}()
+		if got, err := in.deliver(t.Context(), raftRequest{}, &raft.AppendEntriesRequest{}); got.Response != want {
+			t.Errorf("got %+v, %v; want the second response", got.Response, err)
+		}
+	})
 }

@@ -14,6 +14,10 @@ type Call struct {
 	Raw   []byte
 	After func(state.Outcome, error) // optional; called once with the result, in queue order; must not block
 
+	// Remote is set if the caller is a client in another process, which needs a
+	// round trip before it can write again.
+	Remote bool
+
 	Done chan struct{} // closed when the fields below are set
 	Out  state.Outcome
 	Err  error

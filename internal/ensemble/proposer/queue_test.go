@@ -150,12 +150,38 @@ func TestLingerBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, began := New(t.Context(), Config{}), time.Now()
 		for range 1000 {
-			p.linger(&Inflight{calls: make([]*Call, 4)}, time.Second)
+			p.linger(&Inflight{calls: slices.Repeat([]*Call{{}}, 4)}, time.Second)
 		}
 		if took := time.Since(began); took < maxLinger || took > 25*maxLinger {
 			t.Errorf("waited for %v in 1000 batches, want %v to %v", took, maxLinger, 25*maxLinger)
 		}
 	})
+}
+
+func TestLingerIsLongerOnlyForClients(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		local, remote, behind int
+		took, want            time.Duration
+	}{
+		{local: 8, took: 3 * ms, want: maxLinger},
+		{local: 8, took: ms / 2, want: ms / 4},
+		{local: 1, remote: 7, took: 3 * ms, want: maxLinger},
+		{remote: 8, behind: 2, took: 3 * ms, want: maxRemoteLinger},
+		{remote: 8, behind: 2, took: ms, want: ms},
+		{remote: 8, behind: 3, took: 3 * ms, want: maxLinger},
+		{remote: BusyCalls - 1, took: 3 * ms, want: 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := slices.Concat(slices.Repeat([]*Call{{Remote: true}}, c.remote), slices.Repeat([]*Call{{}}, c.local))
+			began := time.Now()
+			New(t.Context(), Config{}).linger(&Inflight{calls: calls, behind: c.behind}, c.took)
+			if got := time.Since(began); got != c.want {
+				t.Errorf("%d local and %d remote calls took %v, with %d behind them: waited for %v, want %v",
+					c.local, c.remote, c.took, c.behind, got, c.want)
+			}
+		})
+	}
 }
 
 func TestCallerWaitsForRoom(t *testing.T) {

@@ -4,6 +4,7 @@ package proposer
 
 import (
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/zk/zk/internal/state"
@@ -18,8 +19,10 @@ const (
 	BusyCalls = 4
 
 	// maxLinger is the longest time for which the proposer delays a batch to
-	// wait for callers to write again.
-	maxLinger = 500 * time.Microsecond
+	// wait for callers to write again. Callers on clients need longer, and may
+	// get up to maxRemoteLinger (see lingerLimit).
+	maxLinger       = 500 * time.Microsecond
+	maxRemoteLinger = 2 * time.Millisecond
 )
 
 // Run packs queued calls into batches and sends them, until the member stops.
@@ -64,7 +67,7 @@ func (p *Proposer) propose(pairing *wait.Pairing) {
 		pairing.WentAlone(took, gap)
 	}
 	if done {
-		p.linger(b, took/2)
+		p.linger(b, took)
 	}
 }
 
@@ -74,7 +77,7 @@ func (p *Proposer) propose(pairing *wait.Pairing) {
 // into two groups that take turns, and each group would wait twice as long.
 //
 // If few callers write again, linger skips the wait for more and more batches.
-func (p *Proposer) linger(b *Inflight, limit time.Duration) {
+func (p *Proposer) linger(b *Inflight, took time.Duration) {
 	if p.cfg.Load.BusyFor() > 0 { // on a busy host, yielding would mean waiting for the whole run queue
 		return
 	}
@@ -83,8 +86,21 @@ func (p *Proposer) linger(b *Inflight, limit time.Duration) {
 	if p.lingering.Skip() || all < BusyCalls {
 		return
 	}
-	p.awaitQueued(all, time.After(min(limit, maxLinger)))
+	p.awaitQueued(all, time.After(b.lingerLimit(took)))
 	p.lingering.Record(p.queued(all - len(b.calls)/2))
+}
+
+// lingerLimit returns how long linger may wait after b, which needed the time
+// took from being packed to being applied.
+//
+// The wait is longer if all of b's callers are on clients, and few calls were
+// queued while b was in flight. Many such calls suggest that writes arrive
+// independently of the results, and a longer wait would only delay them.
+func (b *Inflight) lingerLimit(took time.Duration) time.Duration {
+	if b.behind > len(b.calls)/4 || slices.ContainsFunc(b.calls, func(c *Call) bool { return !c.Remote }) {
+		return min(took/2, maxLinger)
+	}
+	return min(took, maxRemoteLinger)
 }
 
 // awaitQueued waits until the given number of calls is queued, the deadline

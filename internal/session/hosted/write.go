@@ -56,7 +56,7 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	if late != nil {
 		explained = func(out state.Outcome, err error) { late(s.Explain(steps, guards, out), err) }
 	}
-	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, ensemble.NewCall(raw), explained)
+	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, s.newCall(raw), explained)
 	return s.Explain(steps, guards, out), err
 }
 
@@ -141,7 +141,14 @@ func (s *Session) enqueue(ctx context.Context, t *session.Txn, done func(state.O
 	if err != nil {
 		return err
 	}
-	return s.m.Ensemble.Writes.Start(ctx, t.Op, ensemble.NewCall(raw), done)
+	return s.m.Ensemble.Writes.Start(ctx, t.Op, s.newCall(raw), done)
+}
+
+// newCall returns the call for one of the session's encoded transactions.
+func (s *Session) newCall(raw []byte) *ensemble.Call {
+	c := ensemble.NewCall(raw)
+	c.Remote = s.external
+	return c
 }
 
 // encode builds the log request for a transaction.

@@ -234,6 +234,8 @@ func serveMonitored(spec monitoredSpec) error {
 			}
 		case "work":
 			go pool.Work(working, 2)
+			go recipes.NewPartitioner(app, "/shards", m.ID(), nil).Run(working, // shards would add to the counts of locks
+				func(ctx context.Context, _ string, _ *recipes.Held) error { <-ctx.Done(); return nil })
 			go func() {
 				cronEnded <- recipes.NewCron(app, "/report", recipes.Every(time.Second)).Run(working,
 					func(context.Context, *recipes.Tick) error { ticks.Add(1); return nil })

@@ -99,6 +99,11 @@ func TestCurlCommandsSucceed(t *testing.T) {
 	defer ran()
 	recipes.NewCron(m, "/shop/report", recipes.Every(time.Millisecond)).
 		Run(once, func(context.Context, *recipes.Tick) error { ran(); return nil })
+	owning, owned := context.WithCancel(t.Context())
+	defer owned()
+	carts := recipes.NewPartitioner(m, "/shop/carts", "web-2", []string{"cart-0"})
+	carts.Quiet, carts.Planner = time.Millisecond, recipes.Even(1) // the plan of a Planner outlives Run
+	carts.Run(owning, func(context.Context, string, *recipes.Held) error { owned(); return nil })
 	mux := http.NewServeMux()
 	mux.Handle("/zk/", &admin.Handler{Member: m, Auth: admin.Local(admin.Operate)})
 	server := httptest.NewServer(mux)

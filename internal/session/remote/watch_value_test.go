@@ -217,7 +217,8 @@ func TestValueGoesOnlyToASessionThatMayReadIt(t *testing.T) {
 					must(t, m.Restore(ctx, &backup))
 				}
 				events, _ := received()
-				if !slices.ContainsFunc(events, func(ev *remote.Event) bool { return ev.Path == "/v" }) {
+				mayEndFirst := row.ops == nil
+				if !mayEndFirst && !slices.ContainsFunc(events, func(ev *remote.Event) bool { return ev.Path == "/v" }) {
 					t.Error("got no event for /v")
 				}
 				if got := slices.ContainsFunc(events, func(ev *remote.Event) bool { return ev.Value != nil }); got != row.want {

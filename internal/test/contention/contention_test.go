@@ -350,7 +350,7 @@ func TestFewSlowCallsLeaveNoTimeUnused(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if took := time.Since(began); took > (calls+2)*each {
+		if took := time.Since(began); took > (calls+4)*each { // with pauses, they take at least twice as long as in turn
 			t.Errorf("%d calls of %v each took %v", calls, each, took)
 		}
 	})

@@ -159,7 +159,7 @@ func ExamplePartitioner() {
 }
 
 // Even is an ordinary function, so your own Planner can call it, and so can a
-// test. Here host-b has just joined, and may load one shard at a time.
+// test. Here host-b has just joined, and Even(1) moves one shard at a time.
 func ExampleEven() {
 	fleet := recipes.Fleet{
 		Items:   []string{"s1", "s2", "s3", "s4"},

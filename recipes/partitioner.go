@@ -116,7 +116,8 @@ type Partitioner struct {
 	//
 	// Only the elected instance calls Assign. While the lists of shards differ,
 	// it calls Assign once for each set of shards that the same instances have.
-	// Each call gets the whole list of one of those instances. If Assign
+	// Each call gets the IDs of those instances and the whole list of one of
+	// them, but its result counts only for the shards in the set. If Assign
 	// panics, Run panics with the same value.
 	Assign func(members, items []string) map[string]string
 
@@ -125,11 +126,11 @@ type Partitioner struct {
 	// by load or by an operator's settings.
 	//
 	// The elected instance calls Planner after the [Fleet] has changed, and at
-	// least once in each period of Quiet. It makes no call until it has been in
-	// the group for Quiet, so that other instances can join too. Planner may
-	// modify f, and its context expires after a session timeout. If Planner
-	// returns an error or panics, that is logged, and the last plan stays in
-	// effect.
+	// least once in each period of Quiet. An instance does not call Planner
+	// until it has been in the group for Quiet, so that other instances can join
+	// too. Planner may modify f, and its context expires after a session timeout.
+	// If Planner returns an error or panics, that is logged, and the last plan
+	// stays in effect.
 	//
 	// A shard that the plan leaves out gets no owner, and is not reported as
 	// unserved. If the plan gives a shard to an instance that does not have the

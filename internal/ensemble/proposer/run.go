@@ -90,8 +90,8 @@ func (p *Proposer) linger(b *Inflight, took time.Duration) {
 	p.lingering.Record(p.queued(all - len(b.calls)/2))
 }
 
-// lingerLimit returns how long linger may wait after b, which needed the time
-// took from being packed to being applied.
+// lingerLimit returns how long linger may wait after batch b. took is the time
+// from packing b to applying it.
 //
 // The wait is longer if all of b's callers are on clients, and few calls were
 // queued while b was in flight. Many such calls suggest that writes arrive

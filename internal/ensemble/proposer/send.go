@@ -41,10 +41,10 @@ func (p *Proposer) launch(b *Inflight) {
 }
 
 // supervise resends batches when necessary, until the member stops. As long as
-// batches are applied in time, nothing wakes it.
+// batches are applied in time, only a new term wakes it.
 //
-// Several copies of a batch may therefore be in transit, but the state applies
-// only the first.
+// Because of resending, several copies of a batch may be in transit, but the
+// state applies only the first.
 func (p *Proposer) supervise() {
 	for {
 		select {

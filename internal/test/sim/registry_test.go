@@ -232,6 +232,7 @@ type registrant struct {
 	kind  recipes.InstanceType
 	entry *recipes.Registration[int]
 	runs  []func() bool // of each session that registered it and is still alive
+	bound bool          // entry has a single session, rather than a member
 	known bool          // it is in the tree
 	doubt bool          // an operator may still be about to delete it
 	gone  bool          // it was taken off
@@ -244,10 +245,11 @@ type registrant struct {
 func (w *registrant) lasts() bool { return w.kind == recipes.Static || w.kind == recipes.Permanent }
 
 // over reports whether the registration has ended with its session or its
-// member.
+// member. On a member, Err reports an expiry only until the next session has
+// registered the instance again.
 func (w *registrant) over() bool {
 	err := w.entry.Err()
-	return errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrSessionExpired)
+	return errors.Is(err, zk.ErrClosed) || w.bound && errors.Is(err, zk.ErrSessionExpired)
 }
 
 // next is the instance with its next payload, which is about to be written.
@@ -291,7 +293,7 @@ func (w *registrant) register(ctx context.Context, m *zk.Member, random *rand.Ra
 		w.done = true
 		return false
 	}
-	w.entry = entry
+	w.entry, w.bound = entry, src != zk.SessionSource(m)
 	return true
 }
 

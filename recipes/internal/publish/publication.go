@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,7 +51,7 @@ type publication struct {
 
 	// Only the run goroutine uses the fields in this group.
 	created      bool      // this publication created the znode, rather than adopting it
-	maybeCreated bool      // a write that recreates a persistent znode has had an unknown outcome
+	maybeStored  []string  // the data of each write of unknown outcome since a persistent znode may have been created
 	written      zk.Zxid   // the zxid of our last write that is known to have been applied
 	began        time.Time // when that write was sent
 	blockedSince time.Time // since when another session's znode has occupied path, or zero
@@ -104,6 +105,9 @@ func (p *publication) run() {
 // normally left to expire instead. It is deleted only if this publication
 // created it, and Start never reported success.
 func (p *publication) retire() error {
+	if p.TTL == 0 && p.maybeCreated() {
+		return call.WriteDetached(p.Src, p.Op, p.Path, p.removeIfCreated)
+	}
 	if p.own == nil || p.TTL > 0 && (p.everPublished || !p.created) {
 		return nil
 	}
@@ -113,6 +117,24 @@ func (p *publication) retire() error {
 	return call.WriteDetached(p.Src, p.Op, p.Path, func(ctx context.Context, s *zk.Session) error {
 		return (&contend.Contender{Session: s, Path: p.own.Path, Token: p.own.Token}).Remove(ctx)
 	})
+}
+
+// maybeCreated reports whether a write that creates a persistent znode has had
+// an unknown outcome, and no write has succeeded since.
+func (p *publication) maybeCreated() bool { return len(p.maybeStored) > 0 }
+
+// removeIfCreated deletes the znode if a write of unknown outcome has created it.
+// Such a write has returned no token, so only the data identifies the znode.
+func (p *publication) removeIfCreated(ctx context.Context, s *zk.Session) error {
+	z, err := cas.Peek(ctx, s, p.Path, zk.Linearizable)
+	if err != nil || z.Stat.Czxid == 0 || z.Stat.EphemeralOwner != 0 {
+		return err
+	}
+	found := &contend.Contender{Session: s, Path: p.Path, Token: zk.Token(z.Stat.Czxid)}
+	if !slices.Contains(p.maybeStored, z.Data) && (p.own == nil || p.own.Token != found.Token) {
+		return nil
+	}
+	return found.Remove(ctx)
 }
 
 // ErrOldTime ends a publication if the session in TimeFrom has ended before the
@@ -125,7 +147,7 @@ var ErrOldTime = errors.New("the data contains the time of a session that has en
 // session's error when the session ends, or the error that prevented the znode
 // from being published for the first time.
 func (p *publication) runSession(s *zk.Session) error {
-	if old := p.TimeFrom; old != nil && old.ID() != s.ID() && old.Err() != nil && p.own == nil && !p.maybeCreated {
+	if old := p.TimeFrom; old != nil && old.ID() != s.ID() && old.Err() != nil && p.own == nil && !p.maybeCreated() {
 		return ErrOldTime
 	}
 	for attempt := 0; ; {
@@ -204,7 +226,7 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 	w.Changed[0] = changed
 	ours := p.own != nil && there && zk.Token(st.Czxid) == p.own.Token &&
 		(p.Mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
-	left := p.maybeCreated || p.Mode&zk.Ephemeral == 0 && p.own == nil && !p.Replace
+	left := p.maybeCreated() || p.Mode&zk.Ephemeral == 0 && p.own == nil && !p.Replace
 	switch {
 	case ours, there && st.EphemeralOwner == 0 && (p.TTL > 0 || left):
 		// Maintain the znode if this publication already owns it, or can adopt
@@ -278,7 +300,7 @@ func (p *publication) maintain(
 		stale = stale || w.After <= 0
 	}
 	if data, req := p.latest(); stale || req != nil {
-		return true, w, p.write(req, own, zk.OpSet(path, data, zk.AnyVersion), own.Guard())
+		return true, w, p.write(req, own, data, zk.OpSet(path, data, zk.AnyVersion), own.Guard())
 	}
 	p.blockedSince, p.warned = time.Time{}, false
 	p.mu.Lock()
@@ -296,7 +318,7 @@ func (p *publication) create(s *zk.Session, before ...zk.Op) error {
 	if p.TTL > 0 {
 		op = op.WithTTL(p.TTL)
 	}
-	return p.write(req, &contend.Contender{Session: s}, op, before...)
+	return p.write(req, &contend.Contender{Session: s}, data, op, before...)
 }
 
 // latest returns the data that the znode should have. If that data comes from a
@@ -311,13 +333,13 @@ func (p *publication) latest() ([]byte, *setRequest) {
 }
 
 // write submits a transaction that consists of the operations in before,
-// followed by op, which writes the data. If req is not nil, write reports the
+// followed by op, which writes data. If req is not nil, write reports the
 // result to that request.
 //
 // The write cannot be canceled, so that the publication always learns whether
 // its znode exists (P3). A conflict with another writer is not an error,
 // because the caller runs reconcile again.
-func (p *publication) write(req *setRequest, own *contend.Contender, op zk.Op, before ...zk.Op) error {
+func (p *publication) write(req *setRequest, own *contend.Contender, data []byte, op zk.Op, before ...zk.Op) error {
 	// If too many writes are pending, the write should wait rather than fail.
 	// The session lets a write wait only if its context is cancelable, so use
 	// such a context, although it is never canceled during the write.
@@ -329,11 +351,11 @@ func (p *publication) write(req *setRequest, own *contend.Contender, op zk.Op, b
 	case cas.IsConflict(err) || fault.NoNode(err):
 		return nil
 	case fault.SessionOver(err) || zk.MaybeApplied(err):
-		if own.Token == 0 && p.Mode&zk.Ephemeral == 0 && zk.MaybeApplied(err) {
+		if (own.Token == 0 || p.maybeCreated()) && p.Mode&zk.Ephemeral == 0 && zk.MaybeApplied(err) {
 			if p.Mode&zk.Sequential != 0 {
 				return err // a retry could not find this sequential znode, which would then stay forever
 			}
-			p.maybeCreated = true
+			p.maybeStored = append(p.maybeStored, string(data))
 		}
 		return call.Repeatable(err)
 	}
@@ -341,7 +363,7 @@ func (p *publication) write(req *setRequest, own *contend.Contender, op zk.Op, b
 	defer p.mu.Unlock()
 	if err == nil {
 		r := results[len(results)-1]
-		p.created, p.maybeCreated = p.created || own.Token == 0, false
+		p.created, p.maybeStored = p.created || own.Token == 0, nil
 		own.Path, own.Token = r.Path, zk.Token(r.Stat.Czxid)
 		p.own, p.written, p.began = own, r.Stat.Mzxid, began
 	}

@@ -120,6 +120,7 @@ var (
 	jobs        = times(callers, enqueue(recipes.EnqueueOptions{}))
 	tenantJobs  = times(callers, enqueue(recipes.EnqueueOptions{Tenant: "a", Delay: time.Hour}))
 	curatorJobs = times(callers, func(c caller) error { return c.curatorQueue().Put(c.ctx, c.i) })
+	shardedJobs = times(callers, func(c caller) error { return recipes.NewShardedQueue[int](c.s, "/q").Put(c.ctx, c.i) })
 )
 
 var calls = []struct {
@@ -229,9 +230,7 @@ var calls = []struct {
 	{"Queue.Take in layout Curator", curatorJobs, func(c caller) error { return errOf(c.curatorQueue().Take(c.ctx)) }},
 	{"Queue.Receive in layout Curator", curatorJobs, func(c caller) error { return errOf(c.curatorQueue().Receive(c.ctx)) }},
 	{"ShardedQueue.Put", nil, func(c caller) error { return c.shardedQueue().Put(c.ctx, c.i) }},
-	{"ShardedQueue.Receive",
-		times(callers, func(c caller) error { return recipes.NewShardedQueue[int](c.s, "/q").Put(c.ctx, c.i) }),
-		func(c caller) error { return errOf(c.shardedQueue().Receive(c.ctx)) }},
+	{"ShardedQueue.Receive", shardedJobs, func(c caller) error { return errOf(c.shardedQueue().Receive(c.ctx)) }},
 
 	{"Session.DeleteTree with a guard", times(50, createZnode), func(c caller) error {
 		return unless(zk.ErrNoNode, c.s.Guarded(nil, zk.OpCheckAbsent("/absent")).DeleteTree(c.ctx, "/z"))
@@ -328,6 +327,28 @@ func TestDistantClientReplacesABusyJob(t *testing.T) {
 			testkit.Must(t, replaceJob(caller{ctx: ctx, s: near}))
 		}
 		testkit.Must(t, <-done)
+	})
+}
+
+// The pause for large values depends only on their size, so on distant clients it
+// must not replace the longer one that their slow attempts need.
+func TestDistantWritersOfALargeValueCostFewWritesEach(t *testing.T) {
+	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		values := make([]*recipes.Value[string], callers)
+		together(t, func(i int) error {
+			client, err := c.Client(ctx, fmt.Sprint("client-", i), i%c.Len())
+			values[i] = recipes.NewValue[string](client, "/v")
+			return err
+		})
+		c.ClientNetwork().Latency(20*time.Millisecond, 20*time.Millisecond)
+		before := writes(c)
+		together(t, func(i int) error {
+			return errOf(values[i].Update(ctx, func(string) (string, error) { return fmt.Sprintf("%3000d", i), nil }))
+		})
+		each := float64(writes(c)-before) / callers
+		if t.Logf("%.1f writes for each caller", each); each > writesPerCall {
+			t.Errorf("want at most %d writes for each caller", writesPerCall)
+		}
 	})
 }
 

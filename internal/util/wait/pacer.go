@@ -19,7 +19,8 @@ import (
 // attempts, and finds n by multiplying them after each conflict.
 //
 // The first retry is immediate, because a single conflict may only mean that
-// the caller has read stale data.
+// the caller has read stale data. The zero value is ready for use, but does not
+// time the first attempt.
 type Pacer struct {
 	began    time.Time     // when the current attempt began
 	shortest time.Duration // of all attempts so far, so that an outage does not lengthen the pauses
@@ -41,14 +42,14 @@ func NewPacer() Pacer { return Pacer{began: time.Now()} }
 // begin. It returns the context's error if ctx is done during the pause.
 func (p *Pacer) Pause(ctx context.Context) error {
 	defer p.Begin()
-	if pause := p.Conflict(ctx); pause > 0 && !Sleep(ctx, pause) {
+	if bound := p.Conflict(ctx); bound > 0 && !Sleep(ctx, rand.N(bound)) {
 		return Cause(ctx)
 	}
 	return nil
 }
 
-// Conflict is like Pause, but returns the length of the pause, for a caller that
-// has its own way to wait. That caller must call Begin afterwards.
+// Conflict is like Pause, for a caller that has its own way to wait. That caller
+// should pause for a random time up to the result, and must then call Begin.
 func (p *Pacer) Conflict(ctx context.Context) time.Duration {
 	took := max(time.Since(p.began), minAttempt)
 	if p.spread == 0 {
@@ -61,16 +62,16 @@ func (p *Pacer) Conflict(ctx context.Context) time.Duration {
 		// Leave time for another attempt, or the call would sleep until it fails.
 		bound = min(bound, max(time.Until(deadline)-2*p.shortest, p.shortest))
 	}
-	return rand.N(bound)
+	return bound
 }
 
-// Among shortens a pause from Conflict, for a caller that knows that it competes
+// Among lowers a bound from Conflict, for a caller that knows that it competes
 // with only n callers.
-func (p *Pacer) Among(n int, pause time.Duration) time.Duration {
+func (p *Pacer) Among(n int, bound time.Duration) time.Duration {
 	if n < p.spread {
-		return pause / time.Duration(p.spread) * time.Duration(n)
+		return bound / time.Duration(p.spread) * time.Duration(n)
 	}
-	return pause
+	return bound
 }
 
 // Shortest returns how long the quickest attempt that ended in a conflict took.

@@ -10,19 +10,14 @@ import (
 	"time"
 )
 
-// longestPause returns the longest of many pauses that could follow attempts of
-// the given lengths.
+// longestPause returns the longest pause that could follow attempts of the given
+// lengths.
 func longestPause(ctx context.Context, attempts ...time.Duration) (longest time.Duration) {
-	var before, p Pacer
+	var p Pacer
 	for _, attempt := range attempts {
 		p.Begin()
 		time.Sleep(attempt)
-		before = p
-		p.Conflict(ctx)
-	}
-	for range 1000 {
-		p = before
-		longest = max(longest, p.Conflict(ctx))
+		longest = p.Conflict(ctx)
 	}
 	return longest
 }
@@ -47,7 +42,7 @@ func TestPacerMeasuresPausesInAttempts(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
 				defer cancel()
-				if got := longestPause(ctx, tt.attempts...); got > tt.want || got < tt.want*9/10 {
+				if got := longestPause(ctx, tt.attempts...); got != tt.want {
 					t.Errorf("pauses last up to %v, want %v", got, tt.want)
 				}
 			})

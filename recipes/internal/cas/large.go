@@ -8,7 +8,6 @@ import (
 
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
-	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 )
 
@@ -38,7 +37,7 @@ const (
 	minLargePause = 200 * time.Millisecond
 )
 
-// largePause returns how long a writer of a large value should pause after a
+// largePause returns the longest pause for a writer of a large value after a
 // conflict, given the number of queued writers. It returns 0 if the ordinary
 // pause is enough.
 func (t *Ticket) largePause(writers int) time.Duration {
@@ -49,7 +48,7 @@ func (t *Ticket) largePause(writers int) time.Duration {
 	if bound <= minLargePause {
 		return 0
 	}
-	return call.Jitter(bound)
+	return bound
 }
 
 // awaitFront waits until the group is first in the wait queue. It waits no

@@ -3,7 +3,6 @@
 package cas
 
 import (
-	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
+	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/contend"
 	"github.com/zk/zk/recipes/internal/fault"
 )
@@ -108,7 +108,7 @@ const (
 //
 // If waited is true, other writers may have changed the data in the meantime.
 func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts int) (waited bool, err error) {
-	var pause time.Duration
+	var pause time.Duration // the bound of a random pause
 	if conflicts > 0 {
 		pause = t.pacer.Conflict(ctx)
 	}
@@ -125,7 +125,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 				if t.amongFewSlowCalls(writers) {
 					pause = 0
 				}
-				err = sleep(ctx, cmp.Or(t.largePause(writers), pause))
+				err = sleep(ctx, max(pause, t.largePause(writers)))
 			}
 			return waited, err
 		}
@@ -139,8 +139,8 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		// that has waited longest does not back off, so that it cannot starve.
 		if m.cutIn && conflicts > 0 {
 			writers := countWaiters(ctx, s, dir)
-			if pause = cmp.Or(t.largePause(writers), t.pacer.Among(writers, pause)); pause > 0 {
-				err = m.awaitFront(ctx, pause)
+			if pause = max(t.pacer.Among(writers, pause), t.largePause(writers)); pause > 0 {
+				err = m.awaitFront(ctx, call.Jitter(pause))
 			}
 		}
 		return waited, err
@@ -182,8 +182,9 @@ func (t *Ticket) amongFewSlowCalls(writers int) bool {
 	return t.crowd > 0 && t.crowd*max(writers, 1) <= fewCallers && t.pacer.Shortest() >= writerTimeout
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	if !wait.Sleep(ctx, d) {
+// sleep pauses for a random time up to bound.
+func sleep(ctx context.Context, bound time.Duration) error {
+	if !wait.Sleep(ctx, call.Jitter(bound+1)) {
 		return wait.Cause(ctx)
 	}
 	return nil

@@ -51,24 +51,22 @@ var errControlled = errors.New("the queue has order keys or a limit")
 // repeats this, deciding between the two each time, until a call reports that
 // it is done or returns an error.
 func (q *Queue[T]) obtain(
-	ctx context.Context, s *zk.Session, kind consumerKind,
-	claim func() (done bool, err error), race func(*racePacer) (done bool, err error),
+	ctx context.Context, s *zk.Session, by consumer, claim, race func() (done bool, err error),
 ) error {
-	var pacer racePacer
 	for retrying := false; ; retrying = true {
 		done, err := false, errRace
-		if q.prefersClaim(ctx, s, kind, retrying) {
+		if q.prefersClaim(ctx, s, by.kind, retrying) {
 			done, err = claim()
 		}
 		if errors.Is(err, errRace) {
-			if err = q.claimer.catchUp(ctx, s, kind); err != nil {
+			if err = q.claimer.catchUp(ctx, s, by.kind); err != nil {
 				return err
 			}
 			if err = q.claimer.checkPlain(ctx, s, q.store()); err == nil {
-				done, err = race(&pacer)
+				done, err = race()
 			}
 			if !done && err == nil {
-				err = pacer.lost(ctx, kind)
+				err = by.pacer.lost(ctx)
 			}
 		}
 		switch {

@@ -30,9 +30,10 @@ func (k consumerKind) inWork() bool { return k == forWork || k == forWorkWithFai
 
 // consumer describes a caller that is waiting for a job.
 type consumer struct {
-	kind consumerKind
-	idle *idleLoops     // the idle worker loops with which this consumer shares one waiter znode
-	slot *throttle.Slot // nil outside Work
+	kind  consumerKind
+	idle  *idleLoops     // the idle worker loops with which this consumer shares one waiter znode
+	slot  *throttle.Slot // nil outside Work
+	pacer *racePacer
 	// eager makes the consumer ask for its next job itself, instead of joining
 	// the idle worker loops. It is set if the consumer's last job came from a
 	// backlog. Joining would be slower then, because the idle loops share one
@@ -42,7 +43,9 @@ type consumer struct {
 
 // loneConsumer returns a consumer that does not share its waiter znode with any
 // other consumer.
-func loneConsumer(kind consumerKind) consumer { return consumer{kind: kind, idle: new(idleLoops)} }
+func loneConsumer(kind consumerKind) consumer {
+	return consumer{kind: kind, idle: new(idleLoops), pacer: &racePacer{credit: freeLosses, free: freeLosses}}
+}
 
 // Receive implements recipes.Queue.Receive.
 func (q *Queue[T]) Receive(ctx context.Context) (*Message[T], error) {
@@ -55,14 +58,14 @@ func (q *Queue[T]) receive(ctx context.Context, by consumer) (m *Message[T], err
 			m, err = q.claimNext(ctx, s, ticket{}, by)
 			return m != nil, err
 		}
-		race := func(pacer *racePacer) (done bool, err error) {
-			e, err := q.scanner.next(ctx, s, q.store(), by.kind, pacer)
+		race := func() (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), by)
 			if err == nil {
 				m, err = q.claimMarked(ctx, s, e, by, &q.scanner.idle)
 			}
 			return m != nil, err
 		}
-		err := q.obtain(ctx, s, by.kind, claim, race)
+		err := q.obtain(ctx, s, by, claim, race)
 		return call.Repeatable(fault.EndOfWait(ctx, s, err)) // a claim ends with its session, so a retry is safe
 	})
 	return m, err
@@ -87,28 +90,30 @@ func (q *Queue[T]) Messages(ctx context.Context) iter.Seq2[*Message[T], error] {
 
 // Take implements recipes.Queue.Take.
 func (q *Queue[T]) Take(ctx context.Context) (item T, err error) {
+	by := loneConsumer(forTake)
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
-			m, err := q.claimNext(ctx, s, ticket{}, loneConsumer(forTake))
+			m, err := q.claimNext(ctx, s, ticket{}, by)
 			if m != nil {
 				item, done, err = m.take(ctx)
 			}
 			return done, err
 		}
-		race := func(pacer *racePacer) (done bool, err error) {
-			e, err := q.scanner.next(ctx, s, q.store(), forTake, pacer)
+		race := func() (done bool, err error) {
+			e, err := q.scanner.next(ctx, s, q.store(), by)
 			if err == nil {
 				item, done, err = q.raceToTake(ctx, s, e)
 			}
 			return done, err
 		}
-		return fault.EndOfWait(ctx, s, q.obtain(ctx, s, forTake, claim, race))
+		return fault.EndOfWait(ctx, s, q.obtain(ctx, s, by, claim, race))
 	})
 	return item, err
 }
 
 // TryTake implements recipes.Queue.TryTake.
 func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
+	by := loneConsumer(forTryTake)
 	err = q.onSession(ctx, "take", func(s *zk.Session) error {
 		claim := func() (done bool, err error) {
 			item = *new(T) // clear any item that a failed race has left here
@@ -120,13 +125,13 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 				t.drop()
 				return true, nil
 			}
-			m, err := q.claimNext(ctx, s, t, loneConsumer(forTryTake))
+			m, err := q.claimNext(ctx, s, t, by)
 			if m != nil {
 				item, ok, err = m.take(ctx)
 			}
 			return ok, err
 		}
-		race := func(*racePacer) (done bool, err error) {
+		race := func() (done bool, err error) {
 			e, _, err := q.scanner.pick(ctx, s, q.store(), forTryTake)
 			if err != nil || e.name == "" {
 				return true, fault.PreferContextError(ctx, err)
@@ -134,7 +139,7 @@ func (q *Queue[T]) TryTake(ctx context.Context) (item T, ok bool, err error) {
 			item, ok, err = q.raceToTake(ctx, s, e)
 			return ok, err
 		}
-		return q.obtain(ctx, s, forTryTake, claim, race)
+		return q.obtain(ctx, s, by, claim, race)
 	})
 	return item, ok, err
 }

@@ -37,30 +37,39 @@ func (q store) raceGuards(e entry) ([]zk.Op, error) {
 
 // racePacer spaces out the attempts of a racing consumer that keeps losing. Even
 // a few consumers often lose a few races in a row. A pause would then only leave
-// jobs waiting, so the first losses do not count.
+// jobs waiting, so a consumer has a credit of losses that do not count.
+//
+// A worker loop of Work keeps its racePacer, and earns its credit by winning. A
+// few workers therefore do not pause in a run of bad luck, whereas many workers
+// pause until a job costs only a few lost races.
 type racePacer struct {
-	losses int
+	credit int // how many more races the consumer may lose without a pause
+	free   int // the credit that it gets whenever it has to wait for a job
 	pacer  wait.Pacer
 }
 
-// freeLosses is how many lost races a racePacer disregards.
-const freeLosses = 2
+const (
+	freeLosses   = 2 // the credit of a call that takes a single job
+	creditPerWin = 5
+	maxCredit    = 30
+)
 
 // lost is called after a lost race, and blocks until the consumer may try again.
-// The workers of Work never pause. They compete all the time, so pauses would
-// cost them up to a third of their throughput.
-func (p *racePacer) lost(ctx context.Context, kind consumerKind) error {
-	p.losses++
-	if p.losses <= freeLosses || kind.inWork() {
-		p.pacer.Begin()
-		return nil
+func (p *racePacer) lost(ctx context.Context) error {
+	if p.credit == 0 {
+		return p.pacer.Pause(ctx)
 	}
-	return p.pacer.Pause(ctx)
+	p.credit--
+	p.pacer.Begin()
+	return nil
 }
+
+// won is called when the consumer has won a race.
+func (p *racePacer) won() { p.credit, p.pacer = min(p.credit+creditPerWin, maxCredit), wait.Pacer{} }
 
 // reset is called when the consumer has to wait for a job, because the races
 // that it has lost so far then say nothing about the next one.
-func (p *racePacer) reset() { *p = racePacer{} }
+func (p *racePacer) reset() { p.credit, p.pacer = max(p.credit, p.free), wait.Pacer{} }
 
 // failedAt reports whether err is a transaction error that was caused by one of
 // the transaction's first n operations.
@@ -96,6 +105,7 @@ func (q *Queue[T]) claimMarked(
 	}
 	if m != nil {
 		m.Value, m.decoded = item, kind != forWorkWithFailed
+		by.pacer.won()
 	}
 	left = err != nil
 	return m, err

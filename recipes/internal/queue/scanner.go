@@ -133,13 +133,11 @@ func (sc *scanner) unmark(e entry, left bool, watching *idleConsumers) {
 
 // next blocks until an entry is available, and then marks and returns the
 // entry. If it has to wait, it resets the consumer's pacer.
-func (sc *scanner) next(
-	ctx context.Context, s *zk.Session, q store, kind consumerKind, pacer *racePacer,
-) (e entry, err error) {
+func (sc *scanner) next(ctx context.Context, s *zk.Session, q store, by consumer) (e entry, err error) {
 	err = sc.idle.awaitEntry(ctx, s, zk.WatchChildSet, [2]string{q.entries(), q.claims()},
 		func() (found bool, next time.Time, err error) {
-			if e, next, err = sc.pick(ctx, s, q, kind); e.name == "" {
-				pacer.reset()
+			if e, next, err = sc.pick(ctx, s, q, by.kind); e.name == "" {
+				by.pacer.reset()
 			}
 			return e.name != "", next, err
 		})

@@ -196,14 +196,13 @@ func (q *ShardedQueue[T]) Work(
 func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T], error) {
 	var m *Message[T]
 	err := q.onSession(ctx, "receive", func(s *zk.Session) error {
-		var pacer racePacer
 		for m == nil {
 			var shard *Queue[T]
 			var e entry
 			err := q.idle.awaitEntry(ctx, s, zk.WatchSubtree, [2]string{q.Path, q.locks()},
 				func() (found bool, next time.Time, err error) {
 					if shard, e, err = q.pick(ctx, s, by.kind); shard == nil {
-						pacer.reset()
+						by.pacer.reset()
 					}
 					return shard != nil, next, err
 				})
@@ -211,7 +210,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 				m, err = shard.claimMarked(ctx, s, e, by, &q.idle)
 			}
 			if m == nil && err == nil {
-				err = pacer.lost(ctx, by.kind)
+				err = by.pacer.lost(ctx)
 			}
 			if err != nil {
 				// Retrying on a new session is safe, because a claim is deleted

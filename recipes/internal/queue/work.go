@@ -218,8 +218,9 @@ func (w *worker[T]) loop(ctx context.Context) error {
 	defer stuck.stop()
 	slot := w.throttle.NewSlot()
 	defer slot.Release()
+	by := consumer{kind: w.kind, idle: &w.idlers, slot: slot, pacer: new(racePacer)}
 	for {
-		m, err := w.next(ctx, slot, &last)
+		m, err := w.next(ctx, by, &last)
 		if !last.ticket.isClaim() {
 			last.turnBegan = time.Now()
 		}
@@ -244,8 +245,8 @@ func (w *worker[T]) loop(ctx context.Context) error {
 // loop's last attempt also asked for another job, next starts from the ticket
 // that this write returned. Otherwise it takes a job from the prefetch buffer
 // if there is one, or else receives a job from the queue in the ordinary way.
-func (w *worker[T]) next(ctx context.Context, slot *throttle.Slot, last *attempt[T]) (*Message[T], error) {
-	by := consumer{kind: w.kind, idle: &w.idlers, slot: slot, eager: last.m != nil && last.m.fromBacklog}
+func (w *worker[T]) next(ctx context.Context, by consumer, last *attempt[T]) (*Message[T], error) {
+	by.eager = last.m != nil && last.m.fromBacklog
 	if t := last.ticket; t.Session != nil {
 		m, err := w.queue.claimNext(ctx, t.Session, t, by)
 		if m != nil && m.follows(last.m) { // m waited for its order key, rather than for a worker.
@@ -255,7 +256,7 @@ func (w *worker[T]) next(ctx context.Context, slot *throttle.Slot, last *attempt
 			return m, err
 		}
 	}
-	slot.Acquire()
+	by.slot.Acquire()
 	if w.prefetcher != nil && ctx.Err() == nil {
 		if m := w.prefetcher.take(); m != nil {
 			return m, nil

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package contention
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/zktest"
+)
+
+// A racingQueue is a queue whose workers race each other for its jobs.
+type racingQueue interface {
+	Put(context.Context, int) error
+	Work(context.Context, int, recipes.Retry[int], func(context.Context, *recipes.Message[int]) error) error
+}
+
+var racingQueues = map[string]func(*zk.Session) racingQueue{
+	"Curator": func(s *zk.Session) racingQueue { return caller{s: s}.curatorQueue() },
+	"sharded": func(s *zk.Session) racingQueue { return recipes.NewShardedQueue[int](s, "/q") },
+}
+
+// A fleet is a number of processes that each run loops workers on a backlog.
+type fleet struct {
+	processes, loops, jobs int
+	each                   time.Duration // how long a job takes
+}
+
+// drain runs all jobs. It returns the writes for each job, and the time until the
+// last job has run.
+func (f fleet) drain(
+	t *testing.T, ctx context.Context, c *zktest.Cluster, open func(*zk.Session) racingQueue,
+) (cost float64, took time.Duration) {
+	queues := make([]racingQueue, f.processes)
+	for i := range queues {
+		s, err := c.Member(i%c.Len()).NewSession(ctx, zk.SessionConfig{})
+		testkit.Must(t, err)
+		queues[i] = open(s)
+	}
+	for i := range f.jobs {
+		testkit.Must(t, queues[0].Put(ctx, i))
+	}
+	testkit.Must(t, c.Quiesce(ctx))
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	var done atomic.Int64
+	var all sync.WaitGroup
+	before, began := writes(c), time.Now()
+	for _, q := range queues {
+		all.Go(func() {
+			err := q.Work(working, f.loops, recipes.Retry[int]{}, func(context.Context, *recipes.Message[int]) error {
+				if time.Sleep(f.each); done.Add(1) == int64(f.jobs) {
+					took = time.Since(began)
+					stop()
+				}
+				return nil
+			})
+			if done.Load() < int64(f.jobs) {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	cost = float64(writes(c)-before) / float64(f.jobs)
+	t.Logf("%.1f writes for each job, in %v", cost, took.Round(time.Millisecond))
+	return cost, took
+}
+
+func TestManyRacingWorkersCostFewWritesEach(t *testing.T) {
+	for name, open := range racingQueues {
+		t.Run(name, func(t *testing.T) {
+			onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				if cost, _ := (fleet{processes: callers, loops: 1, jobs: callers}).drain(t, ctx, c, open); cost > writesPerCall {
+					t.Errorf("want at most %d writes for each job", writesPerCall)
+				}
+			})
+		})
+	}
+}
+
+// Workers that paused after every run of bad luck would leave jobs waiting.
+func TestFewRacingWorkersStayBusy(t *testing.T) {
+	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		c.Network().Latency(100*time.Microsecond, 1500*time.Microsecond)
+		f := fleet{processes: 6, loops: 4, jobs: 1200, each: 100 * time.Millisecond}
+		busy := f.each * time.Duration(f.jobs/f.processes/f.loops)
+		if _, took := f.drain(t, ctx, c, racingQueues["Curator"]); took > busy*3/2 {
+			t.Errorf("want at most %v", busy*3/2)
+		}
+	})
+}

@@ -118,16 +118,16 @@ func (f *finder) search(
 	return found, all && last.complete, nil
 }
 
-// isClosed reports whether an ACL keeps the finder from reading the queue or
-// schedule at dir. The argument expected says which kind of recipe the caller
-// expects at dir. For kinds other than queues and schedules, the result is
-// false.
+// isClosed reports whether an ACL keeps the finder from reading the queue,
+// schedule or Partitioner at dir. The argument expected says which kind of recipe
+// the caller expects at dir. For all other kinds, the result is false.
 func (f *finder) isClosed(dir, expected string) bool {
 	refused := func(path string) bool {
 		_, err := f.v.Get(path)
 		return errors.Is(err, zk.ErrNoAuth)
 	}
 	return expected == kindSchedule && refused(dir) ||
+		expected == kindPartitioner && refused(zkpath.Join(dir, layout.ShardPlan)) ||
 		expected == kindQueue && (refused(dir) || refused(zkpath.Join(dir, layout.QueueEntries)))
 }
 

@@ -20,8 +20,12 @@ import (
 )
 
 // maxLabeled is the maximum number of queues for which metrics are read from
-// the tree. The same limit applies separately to schedules.
+// the tree. The same limit applies separately to schedules and Partitioners.
 const maxLabeled = 100
+
+// readTimeout is how long a scrape may read queues and schedules. It may then
+// read shards for as long again, so that slow queues do not hide an outage.
+const readTimeout = time.Second
 
 // timingMetrics has the metric names, the label name and the help text for the
 // durations that each kind of recipe records.
@@ -101,21 +105,21 @@ func runMetrics(r timings.Reading) []metric {
 }
 
 // storedRecipeMetrics returns the metrics of queues and schedules that are read
-// from the tree, through the session s. Known queues and schedules that get no
-// metrics, for example because s may not read them, are counted in the metric
+// from the tree, through the session s. Known recipes that get no metrics, for
+// example because s may not read them, are counted in the metric
 // zk_recipes_omitted. If the member cannot serve reads, storedRecipeMetrics
 // returns nothing. It adds the Partitioners that it finds to unserved.
 func (h *Handler) storedRecipeMetrics(
-	ctx context.Context, s *zk.Session, unserved map[string]int,
+	scrape context.Context, s *zk.Session, unserved map[string]int,
 ) (list []metric, complete bool) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(scrape, readTimeout)
 	defer cancel()
 	kinds := []string{kindQueue, kindSchedule}
-	var found, closed []place
+	var found, known []place
 	err := withFinder(ctx, h.Member, s, func(f *finder) (err error) {
 		caller := Caller{Auth: h.MetricsAuth}.identity()
 		found, complete, err = f.search(ctx, &h.recipeCache, caller, "/", append(kinds, kindPartitioner))
-		closed = f.closed
+		known = slices.Concat(found, f.closed)
 		return err
 	})
 	if err != nil {
@@ -123,10 +127,7 @@ func (h *Handler) storedRecipeMetrics(
 	}
 	for _, kind := range kinds {
 		paths, read := pathsOf(found, kind), scheduleMetrics
-		omitted := map[string]bool{}
-		for _, path := range append(pathsOf(closed, kind), paths...) {
-			omitted[path] = true
-		}
+		reported := map[string]bool{}
 		// Sort the dead-letter queues for ErrGiveUp last, so that they cannot
 		// push the program's own queues beyond maxLabeled.
 		givenUp := func(path string) float64 { return oneIf(strings.HasSuffix(path, layout.QueueGivenUp)) }
@@ -138,16 +139,28 @@ func (h *Handler) storedRecipeMetrics(
 		for _, path := range paths {
 			if some := read(ctx, s, path); some != nil {
 				list = append(list, some...)
-				delete(omitted, path)
+				reported[path] = true
 			}
 		}
-		list = append(list, metric{
-			name: "zk_recipes_omitted", kind: gauged, labels: []label{{"kind", kind}}, value: float64(len(omitted)),
-			help: "Known queues or schedules without gauges: beyond the first 100, or not readable.",
-		})
+		list = append(list, omittedMetric(kind, known, reported))
 	}
-	h.shardOutages.count(ctx, s, pathsOf(found, kindPartitioner), unserved)
-	return list, complete
+	h.shardOutages.count(scrape, s, pathsOf(found, kindPartitioner), unserved)
+	return append(list, omittedMetric(kindPartitioner, known, unserved)), complete
+}
+
+// omittedMetric counts the known recipes of one kind whose paths are not among
+// the keys of reported.
+func omittedMetric[V any](kind string, known []place, reported map[string]V) metric {
+	m := metric{
+		name: "zk_recipes_omitted", kind: gauged, labels: []label{{"kind", kind}},
+		help: "Known queues, schedules or Partitioners without gauges: beyond the first 100, or not readable.",
+	}
+	for _, path := range pathsOf(known, kind) {
+		if _, ok := reported[path]; !ok {
+			m.value++
+		}
+	}
+	return m
 }
 
 func pathsOf(places []place, kind string) (paths []string) {

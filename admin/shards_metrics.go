@@ -41,6 +41,8 @@ type shardOutages struct {
 // count reads the Partitioners at paths that unserved lacks, and adds to it how
 // many of their shards stay unserved.
 func (o *shardOutages) count(ctx context.Context, s *zk.Session, paths []string, unserved map[string]int) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
 	o.mu.Lock()
 	before := o.since // the maps are replaced, and never modified
 	o.mu.Unlock()
@@ -51,6 +53,7 @@ func (o *shardOutages) count(ctx context.Context, s *zk.Session, paths []string,
 		}
 		list, err := shardjson.List(ctx, s, path, shardjson.Filter{Unserved: true})
 		if err != nil {
+			since[path] = before[path] // one failed read must not restart the outages
 			continue
 		}
 		since[path], unserved[path] = map[string]time.Time{}, 0

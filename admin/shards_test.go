@@ -140,6 +140,48 @@ func TestMetricCountsShardsThatStayUnserved(t *testing.T) {
 	}
 }
 
+func TestMetricReportsAServiceThatHasFailed(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		p, failure := recipes.NewPartitioner(s, "/app/p", "a", []string{"x", "y"}), errors.New("bad shard")
+		if err := p.Run(ctx, func(context.Context, string, *recipes.Held) error { return failure }); !errors.Is(err, failure) {
+			t.Fatalf("got %v, want %v", err, failure)
+		}
+		wantSamples(t, h)
+		time.Sleep(time.Minute) // simulated
+		wantSamples(t, h, `zk_unserved_shards{partitioner="/app/p"} 2`)
+	})
+}
+
+func TestMetricCountsShardsThatItCannotReadAsOmitted(t *testing.T) {
+	const omitted = `zk_recipes_omitted{kind="partitioner"} `
+	for name, closed := range map[string][]string{"lock": {"/locks/good"}, "all": {"", "/party", "/locks", "/plan", "/plan/keys"}} {
+		t.Run(name, func(t *testing.T) {
+			zktest.Run(t, 1, quiet, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				client, err := c.Client(ctx, "client")
+				must(t, err)
+				s, err := client.NewSession(ctx, zk.SessionConfig{Auth: []zk.Auth{{Scheme: "digest", Cred: []byte("app:secret")}}})
+				must(t, err)
+				defer runShards(ctx, troubledShards(s))()
+				setACLs := func(acl []zk.ACL) {
+					for _, path := range closed {
+						_, err := s.SetACL(ctx, "/app/p"+path, acl, zk.AnyVersion)
+						must(t, err)
+					}
+				}
+				h := &Handler{Member: c.Member(0)}
+				wantSamples(t, h, omitted+"0")
+				setACLs(zk.CreatorACL())
+				time.Sleep(time.Minute) // simulated
+				wantSamples(t, h, omitted+"1")
+				setACLs(zk.OpenACL())
+				if wantSamples(t, h, omitted+"0"); name == "lock" { // the outage is still known
+					wantSamples(t, h, `zk_unserved_shards{partitioner="/app/p"} 3`)
+				}
+			})
+		})
+	}
+}
+
 // The znodes of a Partitioner do not use up the limits of the search for queues.
 func TestManyShardsLeaveSearchComplete(t *testing.T) {
 	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {

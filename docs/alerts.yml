@@ -159,4 +159,4 @@ groups:
         expr: max by (namespace, job, partitioner) (zk_unserved_shards) > 0 # add any other label that tells your ensembles apart
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "{{ $value }} shards of {{ $labels.partitioner }} stay unserved: zkctl shards --unserved lists them."}
+        annotations: {summary: "{{ $value }} shards stay unserved: zkctl shards --unserved {{ $labels.partitioner }} lists them."}

@@ -70,7 +70,8 @@ import (
 // # Znodes
 //
 // The plan is stored below PATH/plan, in one znode for each shard. Unless it has
-// a Planner, the last instance to stop deletes the plan.
+// a Planner, the last instance to stop deletes the plan, but not if its Run has
+// failed.
 //
 // # Access control
 //

@@ -99,7 +99,7 @@ func (p *Partitioner) Run(ctx context.Context, own func(ctx context.Context, ite
 	defer func() {
 		rest, cancel := call.FinishContext(ctx, s, s.Timeout())
 		defer cancel()
-		in.Close(rest)
+		in.Close(rest, ctx.Err() == nil)
 	}()
 	joining, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -362,6 +362,7 @@ func pinShard(p *recipes.Partitioner, size string) {
 		if err != nil {
 			return nil, err
 		}
+		plan["shard-0"] = []string{"no-large-machine"} // an absent ID raises the alert
 		for _, id := range slices.Sorted(maps.Keys(f.Hosts)) {
 			if h := f.Hosts[id]; h.Data == "large" && !h.Leaving {
 				plan["shard-0"] = []string{id}

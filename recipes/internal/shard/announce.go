@@ -239,13 +239,15 @@ func (in *Instance) Withdraw() {
 // instance's znodes, in the background if that takes longer than ctx allows.
 //
 // The last instance also deletes a plan that Assign has made, since it can be
-// made again. A Planner may need its old plan to know where the data is.
-func (in *Instance) Close(ctx context.Context) {
+// made again. A Planner may need its old plan to know where the data is. An
+// instance that has failed keeps any plan, so that monitoring reports the shards
+// as unserved.
+func (in *Instance) Close(ctx context.Context, failed bool) {
 	in.Withdraw()
 	in.end()
 	in.goroutines.Wait()
 	in.member.Finish(ctx, "partition")
-	if in.seat.Finish(ctx, "partition") == nil && in.seat.ActualPath() != "" && in.Planner == nil {
-		in.deletePlan(ctx) // a plan that stays behind does no harm
+	if in.seat.Finish(ctx, "partition") == nil && in.seat.ActualPath() != "" && in.Planner == nil && !failed {
+		in.deletePlan(ctx) // after an error, the plan stays as it does after a crash
 	}
 }

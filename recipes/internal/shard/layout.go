@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/zkpath"
 )
 
@@ -28,11 +29,11 @@ const Depth = 4
 // NewLayout returns the layout of the group at path. memberID extracts an ID
 // from the name and the data of a znode in the group's party.
 func NewLayout(path string, memberID func(name, data string) (string, bool)) *Layout {
-	plan := zkpath.Join(path, "plan")
+	plan := zkpath.Join(path, layout.ShardPlan)
 	return &Layout{
-		party: zkpath.Join(path, "party"), locks: zkpath.Join(path, "locks"), plan: plan, memberID: memberID,
-		keys: plan + "/keys", hosts: plan + "/hosts", shards: plan + "/shards", lists: plan + "/lists",
-		failed: plan + "/failed",
+		party: zkpath.Join(path, layout.ShardParty), locks: zkpath.Join(path, layout.ShardLocks), plan: plan,
+		keys: plan + "/" + layout.ShardKeys, hosts: plan + "/hosts", shards: plan + "/shards", lists: plan + "/lists",
+		failed: plan + "/failed", memberID: memberID,
 	}
 }
 

@@ -164,6 +164,9 @@ func (p *Presence) Err() error { return p.publisher.LastError() }
 // Presence publishes nothing more. It is safe to stop a Presence that was never
 // started.
 //
+// If the creation of a persistent znode has had an unknown outcome, Stop takes
+// over a persistent znode at Path that has the same data, and deletes it.
+//
 // If ctx is done before the znode is deleted, Stop returns the context's error,
 // and the removal continues in the background. Call Stop again to wait for it.
 func (p *Presence) Stop(ctx context.Context) error {

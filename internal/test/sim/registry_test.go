@@ -233,6 +233,7 @@ type registrant struct {
 	entry *recipes.Registration[int]
 	runs  []func() bool // of each session that registered it and is still alive
 	bound bool          // entry has a single session, rather than a member
+	up    func() bool   // whether entry's member runs
 	known bool          // it is in the tree
 	doubt bool          // an operator may still be about to delete it
 	gone  bool          // it was taken off
@@ -246,10 +247,10 @@ func (w *registrant) lasts() bool { return w.kind == recipes.Static || w.kind ==
 
 // over reports whether the registration has ended with its session or its
 // member. On a member, Err reports an expiry only until the next session has
-// registered the instance again.
+// registered the instance again, unless the member stops before that.
 func (w *registrant) over() bool {
 	err := w.entry.Err()
-	return errors.Is(err, zk.ErrClosed) || w.bound && errors.Is(err, zk.ErrSessionExpired)
+	return errors.Is(err, zk.ErrClosed) || errors.Is(err, zk.ErrSessionExpired) && (w.bound || !w.up())
 }
 
 // next is the instance with its next payload, which is about to be written.
@@ -293,7 +294,7 @@ func (w *registrant) register(ctx context.Context, m *zk.Member, random *rand.Ra
 		w.done = true
 		return false
 	}
-	w.entry, w.bound = entry, src != zk.SessionSource(m)
+	w.entry, w.bound, w.up = entry, src != zk.SessionSource(m), up
 	return true
 }
 

@@ -268,35 +268,44 @@ func TestRegistrySequential(t *testing.T) {
 }
 
 // A client that is cut off does not learn that it has registered a deleted
-// instance again. Deregister must remove that znode too (REG-S2).
+// instance again. Deregister must remove that znode too, but not one that has
+// replaced it (REG-S2).
 func TestDeregisterRemovesAZnodeOfUnknownOutcome(t *testing.T) {
-	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		client, err := c.Client(ctx, "client")
-		must(t, err)
-		defer client.Close()
-		first, err := client.Session(ctx)
-		must(t, err)
-		in := recipes.Instance[int]{Name: "s", ID: "i", Type: recipes.Permanent, Enabled: true}
-		entry, err := recipes.NewRegistry[int](client, "/r").Register(ctx, in)
-		must(t, err)
+	for name, replaced := range map[string]bool{"own": false, "replaced": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				client, err := c.Client(ctx, "client")
+				must(t, err)
+				defer client.Close()
+				first, err := client.Session(ctx)
+				must(t, err)
+				in := recipes.Instance[int]{Name: "s", ID: "i", Type: recipes.Permanent, Enabled: true}
+				entry, err := recipes.NewRegistry[int](client, "/r").Register(ctx, in)
+				must(t, err)
 
-		s, err := c.Member(0).Session(ctx)
-		must(t, err)
-		c.ClientNetwork().Latency(50*time.Millisecond, 50*time.Millisecond)
-		must(t, s.Delete(ctx, "/r/s/i", zk.AnyVersion))
-		_, _, created, err := s.ExistsW(ctx, "/r/s/i")
-		must(t, err)
-		<-created
-		c.ClientNetwork().Isolate("client")
-		done := started(1, func(int) error { return entry.Deregister(ctx) })
-		time.Sleep(2 * first.Timeout())
-		c.ClientNetwork().Reset("client", zktest.Name(0))
-		c.ClientNetwork().Heal()
-		must(t, <-done)
-		if _, there, err := s.Exists(ctx, "/r/s/i"); there || err != nil {
-			t.Errorf("got %v, %v, want the instance to be gone", there, err)
-		}
-	})
+				s, err := c.Member(0).Session(ctx)
+				must(t, err)
+				c.ClientNetwork().Latency(50*time.Millisecond, 50*time.Millisecond)
+				must(t, s.Delete(ctx, "/r/s/i", zk.AnyVersion))
+				_, _, created, err := s.ExistsW(ctx, "/r/s/i")
+				must(t, err)
+				<-created
+				c.ClientNetwork().Isolate("client")
+				done := started(1, func(int) error { return entry.Deregister(ctx) })
+				time.Sleep(2 * first.Timeout())
+				if replaced {
+					_, err := s.Txn(ctx, zk.OpDelete("/r/s/i", zk.AnyVersion), zk.OpCreate("/r/s/i", []byte("{}"), zk.Persistent))
+					must(t, err)
+				}
+				c.ClientNetwork().Reset("client", zktest.Name(0))
+				c.ClientNetwork().Heal()
+				must(t, <-done)
+				if _, there, err := s.Exists(ctx, "/r/s/i"); there != replaced || err != nil {
+					t.Errorf("the znode exists: %v, %v, want %v", there, err, replaced)
+				}
+			})
+		})
+	}
 }
 
 // What an update of unknown outcome was about is what the instance will be, and

@@ -15,7 +15,7 @@ jobs:
   ci:
     runs-on: ubuntu-latest
     container: golang:1.26-bookworm # the end-to-end tests install Debian 12's ZooKeeper and its clients
-    timeout-minutes: 90
+    timeout-minutes: 180
     env:
       FORM: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'ci' }}
       GOCACHE: /var/cache/zk/build

@@ -4,6 +4,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -52,7 +53,7 @@ func (o *shardOutages) count(ctx context.Context, s *zk.Session, paths []string,
 			continue
 		}
 		list, err := shardjson.List(ctx, s, path, shardjson.Filter{Unserved: true})
-		if err != nil {
+		if err != nil && !errors.Is(err, zk.ErrNoNode) { // a group without shards has none unserved
 			since[path] = before[path] // one failed read must not restart the outages
 			continue
 		}

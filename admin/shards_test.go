@@ -200,3 +200,11 @@ func TestManyShardsLeaveSearchComplete(t *testing.T) {
 		wantSamples(t, h, "zk_recipes_search_complete 1")
 	})
 }
+
+func TestPartitionerWithoutShardsIsNotOmitted(t *testing.T) {
+	withHandler(t, func(t *testing.T, ctx context.Context, h *Handler, s *zk.Session) {
+		_, err := s.Txn(ctx, zk.OpCreate("/p", nil, 0), zk.OpCreate("/p/party", nil, 0), zk.OpCreate("/p/locks", nil, 0))
+		must(t, err)
+		wantSamples(t, h, `zk_recipes_omitted{kind="partitioner"} 0`, `zk_unserved_shards{partitioner="/p"} 0`)
+	})
+}

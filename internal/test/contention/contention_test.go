@@ -330,8 +330,8 @@ func TestDistantClientReplacesABusyJob(t *testing.T) {
 	})
 }
 
-// The pause for large values depends only on their size, so on distant clients it
-// must not replace the longer one that their slow attempts need.
+// A pause that depended only on the size of a large value would be too short for
+// the slow attempts of distant clients.
 func TestDistantWritersOfALargeValueCostFewWritesEach(t *testing.T) {
 	onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
 		values := make([]*recipes.Value[string], callers)

@@ -15,7 +15,7 @@ import (
 // log. If many writers of a large value compete, their failed attempts fill the
 // network and the disks. That slows down the wait queue, so that still more
 // writers stop waiting and compete, and the writers never recover. Writers of
-// large values therefore pause for longer after a conflict than other writers.
+// large values therefore pause after a conflict for a time that grows with the size.
 //
 // The pause applies only if the contended data is large too, which shows that
 // the competing writes are large. A single large write among many small ones
@@ -37,18 +37,18 @@ const (
 	minLargePause = 200 * time.Millisecond
 )
 
-// largePause returns the longest pause for a writer of a large value after a
-// conflict, given the number of queued writers. It returns 0 if the ordinary
-// pause is enough.
-func (t *Ticket) largePause(writers int) time.Duration {
-	if t.ContendedBytes < largeWrite {
-		return 0
+// pauseForSize returns the longest pause after a conflict, given the longest pause
+// for a small value and the number of queued writers.
+//
+// The pause for a small value grows with the time of an attempt, which matters on
+// distant clients whatever the size. Only half of it counts for a large value,
+// because large attempts also slow each other down until the writers pause.
+func (t *Ticket) pauseForSize(small time.Duration, writers int) time.Duration {
+	large := time.Duration(writers) * time.Duration(t.ContendedBytes) * pausePerByte
+	if t.ContendedBytes < largeWrite || large <= minLargePause {
+		return small
 	}
-	bound := time.Duration(writers) * time.Duration(t.ContendedBytes) * pausePerByte
-	if bound <= minLargePause {
-		return 0
-	}
-	return bound
+	return max(large, small/2)
 }
 
 // awaitFront waits until the group is first in the wait queue. It waits no

@@ -125,7 +125,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 				if t.amongFewSlowCalls(writers) {
 					pause = 0
 				}
-				err = sleep(ctx, max(pause, t.largePause(writers)))
+				err = sleep(ctx, t.pauseForSize(pause, writers))
 			}
 			return waited, err
 		}
@@ -139,7 +139,7 @@ func (t *Ticket) Await(ctx context.Context, s *zk.Session, dir string, conflicts
 		// that has waited longest does not back off, so that it cannot starve.
 		if m.cutIn && conflicts > 0 {
 			writers := countWaiters(ctx, s, dir)
-			if pause = max(t.pacer.Among(writers, pause), t.largePause(writers)); pause > 0 {
+			if pause = t.pauseForSize(t.pacer.Among(writers, pause), writers); pause > 0 {
 				err = m.awaitFront(ctx, call.Jitter(pause))
 			}
 		}

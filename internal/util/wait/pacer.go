@@ -22,6 +22,10 @@ import (
 // the caller has read stale data. The zero value is ready for use, but does not
 // time the first attempt.
 type Pacer struct {
+	// Crowd is how many competitors the call expects once it has to pause. Starting
+	// with pauses that suit them saves the conflicts that would find their number.
+	Crowd int
+
 	began    time.Time     // when the current attempt began
 	shortest time.Duration // of all attempts so far, so that an outage does not lengthen the pauses
 	spread   int           // the last pause was at most this many attempts long
@@ -56,7 +60,7 @@ func (p *Pacer) Conflict(ctx context.Context) time.Duration {
 		p.shortest, p.spread = took, 1
 		return 0
 	}
-	p.shortest, p.spread = min(p.shortest, took), min(p.spread*spreadGrowth, maxSpread)
+	p.shortest, p.spread = min(p.shortest, took), min(max(p.spread*spreadGrowth, p.Crowd), maxSpread)
 	bound := min(min(p.shortest, maxPause)*time.Duration(p.spread), maxPause)
 	if deadline, ok := ctx.Deadline(); ok {
 		// Leave time for another attempt, or the call would sleep until it fails.

@@ -50,6 +50,19 @@ func TestPacerMeasuresPausesInAttempts(t *testing.T) {
 	}
 }
 
+func TestPacerStartsWithPausesForItsCrowd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := Pacer{Crowd: 32}
+		for _, want := range []time.Duration{0, 32 * time.Millisecond, 128 * time.Millisecond} {
+			time.Sleep(time.Millisecond)
+			if got := p.Conflict(t.Context()); got != want {
+				t.Errorf("pauses last up to %v, want %v", got, want)
+			}
+			p.Begin()
+		}
+	})
+}
+
 func TestPacerPausesLessAmongFewCallers(t *testing.T) {
 	p := Pacer{spread: 64}
 	for n, want := range map[int]time.Duration{8: 8 * time.Second, 200: 64 * time.Second} {

@@ -50,8 +50,11 @@ type racePacer struct {
 
 const (
 	freeLosses   = 2 // the credit of a call that takes a single job
-	creditPerWin = 5
+	creditPerWin = 4
 	maxCredit    = 30
+
+	// workerCrowd is how many competitors a worker expects until its first win.
+	workerCrowd = 64
 )
 
 // lost is called after a lost race, and blocks until the consumer may try again.
@@ -69,7 +72,7 @@ func (p *racePacer) won() { p.credit, p.pacer = min(p.credit+creditPerWin, maxCr
 
 // reset is called when the consumer has to wait for a job, because the races
 // that it has lost so far then say nothing about the next one.
-func (p *racePacer) reset() { p.credit, p.pacer = max(p.credit, p.free), wait.Pacer{} }
+func (p *racePacer) reset() { p.credit, p.pacer = max(p.credit, p.free), wait.Pacer{Crowd: p.pacer.Crowd} }
 
 // failedAt reports whether err is a transaction error that was caused by one of
 // the transaction's first n operations.

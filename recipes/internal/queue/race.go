@@ -72,7 +72,9 @@ func (p *racePacer) won() { p.credit, p.pacer = min(p.credit+creditPerWin, maxCr
 
 // reset is called when the consumer has to wait for a job, because the races
 // that it has lost so far then say nothing about the next one.
-func (p *racePacer) reset() { p.credit, p.pacer = max(p.credit, p.free), wait.Pacer{Crowd: p.pacer.Crowd} }
+func (p *racePacer) reset() {
+	p.credit, p.pacer = max(p.credit, p.free), wait.Pacer{Crowd: p.pacer.Crowd}
+}
 
 // failedAt reports whether err is a transaction error that was caused by one of
 // the transaction's first n operations.

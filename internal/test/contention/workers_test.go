@@ -95,3 +95,49 @@ func TestFewRacingWorkersStayBusy(t *testing.T) {
 		}
 	})
 }
+
+// A distant worker loses every race against a worker on a member, and so takes it
+// for a crowd. It must notice when that worker has become busy.
+func TestPausingWorkerNoticesThatItIsAlone(t *testing.T) {
+	const backlog, roundTrip = 200, 20 * time.Millisecond
+	for name, open := range racingQueues {
+		t.Run(name, func(t *testing.T) {
+			onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+				client, err := c.Client(ctx, "distant", 0)
+				testkit.Must(t, err)
+				distant, err := client.Session(ctx)
+				testkit.Must(t, err)
+				c.ClientNetwork().Latency(roundTrip/2, roundTrip/2)
+				near, err := c.Member(0).Session(ctx)
+				testkit.Must(t, err)
+				q := open(near)
+				for i := range backlog + 2 {
+					testkit.Must(t, q.Put(ctx, i))
+				}
+
+				// The last two jobs do not end, so each worker gets one of them.
+				started := make(chan time.Time, 2)
+				working, stop := context.WithCancel(ctx)
+				var all sync.WaitGroup
+				for _, s := range []*zk.Session{near, distant} {
+					all.Go(func() {
+						_ = open(s).Work(working, 1, recipes.Retry[int]{}, func(ctx context.Context, m *recipes.Message[int]) error {
+							if m.Value >= backlog {
+								started <- time.Now()
+								<-ctx.Done()
+							}
+							return nil
+						})
+					})
+				}
+				first, second := <-started, <-started
+				stop()
+				all.Wait()
+				t.Logf("the last job waited for %v", second.Sub(first))
+				if limit := 125 * roundTrip; second.Sub(first) > limit {
+					t.Errorf("want at most %v", limit)
+				}
+			})
+		})
+	}
+}

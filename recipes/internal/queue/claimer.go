@@ -66,7 +66,7 @@ func (q *Queue[T]) obtain(
 				done, err = race()
 			}
 			if !done && err == nil {
-				err = by.pacer.lost(ctx)
+				err = by.pacer.lost(ctx, func() string { return q.scanner.front(ctx, s, q.store(), by.kind) })
 			}
 		}
 		switch {

@@ -44,7 +44,8 @@ type consumer struct {
 // loneConsumer returns a consumer that does not share its waiter znode with any
 // other consumer.
 func loneConsumer(kind consumerKind) consumer {
-	return consumer{kind: kind, idle: new(idleLoops), pacer: &racePacer{credit: freeLosses, free: freeLosses}}
+	pacer := &racePacer{credit: freeLosses, free: freeLosses, pacer: wait.Pacer{Crowd: callCrowd}}
+	return consumer{kind: kind, idle: new(idleLoops), pacer: pacer}
 }
 
 // Receive implements recipes.Queue.Receive.

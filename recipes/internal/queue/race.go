@@ -5,7 +5,9 @@ package queue
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/wait"
@@ -53,17 +55,40 @@ const (
 	creditPerWin = 4
 	maxCredit    = 30
 
-	// workerCrowd is how many competitors a worker expects until its first win.
-	workerCrowd = 64
+	callCrowd   = 16 // how many competitors a call that takes a single job expects
+	workerCrowd = 64 // how many a worker expects until its first win
+
+	attemptsPerLook = 3 // a pausing consumer looks at the queue once in the time of this many attempts
+	pauseDivisor    = 4 // divides the rest of its pause if nothing has happened there
 )
 
 // lost is called after a lost race, and blocks until the consumer may try again.
-func (p *racePacer) lost(ctx context.Context) error {
-	if p.credit == 0 {
-		return p.pacer.Pause(ctx)
+// look returns a value that changes whenever another consumer takes a job.
+//
+// Losses do not tell a crowd from a single faster competitor, and competitors
+// become busy or leave. The consumer therefore looks at the queue while it pauses.
+// If nobody is taking jobs, the rest of the pause shrinks. It does not end, or a
+// whole crowd would return at the same moment.
+func (p *racePacer) lost(ctx context.Context, look func() string) error {
+	defer p.pacer.Begin()
+	if p.credit > 0 {
+		p.credit--
+		return nil
 	}
-	p.credit--
-	p.pacer.Begin()
+	end := time.Now().Add(rand.N(p.pacer.Conflict(ctx) + 1))
+	step, last := attemptsPerLook*p.pacer.Shortest(), ""
+	for time.Now().Before(end) {
+		if time.Until(end) > step {
+			seen := look()
+			if seen == last {
+				end = time.Now().Add(time.Until(end) / pauseDivisor)
+			}
+			last = seen
+		}
+		if !wait.Sleep(ctx, min(time.Until(end), step)) {
+			return wait.Cause(ctx)
+		}
+	}
 	return nil
 }
 

@@ -47,6 +47,26 @@ func (sc *scanner) pick(
 		return entry{}, next, err
 	}
 	defer sc.scanning.Unlock()
+	if e, next, err = sc.scanLocked(ctx, s, q, kind); e.name != "" && kind != forPeek {
+		sc.mark(e)
+	}
+	return e, next, err
+}
+
+// front returns the name of the entry that pick would return, without marking
+// it. The name is empty if there is no such entry, or if the scan fails.
+func (sc *scanner) front(ctx context.Context, s *zk.Session, q store, kind consumerKind) string {
+	if sc.scanning.Lock(ctx) != nil {
+		return ""
+	}
+	defer sc.scanning.Unlock()
+	e, _, _ := sc.scanLocked(ctx, s, q, kind)
+	return e.name
+}
+
+func (sc *scanner) scanLocked(
+	ctx context.Context, s *zk.Session, q store, kind consumerKind,
+) (e entry, next time.Time, err error) {
 	var failed error
 	h, skipped := q.dir(s), 0
 	h.passed = &skipped
@@ -87,9 +107,6 @@ func (sc *scanner) pick(
 		sc.skip.Store(newSkipCache(ctx, s, q.entries(), q.claims()))
 	} else if h.skip != nil {
 		h.skip.endScan()
-	}
-	if e.name != "" && kind != forPeek {
-		sc.mark(e)
 	}
 	if due > 0 && (next.IsZero() || due < next.UnixMilli()) {
 		next = time.UnixMilli(due)

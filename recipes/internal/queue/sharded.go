@@ -210,7 +210,7 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 				m, err = shard.claimMarked(ctx, s, e, by, &q.idle)
 			}
 			if m == nil && err == nil {
-				err = by.pacer.lost(ctx)
+				err = by.pacer.lost(ctx, func() string { return q.fronts(ctx, s, by.kind) })
 			}
 			if err != nil {
 				// Retrying on a new session is safe, because a claim is deleted
@@ -221,6 +221,16 @@ func (q *ShardedQueue[T]) receive(ctx context.Context, by consumer) (*Message[T]
 		return nil
 	})
 	return m, err
+}
+
+// fronts describes the first available entry of each shard. Like
+// [scanner.front], it takes a failed read for an empty queue.
+func (q *ShardedQueue[T]) fronts(ctx context.Context, s *zk.Session, kind consumerKind) (all string) {
+	shards, _, _ := q.list(ctx, s)
+	for _, shard := range shards {
+		all += shard.scanner.front(ctx, s, shard.store(), kind) + "/"
+	}
+	return all
 }
 
 // pick searches the shards for an available entry, starting at a random shard.

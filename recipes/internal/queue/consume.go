@@ -44,7 +44,7 @@ type consumer struct {
 // loneConsumer returns a consumer that does not share its waiter znode with any
 // other consumer.
 func loneConsumer(kind consumerKind) consumer {
-	pacer := &racePacer{credit: freeLosses, free: freeLosses, pacer: wait.Pacer{Crowd: callCrowd}}
+	pacer := &racePacer{credit: freeLosses, free: freeLosses, pacer: wait.Pacer{Crowd: racingCrowd}}
 	return consumer{kind: kind, idle: new(idleLoops), pacer: pacer}
 }
 

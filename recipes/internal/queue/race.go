@@ -55,8 +55,8 @@ const (
 	creditPerWin = 4
 	maxCredit    = 30
 
-	callCrowd   = 16 // how many competitors a call that takes a single job expects
-	workerCrowd = 64 // how many a worker expects until its first win
+	// racingCrowd is how many competitors a consumer expects until its first win.
+	racingCrowd = 64
 
 	attemptsPerLook = 3 // a pausing consumer looks at the queue once in the time of this many attempts
 	pauseDivisor    = 4 // divides the rest of its pause if nothing has happened there

@@ -96,10 +96,10 @@ func TestFewRacingWorkersStayBusy(t *testing.T) {
 	})
 }
 
-// A distant worker loses every race against a worker on a member, and so takes it
-// for a crowd. It must notice when that worker has become busy.
+// A distant worker loses every race against a worker on a member, and so pauses as
+// if it had many competitors. It must notice when that worker has become busy.
 func TestPausingWorkerNoticesThatItIsAlone(t *testing.T) {
-	const backlog, roundTrip = 200, 20 * time.Millisecond
+	const backlog, roundTrip = 600, 20 * time.Millisecond
 	for name, open := range racingQueues {
 		t.Run(name, func(t *testing.T) {
 			onEnsemble(t, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
@@ -118,21 +118,29 @@ func TestPausingWorkerNoticesThatItIsAlone(t *testing.T) {
 				// The last two jobs do not end, so each worker gets one of them.
 				started := make(chan time.Time, 2)
 				working, stop := context.WithCancel(ctx)
+				defer stop()
+				do := func(ctx context.Context, m *recipes.Message[int]) error {
+					if m.Value >= backlog {
+						if started <- time.Now(); len(started) == 2 {
+							stop()
+						}
+						<-ctx.Done()
+					}
+					return nil
+				}
 				var all sync.WaitGroup
 				for _, s := range []*zk.Session{near, distant} {
 					all.Go(func() {
-						_ = open(s).Work(working, 1, recipes.Retry[int]{}, func(ctx context.Context, m *recipes.Message[int]) error {
-							if m.Value >= backlog {
-								started <- time.Now()
-								<-ctx.Done()
-							}
-							return nil
-						})
+						defer stop()
+						if err := open(s).Work(working, 1, recipes.Retry[int]{}, do); len(started) < 2 {
+							t.Error(err)
+						}
 					})
 				}
+				if all.Wait(); t.Failed() {
+					return
+				}
 				first, second := <-started, <-started
-				stop()
-				all.Wait()
 				t.Logf("the last job waited for %v", second.Sub(first))
 				if limit := 125 * roundTrip; second.Sub(first) > limit {
 					t.Errorf("want at most %v", limit)

@@ -59,16 +59,17 @@ const (
 	racingCrowd = 64
 
 	attemptsPerLook = 3 // a pausing consumer looks at the queue once in the time of this many attempts
-	pauseDivisor    = 4 // divides the rest of its pause if nothing has happened there
+	pauseDivisor    = 4 // divides the rest of a pause if the queue's front has not changed
 )
 
 // lost is called after a lost race, and blocks until the consumer may try again.
-// look returns a value that changes whenever another consumer takes a job.
+// look describes the front of the queue. Two equal results suggest that nobody is
+// taking jobs.
 //
 // Losses do not tell a crowd from a single faster competitor, and competitors
 // become busy or leave. The consumer therefore looks at the queue while it pauses.
-// If nobody is taking jobs, the rest of the pause shrinks. It does not end, or a
-// whole crowd would return at the same moment.
+// If nobody is taking jobs, it shortens the rest of the pause. It does not return
+// immediately, because a whole crowd would then return at the same moment.
 func (p *racePacer) lost(ctx context.Context, look func() string) error {
 	defer p.pacer.Begin()
 	if p.credit > 0 {

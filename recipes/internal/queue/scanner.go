@@ -4,6 +4,7 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -30,8 +31,9 @@ type scanner struct {
 	scanning wait.Mutex
 	skip     atomic.Pointer[skipCache] // entries that scans can skip; nil while there are only a few
 
-	mu     sync.Mutex      // guards marked
+	mu     sync.Mutex      // guards the fields below
 	marked map[string]bool // the entries that our consumers are about to claim
+	found  string          // the name of the entry that the last scan found
 }
 
 // pick returns the next entry that is due and unclaimed. Unless kind is
@@ -53,20 +55,31 @@ func (sc *scanner) pick(
 	return e, next, err
 }
 
-// front returns the name of the entry that pick would return, without marking
-// it. The name is empty if there is no such entry, or if the scan fails.
+// front returns the name of the first available entry, without marking it. The
+// name is empty if there is no such entry, or if the scan fails. If another scan
+// is running, front returns the previous scan's result, so that consumers that
+// only look do not queue up ahead of those that want an entry.
 func (sc *scanner) front(ctx context.Context, s *zk.Session, q store, kind consumerKind) string {
-	if sc.scanning.Lock(ctx) != nil {
-		return ""
+	if sc.scanning.TryLock() {
+		defer sc.scanning.Unlock()
+		_, _, err := sc.scanLocked(ctx, s, q, kind)
+		if bad, ok := errors.AsType[*fault.DecodeError](err); ok {
+			sc.bad.note(zk.Znode{Path: bad.Path}) // a stray claim is reported once, so leave that to pick
+		}
 	}
-	defer sc.scanning.Unlock()
-	e, _, _ := sc.scanLocked(ctx, s, q, kind)
-	return e.name
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return sc.found
 }
 
 func (sc *scanner) scanLocked(
 	ctx context.Context, s *zk.Session, q store, kind consumerKind,
 ) (e entry, next time.Time, err error) {
+	defer func() {
+		sc.mu.Lock()
+		defer sc.mu.Unlock()
+		sc.found = e.name
+	}()
 	var failed error
 	h, skipped := q.dir(s), 0
 	h.passed = &skipped

@@ -63,8 +63,8 @@ const (
 )
 
 // lost is called after a lost race, and blocks until the consumer may try again.
-// look describes the front of the queue. Two equal results suggest that nobody is
-// taking jobs.
+// look describes the front of the queue. An empty first result, or two equal
+// results, suggest that nobody is taking jobs.
 //
 // Losses do not tell a crowd from a single faster competitor, and competitors
 // become busy or leave. The consumer therefore looks at the queue while it pauses.

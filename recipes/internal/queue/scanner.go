@@ -64,7 +64,9 @@ func (sc *scanner) front(ctx context.Context, s *zk.Session, q store, kind consu
 		defer sc.scanning.Unlock()
 		_, _, err := sc.scanLocked(ctx, s, q, kind)
 		if bad, ok := errors.AsType[*fault.DecodeError](err); ok {
-			sc.bad.note(zk.Znode{Path: bad.Path}) // a stray claim is reported once, so leave that to pick
+			// The scan has recorded a stray claim as reported. Reset that record, so
+			// that pick still reports the claim.
+			sc.bad.note(zk.Znode{Path: bad.Path})
 		}
 	}
 	sc.mu.Lock()

@@ -36,10 +36,16 @@ func Kind(job []byte) (kind string) {
 // evidently meant for a type other than the struct T. A worker would otherwise
 // run an empty job, and acknowledge the real one.
 func UnmarshalJob[T any](data []byte) (job T, err error) {
-	if err := json.Unmarshal(data, &job); err != nil {
-		return job, err
+	err = unmarshalJob(data, &job)
+	return job, err
+}
+
+// unmarshalJob is the part of UnmarshalJob that is compiled only once.
+func unmarshalJob(data []byte, job any) (err error) {
+	if err := json.Unmarshal(data, job); err != nil {
+		return err
 	}
-	v := reflect.ValueOf(&job).Elem()
+	v := reflect.ValueOf(job).Elem()
 	for v.Kind() == reflect.Pointer {
 		v = v.Elem()
 	}
@@ -50,7 +56,7 @@ func UnmarshalJob[T any](data []byte) (job T, err error) {
 	case (v.IsZero() || LayoutOf(v.Type()).DecodesItself) && knowsNoField(v, data):
 		err = fmt.Errorf("%v has none of the job's fields", v.Type())
 	}
-	return job, err
+	return err
 }
 
 // isPoolsJob reports whether data is a pool's job, whose arguments the struct

@@ -12,6 +12,7 @@
 //   - Only package state tells old data formats apart.
 //   - A program that imports zk links in only the expected modules, and
 //     mentioning a Member compiles none of btree's generic methods.
+//   - A further type of job, value or instance adds little code to a package.
 //   - The public API matches the listings in testdata/api, and each public
 //     package has an example.
 //   - Links and citations point to something that exists. A page that a

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -50,16 +51,45 @@ func TestSize(t *testing.T) {
 // again. They would more than double its time to compile.
 func TestImportersCompileNoBtree(t *testing.T) {
 	testsize.SkipByDefault(t, "it compiles a package")
-	m := source(t)
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-gcflags=-S", "./internal/test/house/testdata/mention")
-	cmd.Dir, cmd.Env = m.root, append(os.Environ(), "GOWORK=off")
-	assembly, err := cmd.CombinedOutput()
-	if err != nil || !strings.Contains(string(assembly), "mention.ID STEXT") {
-		t.Fatalf("want the package's assembly, got %v\n%.2000s", err, assembly)
-	}
+	assembly := compile(t, "mention")
 	compiled := regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(btreePath)+`\..* STEXT`).FindAll(assembly, -1)
 	if len(compiled) > 0 {
 		t.Errorf("it compiles %d functions such as %s, want none: use the types of internal/state/sorted.go",
 			len(compiled), compiled[0])
 	}
+}
+
+// A package compiles the methods of a generic type again for each type argument,
+// after each of its edits. So the generic types must be thin layers over code
+// that is not generic.
+func TestEachTypeArgumentAddsLittleCode(t *testing.T) {
+	testsize.SkipByDefault(t, "it compiles a package")
+	const limit = 150_000 // bytes; the largest takes about 90,000 on amd64
+	sizes := map[string]int{}
+	function := regexp.MustCompile(`(?m)^\S.*\{ For(\w+) int \}.* STEXT .*\bsize=(\d+)`)
+	for _, match := range function.FindAllSubmatch(compile(t, "types"), -1) {
+		size, err := strconv.Atoi(string(match[2]))
+		if err != nil {
+			t.Fatal(err)
+		}
+		sizes[string(match[1])] += size
+	}
+	t.Logf("bytes of code for each type argument: %v", sizes)
+	for _, name := range strings.Fields("Queue ShardedQueue Kind Outbox Value Model Registry Transport") {
+		if sizes[name] == 0 || sizes[name] > limit {
+			t.Errorf("a further type of %s compiles to %d bytes, want 1 to %d", name, sizes[name], limit)
+		}
+	}
+}
+
+// compile returns the assembly of a package in testdata.
+func compile(t *testing.T, name string) []byte {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-gcflags=-S", "./internal/test/house/testdata/"+name)
+	cmd.Dir, cmd.Env = source(t).root, append(os.Environ(), "GOWORK=off")
+	assembly, err := cmd.CombinedOutput()
+	if err != nil || !regexp.MustCompile(`/`+name+`\.\w+ STEXT`).Match(assembly) {
+		t.Fatalf("want the package's assembly, got %v\n%.2000s", err, assembly)
+	}
+	return assembly
 }

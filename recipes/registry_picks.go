@@ -7,8 +7,6 @@ import (
 	"errors"
 	"iter"
 	"slices"
-
-	"github.com/zk/zk/internal/util/zkpath"
 )
 
 // Picks yields each enabled instance once, for callers that retry a failed
@@ -67,16 +65,5 @@ func (in Instance[T]) same(other Instance[T]) bool {
 func (p *Provider[T]) enabled() (fit, skipped []Instance[T]) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, e := range p.pool.fit {
-		fit = append(fit, e.in)
-	}
-	var failing []*listedInstance[T]
-	for i := range p.pool.skipped {
-		failing = append(failing, p.pool.byIncarnation[i]...)
-	}
-	slices.SortFunc(failing, func(a, b *listedInstance[T]) int { return zkpath.Compare(a.path, b.path) })
-	for _, e := range failing {
-		skipped = append(skipped, e.in)
-	}
-	return fit, skipped
+	return appendInstances(fit, p.pool.fit), appendInstances(skipped, p.pool.skippedInstances())
 }

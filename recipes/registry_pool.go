@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/subtree"
 )
 
@@ -14,14 +15,14 @@ import (
 // errors, to determine which instances a Provider may pick. It is updated
 // incrementally, so a changed znode or a new error touches only the instance
 // concerned. The zero value is an empty pool.
-type instancePool[T any] struct {
-	fit     []*listedInstance[T] // the instances that Pick may return, sorted by path
-	version uint64               // incremented whenever fit changes
+type instancePool struct {
+	fit     []*listedInstance // the instances that Pick may return, sorted by path
+	version uint64            // incremented whenever fit changes
 
 	tree          *subtree.Tree // the version of the service's znodes that was last decoded
-	byPath        map[string]*listedInstance[T]
-	byIncarnation map[incarnation][]*listedInstance[T] // several znodes may share an incarnation
-	undecodable   map[string]bool                      // the paths of znodes that failed to decode
+	byPath        map[string]*listedInstance
+	byIncarnation map[incarnation][]*listedInstance // several znodes may share an incarnation
+	undecodable   map[string]bool                   // the paths of znodes that failed to decode
 
 	results map[incarnation]results // only for incarnations in byIncarnation
 
@@ -50,9 +51,9 @@ type instanceError struct {
 // advance updates the pool to tree, a newer version of the service's directory
 // dir, and decodes only the znodes that have changed. It returns an error for
 // each znode that has newly become undecodable.
-func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree) (bad []error) {
+func (p *instancePool) advance(decode instanceDecoder, dir string, tree *subtree.Tree) (bad []error) {
 	if p.byPath == nil {
-		p.byPath, p.byIncarnation = map[string]*listedInstance[T]{}, map[incarnation][]*listedInstance[T]{}
+		p.byPath, p.byIncarnation = map[string]*listedInstance{}, map[incarnation][]*listedInstance{}
 		p.undecodable, p.results = map[string]bool{}, map[incarnation]results{}
 	}
 	for _, c := range changes(p.tree, tree) {
@@ -65,43 +66,43 @@ func (p *instancePool[T]) advance(r *Registry[T], dir string, tree *subtree.Tree
 			p.remove(old)
 		}
 		if c.Kind != Removed {
-			switch in, err := r.decode(c.New); {
+			switch e, err := decode(c.New); {
 			case err != nil:
 				p.undecodable[c.Path] = true
 				if !reported {
 					bad = append(bad, err)
 				}
-			case in.Enabled:
-				p.add(&listedInstance[T]{c.Path, in})
+			case e.enabled:
+				p.add(e)
 			}
 		}
 		// Drop the instance's call results only if it has left the pool, so that they
 		// survive an update of its znode.
-		if old != nil && p.byIncarnation[incarnationOf(old.in)] == nil {
-			delete(p.results, incarnationOf(old.in))
+		if old != nil && p.byIncarnation[old.of] == nil {
+			delete(p.results, old.of)
 		}
 	}
 	p.tree = tree
 	return bad
 }
 
-func (p *instancePool[T]) add(e *listedInstance[T]) {
-	i := incarnationOf(e.in)
+func (p *instancePool) add(e *listedInstance) {
+	i := e.of
 	p.byPath[e.path], p.byIncarnation[i] = e, append(p.byIncarnation[i], e)
 	p.setFit(e, !p.skipped[i])
 }
 
-func (p *instancePool[T]) remove(e *listedInstance[T]) {
+func (p *instancePool) remove(e *listedInstance) {
 	delete(p.byPath, e.path)
-	i := incarnationOf(e.in)
-	p.byIncarnation[i] = slices.DeleteFunc(p.byIncarnation[i], func(o *listedInstance[T]) bool { return o == e })
+	i := e.of
+	p.byIncarnation[i] = slices.DeleteFunc(p.byIncarnation[i], func(o *listedInstance) bool { return o == e })
 	if len(p.byIncarnation[i]) == 0 {
 		delete(p.byIncarnation, i)
 	}
 	p.setFit(e, false)
 }
 
-func (p *instancePool[T]) setFit(e *listedInstance[T], fit bool) {
+func (p *instancePool) setFit(e *listedInstance, fit bool) {
 	switch at, found := findInstance(p.fit, e.path); {
 	case found == fit:
 		return
@@ -113,9 +114,18 @@ func (p *instancePool[T]) setFit(e *listedInstance[T], fit bool) {
 	p.version++
 }
 
+// skippedInstances returns the instances that are being skipped, sorted by path.
+func (p *instancePool) skippedInstances() (skipped []*listedInstance) {
+	for i := range p.skipped {
+		skipped = append(skipped, p.byIncarnation[i]...)
+	}
+	slices.SortFunc(skipped, func(a, b *listedInstance) int { return zkpath.Compare(a.path, b.path) })
+	return skipped
+}
+
 // noteResult records the result of a call to the instance i, and reports
 // whether i now counts as failing (see results.noteError).
-func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
+func (p *instancePool) noteResult(i incarnation, err error) (failing bool) {
 	r := p.results[i]
 	if err == nil {
 		r.noteSuccess()
@@ -142,7 +152,7 @@ func (p *instancePool[T]) noteResult(i incarnation, err error) (failing bool) {
 //
 // The drawback is that if all instances have occasional errors, it takes longer
 // to skip an instance that fails a tenth of its calls.
-func (p *instancePool[T]) amongFew(i incarnation) bool {
+func (p *instancePool) amongFew(i incarnation) bool {
 	return len(p.fit) > 1 && p.recent[i] != nil && len(p.recent) <= max(1, len(p.byIncarnation)/5)
 }
 
@@ -153,7 +163,7 @@ func (p *instancePool[T]) amongFew(i incarnation) bool {
 // If all instances stayed skipped, Provider.Do would fall back on them, and a
 // dead instance would keep getting its share of the calls. If only the first
 // instance to answer became eligible, it would get all of the calls.
-func (p *instancePool[T]) endOutage() {
+func (p *instancePool) endOutage() {
 	for i := range p.skipped {
 		p.skip(i, false)
 	}
@@ -169,7 +179,7 @@ func (p *instancePool[T]) endOutage() {
 //
 // There is no limit on how many instances are skipped, because a limit would
 // keep dead instances in use.
-func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
+func (p *instancePool) noteError(i incarnation, threshold int, failing bool) (ejected bool) {
 	if p.recent == nil {
 		p.recent, p.skipped = map[incarnation][]*list.Element{}, map[incarnation]bool{}
 	}
@@ -189,7 +199,7 @@ func (p *instancePool[T]) noteError(i incarnation, threshold int, failing bool) 
 
 // expireErrors drops the errors that are older than window, and stops skipping
 // the instances that they belonged to.
-func (p *instancePool[T]) expireErrors(window time.Duration) {
+func (p *instancePool) expireErrors(window time.Duration) {
 	for p.errors.Len() > 0 {
 		oldest := p.errors.Front().Value.(instanceError)
 		if time.Since(oldest.at) < window {
@@ -200,7 +210,7 @@ func (p *instancePool[T]) expireErrors(window time.Duration) {
 	}
 }
 
-func (p *instancePool[T]) dropOldestError(i incarnation) {
+func (p *instancePool) dropOldestError(i incarnation) {
 	p.errors.Remove(p.recent[i][0])
 	p.recent[i] = p.recent[i][1:]
 	if len(p.recent[i]) == 0 {
@@ -208,7 +218,7 @@ func (p *instancePool[T]) dropOldestError(i incarnation) {
 	}
 }
 
-func (p *instancePool[T]) skip(i incarnation, skip bool) {
+func (p *instancePool) skip(i incarnation, skip bool) {
 	if p.skipped[i] == skip {
 		return
 	}

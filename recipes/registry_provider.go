@@ -108,7 +108,7 @@ type Provider[T any] struct {
 
 	refused error        // the ACL error that currently keeps tree from being updated
 	log     *slog.Logger // the logger of the session that read tree
-	pool    instancePool[T]
+	pool    instancePool
 	bad     []error // decoding errors that unlockAndWarn has yet to log
 	picks   uint64  // the round-robin counter, used if there is no strategy
 	spare   []*pickList[T]
@@ -182,7 +182,7 @@ func (p *Provider[T]) pickRoundRobin() (Instance[T], error) {
 		return Instance[T]{}, err
 	}
 	p.picks++
-	return fit[(p.picks-1)%uint64(len(fit))].in, nil
+	return fit[(p.picks-1)%uint64(len(fit))].in.(Instance[T]), nil
 }
 
 func (p *Provider[T]) pickByStrategy() (Instance[T], error) {
@@ -283,12 +283,12 @@ func (p *Provider[T]) setTree(tree *subtree.Tree, refused error, log *slog.Logge
 
 // fit returns the instances that Pick may return, or an error if there are
 // none. The caller must hold mu, and release it with unlockAndWarn.
-func (p *Provider[T]) fit() ([]*listedInstance[T], error) {
+func (p *Provider[T]) fit() ([]*listedInstance, error) {
 	if p.closed {
 		return nil, fault.OpError("pick", p.registry.Base, zk.ErrClosed)
 	}
 	if p.pool.tree != p.tree {
-		p.bad = p.pool.advance(p.registry, zkpath.Join(p.registry.Base, p.service), p.tree)
+		p.bad = p.pool.advance(p.registry.decodeListed, zkpath.Join(p.registry.Base, p.service), p.tree)
 	}
 	p.pool.expireErrors(p.window())
 	if len(p.pool.fit) == 0 {
@@ -330,10 +330,7 @@ func (p *Provider[T]) borrow() (*pickList[T], error) {
 	// the list with package slices, which leaves zero values at its end.
 	if c.version != p.pool.version || !c.instances[len(c.instances)-1].Enabled {
 		clear(c.instances)
-		c.version, c.instances = p.pool.version, slices.Grow(c.instances[:0], len(fit))
-		for _, e := range fit {
-			c.instances = append(c.instances, e.in)
-		}
+		c.version, c.instances = p.pool.version, appendInstances(c.instances[:0], fit)
 	}
 	return c, nil
 }
@@ -412,7 +409,7 @@ func (p *Provider[T]) Close() {
 	defer p.mirror.Close() // runs after the unlock, because it waits for a read that locks mu
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool[T]{}, nil
+	p.closed, p.tree, p.pool, p.spare = true, nil, instancePool{}, nil
 }
 
 // Strategy is a load-balancing policy for a [Provider]. It gets the instances

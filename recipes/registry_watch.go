@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/internal/util/zkpath"
 )
 
@@ -37,14 +38,18 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 			return
 		}
 		defer d.close()
-		var list instanceList[T]
+		var list instanceList
 		d.follow(ctx, func(changes []Change) bool {
-			for _, err := range list.apply(r, changes) {
+			for _, err := range list.apply(r.decodeListed, changes) {
 				if !yield(nil, err) {
 					return false
 				}
 			}
-			return yield(list.copies(), nil)
+			all := appendInstances[T](nil, list)
+			for i := range all {
+				all[i] = all[i].own()
+			}
+			return yield(all, nil)
 		}, func(err error) bool { return yield(nil, err) })
 	}
 }
@@ -115,51 +120,65 @@ func (r *Registry[T]) decodeChange(c Change) (change InstanceChange[T], err erro
 	return change, err
 }
 
-// instanceList holds the decoded instances of a service for Registry.Watch. The
-// zero value is an empty list.
-type instanceList[T any] struct {
-	entries []*listedInstance[T] // in the order of their paths
+// listedInstance is a decoded instance in a list that is sorted by path. It has
+// no type parameter, so that the code that keeps such lists is compiled only
+// once, and not again for each type of payload.
+type listedInstance struct {
+	path    string
+	of      incarnation
+	enabled bool
+	in      any // an Instance[T]
 }
 
-type listedInstance[T any] struct {
-	path string
-	in   Instance[T]
+// instanceDecoder is the decodeListed method of a Registry.
+type instanceDecoder func(zk.Znode) (*listedInstance, error)
+
+func (r *Registry[T]) decodeListed(z zk.Znode) (*listedInstance, error) {
+	in, err := r.decode(z)
+	if err != nil {
+		return nil, err
+	}
+	return &listedInstance{z.Path, incarnationOf(in), in.Enabled, in}, nil
+}
+
+// appendInstances appends the instances of list to all. They share their
+// payloads with list.
+func appendInstances[T any](all []Instance[T], list []*listedInstance) []Instance[T] {
+	all = slices.Grow(all, len(list))
+	for _, e := range list {
+		all = append(all, e.in.(Instance[T]))
+	}
+	return all
 }
 
 // findInstance is like slices.BinarySearch, for a list of instances that is
 // sorted by path.
-func findInstance[T any](list []*listedInstance[T], path string) (at int, found bool) {
-	return slices.BinarySearchFunc(list, path, func(e *listedInstance[T], path string) int {
+func findInstance(list []*listedInstance, path string) (at int, found bool) {
+	return slices.BinarySearchFunc(list, path, func(e *listedInstance, path string) int {
 		return zkpath.Compare(e.path, path)
 	})
 }
 
+// instanceList holds the instances of a service for Registry.Watch, in the
+// order of their paths.
+type instanceList []*listedInstance
+
 // apply updates the list with the given changes, and decodes only the changed
 // znodes. It returns an error for each znode that it cannot decode.
-func (l *instanceList[T]) apply(r *Registry[T], changes []Change) (bad []error) {
+func (l *instanceList) apply(decode instanceDecoder, changes []Change) (bad []error) {
 	for _, c := range changes {
-		at, found := findInstance(l.entries, c.Path)
+		at, found := findInstance(*l, c.Path)
 		if found {
-			l.entries = slices.Delete(l.entries, at, at+1)
+			*l = slices.Delete(*l, at, at+1)
 		}
 		if c.Kind == Removed {
 			continue
 		}
-		if in, err := r.decode(c.New); err != nil {
+		if e, err := decode(c.New); err != nil {
 			bad = append(bad, err)
 		} else {
-			l.entries = slices.Insert(l.entries, at, &listedInstance[T]{c.Path, in})
+			*l = slices.Insert(*l, at, e)
 		}
 	}
 	return bad
-}
-
-// copies returns deep copies of the instances, which the caller may keep and
-// modify.
-func (l *instanceList[T]) copies() (all []Instance[T]) {
-	all = slices.Grow(all, len(l.entries))
-	for _, e := range l.entries {
-		all = append(all, e.in.own())
-	}
-	return all
 }

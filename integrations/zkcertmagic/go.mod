@@ -5,7 +5,7 @@ go 1.26.0
 require (
 	github.com/caddyserver/certmagic v0.25.6
 	github.com/letsencrypt/pebble/v2 v2.10.3
-	github.com/zk/zk v0.0.0-20270108141402-4a12df0620f2
+	github.com/zk/zk v0.0.0-20270109192046-f6f3bef24850
 	go.uber.org/zap v1.28.0
 	golang.org/x/net v0.59.0
 )

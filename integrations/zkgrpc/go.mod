@@ -3,7 +3,7 @@ module github.com/zk/zk/integrations/zkgrpc
 go 1.26.0
 
 require (
-	github.com/zk/zk v0.0.0-20270108141402-4a12df0620f2
+	github.com/zk/zk v0.0.0-20270109192046-f6f3bef24850
 	google.golang.org/grpc v1.83.2
 	google.golang.org/protobuf v1.36.12
 )

@@ -25,7 +25,7 @@ import (
 
 // oldestRequired is the oldest commit of zk that a module may require. It is
 // the oldest release that can share an ensemble with this one.
-const oldestRequired = "4a12df0620f2b3d5d94c677840cbb9da679f018d"
+const oldestRequired = "f6f3bef2485082090287b9ca0a3a15263c52da42"
 
 // shell runs programs in a directory, with more variables.
 type shell struct {

@@ -5,11 +5,11 @@
 // simulated time, and has five kinds of test:
 //
 //   - Ensembles with members of both versions run under long-lasting faults,
-//     and go through a rollout and its rollback. Another rollout raises the data
-//     format under an overloaded queue with tenants.
+//     and go through a rollout and its rollback. Another rollout takes place
+//     under an overloaded queue with tenants.
 //   - Instances of both versions bootstrap together, and detect a split brain.
-//   - A leader of the previous release keeps an older data format, which rises
-//     when a current member takes over.
+//   - An ensemble that a dead member keeps in an older data format is upgraded,
+//     and its format rises when that member is removed.
 //   - The Go client of each version talks to members of the other version.
 //   - The state machines of both versions apply the same random transactions,
 //     and their digests, results and events are compared.

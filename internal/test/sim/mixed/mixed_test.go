@@ -24,7 +24,7 @@ import (
 const module = "github.com/zk/zk"
 
 // previous is the release from which a rolling upgrade is supported.
-const previous = "4a12df06"
+const previous = "f6f3bef2"
 
 var (
 	seeds = flag.Int("mixed.seeds", 20, "schedules of random faults")

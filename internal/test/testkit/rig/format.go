@@ -13,7 +13,7 @@ import (
 )
 
 // OlderPeers returns a member's network in which the peers that isOld selects
-// report the format before state.FormatTenants in their answers to health polls.
+// report the format before state.NewestFormat in their answers to health polls.
 func OlderPeers(t zk.Transport, isOld func(addr string) bool) zk.Transport {
 	return olderPeers{t, isOld}
 }
@@ -51,8 +51,8 @@ func (c *olderConn) Write(p []byte) (int, error) {
 
 func (c *olderConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if c.polled.Swap(false) && n > newestAt && p[newestAt] >= state.FormatTenants && c.isOld() {
-		p[newestAt] = state.FormatTenants - 1
+	if c.polled.Swap(false) && n > newestAt && p[newestAt] >= state.NewestFormat && c.isOld() {
+		p[newestAt] = state.NewestFormat - 1
 	}
 	return n, err
 }

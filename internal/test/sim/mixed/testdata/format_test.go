@@ -3,31 +3,33 @@
 package mixed
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/zk/zk/internal/state"
 	released "github.com/zk/zk/internal/test/sim/mixed/testdata/released/member"
 	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testkit/rig"
 	"github.com/zk/zk/transport/memnet"
 )
 
-// A leader of the previous release stays in format 10 while it lists a dead member, and current
-// members then reject tenants. A current leader raises the format immediately, and the previous
-// release can still lead afterwards (D35, DM-141).
-func TestTenantsArriveWithACurrentLeader(t *testing.T) {
+// An ensemble stays in format 11 while it lists a dead member. It works in that format
+// throughout the upgrade, and switches to the newest one when that member is removed (D35).
+func TestOldFormatWorksThroughAnUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const voters, observers = "old1 old2 new1", "dead"
+		const voters, observers = "a b c", "dead"
 		e := &ensemble{T: t, net: memnet.New(1), ids: strings.Fields(voters), m: map[string]member{}}
 		e.net.Latency(100*time.Microsecond, 300*time.Microsecond)
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		began := time.Now()
-		for _, id := range e.ids { // all three bootstrap with the previous release, in format 10
+		for _, id := range e.ids { // for a minute, each takes the others for members that lack format 12
 			host := rig.OlderPeers(e.net.Host(id), func(string) bool { return time.Since(began) < time.Minute })
 			m, err := released.Listed(t.Context(), host, e.ids, []string{observers}, log)
 			testkit.Must(t, err)
@@ -35,29 +37,51 @@ func TestTenantsArriveWithACurrentLeader(t *testing.T) {
 			t.Cleanup(func() { m.Close() })
 		}
 		e.wantWrites(e.ids...)
-		e.crash("new1")
 		time.Sleep(2 * time.Minute)
-		e.start("new", "new1", voters, observers)
-		e.wantWrites("new1")
-		time.Sleep(time.Minute)
 		for _, id := range e.ids {
-			defer e.m[id].Serve(e.net.Host(id + ":2181"))()
+			e.crash(id)
+			e.start("new", id, voters, observers)
+			e.within(time.Minute, "the start of "+id, e.m[id].Ready)
+			time.Sleep(time.Minute) // until it has its vote again
+			e.transfer(id)
+			e.wantFormat(state.OldestLiveFormat)
+			e.useTenants()
 		}
-		for i, err := range e.useTenants("new1") {
-			if !strings.Contains(fmt.Sprint(err), "finish upgrading all members") {
-				t.Errorf("call %d: got %v, want ErrUnimplemented with its reason", i, err)
-			}
-		}
-
-		for _, leader := range []string{"new1", "old1"} {
-			e.transfer(leader)
-			for _, id := range e.ids {
-				testkit.Must(t, errors.Join(e.useTenants(id)...))
-			}
-		}
+		e.within(time.Minute, "the removal", func(ctx context.Context) error { return e.m["a"].Remove(ctx, observers) })
+		e.wantFormat(state.NewestFormat)
+		e.useTenants()
 	})
 }
 
-func (e *ensemble) useTenants(id string) []error {
-	return e.m[id].UseTenants(e.Context(), e.net.Host("client"), id+":2181")
+// useTenants makes each call that needs tenants, on every member and on its clients.
+func (e *ensemble) useTenants() {
+	e.Helper()
+	for _, id := range e.ids {
+		stop := e.m[id].Serve(e.net.Host(id + ":2181"))
+		err := errors.Join(e.m[id].UseTenants(e.Context(), e.net.Host("client"), id+":2181")...)
+		stop()
+		testkit.Must(e, err)
+	}
+}
+
+// wantFormat allows time for the leader's next poll. It also checks that the members agree.
+func (e *ensemble) wantFormat(want uint64) {
+	e.Helper()
+	for _, id := range e.ids {
+		e.within(time.Minute, "the format of "+id, func(ctx context.Context) error {
+			got, err := e.m[id].Format(ctx)
+			if err == nil && got != want {
+				err = fmt.Errorf("got format %d, want %d", got, want)
+			}
+			return err
+		})
+	}
+	e.wantEqualDigests()
+}
+
+func (e *ensemble) wantEqualDigests() {
+	e.Helper()
+	testkit.Poll(10*time.Millisecond, time.Minute)(e.T, "want equal digests", func() bool {
+		return !slices.ContainsFunc(e.ids, func(id string) bool { return e.m[id].Digest() != e.m[e.ids[0]].Digest() })
+	})
 }

@@ -43,7 +43,7 @@ func (h closingHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // Of three voters and an observer of the release, all but one are replaced by
-// current code. That is rolled back before the format can rise, and then all are
+// current code. That is rolled back, and then all are
 // replaced. Each instance stops with Shutdown, so the two versions hand votes and
 // the leadership to each other in both directions.
 func TestRolloutAndRollbackKeepVotersAndWrites(t *testing.T) {

@@ -10,13 +10,10 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/zk/zk/recipes"
 )
 
 // Three instances are upgraded one by one, and rolled back. After each step, each
-// shard has one owner. While an old instance runs, the shards are where the old
-// release would put them, although the new instances have a Planner.
+// shard has one owner, and each instance has an even share.
 func TestReleasesShareShards(t *testing.T) {
 	var items []string
 	for i := range 30 {
@@ -36,9 +33,6 @@ func TestReleasesShareShards(t *testing.T) {
 				p, run := e.m[release].(interface {
 					Partition(id string, items []string) (partitioner, func(context.Context) error)
 				}).Partition(id, list)
-				if p, ok := p.(*recipes.Partitioner); ok {
-					p.Planner = recipes.Even(4)
-				}
 				var running sync.WaitGroup
 				running.Go(func() {
 					if err := run(ctx); ctx.Err() == nil {
@@ -60,15 +54,11 @@ func TestReleasesShareShards(t *testing.T) {
 				if step < 5 {
 					want = slices.Concat(items, added)
 				}
-				owners := recipes.Rendezvous(ids, items)
 				for id, p := range all {
 					mine := p.Owned()
 					owned = append(owned, mine...)
-					if step == 2 && len(mine) != 10 && len(mine) != 10+len(added) {
-						e.Errorf("after the upgrade %s owns %d shards, want an even share", id, len(mine))
-					}
-					if step != 2 && added == nil && slices.ContainsFunc(mine, func(item string) bool { return owners[item] != id }) {
-						e.Errorf("step %d: %s owns %q, want its share by Rendezvous", step, id, mine)
+					if len(mine) != 10 && len(mine) != 10+len(added) {
+						e.Errorf("step %d: %s owns %d shards, want an even share", step, id, len(mine))
 					}
 				}
 				slices.Sort(owned)

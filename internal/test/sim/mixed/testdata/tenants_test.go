@@ -4,9 +4,7 @@ package mixed
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -14,9 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/zk/zk"
-	"github.com/zk/zk/internal/state"
-	released "github.com/zk/zk/internal/test/sim/mixed/testdata/released/member"
 	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/transport/memnet"
@@ -24,7 +19,7 @@ import (
 )
 
 // Every instance has a worker, and the customers' scheduled jobs overload them throughout the
-// rollout. The releases would choose different jobs if the format rose too early (DM-142).
+// rollout. Both releases must choose the same jobs (DM-142).
 func TestScheduledJobsOfTenantsRunThroughARollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const customers, jobs, takes = 20, 900, time.Second
@@ -65,26 +60,19 @@ func TestScheduledJobsOfTenantsRunThroughARollout(t *testing.T) {
 			for _, leader := range []string{r.ids[0], r.ids[2]} { // each release leads
 				r.transfer(leader)
 				time.Sleep(15 * time.Second)
-				r.wantFormat(released.NewestFormat)
+				r.wantEqualDigests()
 			}
 			start(id)
 			r.stopOldest(true)
 			r.wantThreeVoters()
 		}
-		for _, id := range strings.Fields("old1 old2 old3") { // the leader would wait for an hour
-			r.wantFormat(released.NewestFormat)
-			r.within(time.Minute, "the removal of "+id, func(ctx context.Context) error { return r.m["new1"].Remove(ctx, id) })
-		}
-		r.wantFormat(state.NewestFormat)
-		start("new4") // has to catch up across the change of format
-		r.stopOldest(true)
 
 		time.Sleep(10 * time.Second)
 		before := len(started())
 		if before > jobs-10*customers {
 			t.Fatalf("%d jobs have started, so the overload is nearly over", before)
 		}
-		testkit.Must(t, r.m["new4"].Enqueue(t.Context(), "small", "small", 0))
+		testkit.Must(t, r.m["new3"].Enqueue(t.Context(), "small", "small", 0))
 		testkit.Poll(time.Second, 10*time.Minute)(t, "want every job to run", func() bool {
 			return len(slices.Compact(slices.Sorted(slices.Values(started())))) == jobs+1
 		})
@@ -92,48 +80,16 @@ func TestScheduledJobsOfTenantsRunThroughARollout(t *testing.T) {
 			t.Errorf("the small tenant has waited for %d jobs, want at most one of each customer", n)
 		}
 		r.wantEqualDigests()
-
-		late, err := released.Discover(t.Context(), r.net.Host("old4"), append(slices.Clone(r.ids), "old4"), slog.New(slog.DiscardHandler))
-		testkit.Must(t, err)
-		defer late.Close()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		if err := errors.Join(late.Ready(ctx), late.Err()); !strings.Contains(fmt.Sprint(err), "a newer release of this module is needed") {
-			t.Errorf("a member of the previous release gets %v, want that a newer release is needed", err)
-		}
 	})
 }
 
-// wantFormat allows time for the leader's next poll. It also checks that the members agree.
-func (r *rollout) wantFormat(want uint64) {
-	r.Helper()
-	for _, id := range r.ids {
-		r.within(time.Minute, "the format of "+id, func(ctx context.Context) error {
-			got, err := r.m[id].Format(ctx)
-			if err == nil && got != want {
-				err = fmt.Errorf("got format %d, want %d", got, want)
-			}
-			return err
-		})
-	}
-	r.wantEqualDigests()
-}
-
-func (r *rollout) wantEqualDigests() {
-	r.Helper()
-	testkit.Poll(10*time.Millisecond, time.Minute)(r.T, "want equal digests", func() bool {
-		return !slices.ContainsFunc(r.ids, func(id string) bool { return r.m[id].Digest() != r.m[r.ids[0]].Digest() })
-	})
-}
-
-// Listing tenants needs only a current member, and no new format.
-func TestOnlyCurrentMembersListTenants(t *testing.T) {
+func TestClientListsTenantsThroughBothReleases(t *testing.T) {
 	run(t, "", "old1 new1 old2", func(e *ensemble) {
 		ctx := e.Context()
 		for _, tenant := range []string{"a", "a", "b"} {
 			testkit.Must(e, e.m["old1"].Enqueue(ctx, "job", tenant, 0))
 		}
-		for id, want := range map[string]error{"old1": zk.ErrUnimplemented, "new1": nil} {
+		for _, id := range []string{"old1", "new1"} {
 			port := id + ":2181"
 			defer e.m[id].Serve(e.net.Host(port))()
 			client, err := wire.Open(ctx, wire.ClientConfig{Servers: []string{port}, ServersOnly: true, Dial: e.net.Host("client").Dial})
@@ -146,8 +102,8 @@ func TestOnlyCurrentMembersListTenants(t *testing.T) {
 				for first, listing = range q.Tenants(ctx, recipes.TenantsOptions{}) {
 					break
 				}
-				if !errors.Is(listing, want) || want == nil && first.Jobs != jobs {
-					e.Errorf("Tenants of %s through %s: got %+v, %v, want %v", path, id, first, listing, want)
+				if listing != nil || first.Jobs != jobs {
+					e.Errorf("Tenants of %s through %s: got %+v, %v, want %d jobs", path, id, first, listing, jobs)
 				}
 				testkit.Must(e, q.Tenant("a").SetLimit(ctx, 3))
 				if got, err := q.Tenant("a").Stats(ctx); got != (recipes.TenantStats{Jobs: jobs, Limit: 3}) || err != nil {

@@ -11,7 +11,7 @@ import (
 )
 
 // A client's WatchValue follows a znode while the client moves between members of
-// both versions. It saves its reads only if both ends are current (RS-20).
+// both versions. Small values arrive with their events, without a read (RS-20).
 func TestWatchValueMovesBetweenReleases(t *testing.T) {
 	for client, watch := range map[string]func(*testing.T, today.Host, func() string) (func(int), func()){
 		"new": today.WatchValues,
@@ -31,7 +31,7 @@ func TestWatchValueMovesBetweenReleases(t *testing.T) {
 				m := e.m[id].(interface{ Reads() int64 })
 				for _, size := range []int{100, 4 << 10, 100_000, 0} {
 					before, want := m.Reads(), int64(1)
-					if client == "new" && id != "old2" && size <= 4<<10 {
+					if size <= 4<<10 {
 						want = 0
 					}
 					change(size)

@@ -130,6 +130,7 @@ func (m Member) Lock(ctx context.Context, path string) (Lock, error) {
 // Partition returns a Partitioner, and a function that runs it.
 func (m Member) Partition(id string, items []string) (interface{ Owned() []string }, func(context.Context) error) {
 	p := recipes.NewPartitioner(m.c.Member(0), "/shards", id, items)
+	p.Planner = recipes.Even(4)
 	return p, func(ctx context.Context) error {
 		return p.Run(ctx, func(context.Context, string, *recipes.Held) error { return nil })
 	}

@@ -60,7 +60,7 @@ var (
 	// ErrGiveUp tells Queue.Work not to retry a job. If a handler returns an
 	// error that wraps ErrGiveUp, the job fails immediately and permanently,
 	// and becomes a dead letter. The exception is a job that was interrupted by
-	// a shutdown, which is requeued instead.
+	// a shutdown, which is requeued instead, unless its Retry.Times is 1.
 	ErrGiveUp = fault.ErrGiveUp // "recipes: job given up"
 
 	// ErrOverflow means that a counter's new value does not fit in the

@@ -1024,11 +1024,12 @@ func refuseReadsBriefly(t *testing.T, ctx context.Context, s *zk.Session, path s
 }
 
 // wantOnlyStagedFailures fails if a snippet has logged an error about a job
-// other than errEnough.
+// other than errEnough or ErrGiveUp.
 func wantOnlyStagedFailures(t *testing.T, log *logged) {
 	t.Helper()
 	for line := range strings.Lines(log.String()) {
-		if strings.Contains(line, " queue=") && !strings.Contains(line, "err="+errEnough.Error()) {
+		staged := strings.Contains(line, "err="+errEnough.Error()) || strings.Contains(line, recipes.ErrGiveUp.Error())
+		if strings.Contains(line, " queue=") && !staged {
 			t.Errorf("got the log line %q, want none", line)
 		}
 	}

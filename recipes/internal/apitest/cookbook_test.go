@@ -441,20 +441,12 @@ func snooze(ctx context.Context, m *zk.Member, send func(context.Context, string
 
 func payOnce(ctx context.Context, m *zk.Member, pay func(context.Context, string) error) error {
 	payments, unclear := recipes.NewQueue[string](m, "/app/payments"), recipes.NewQueue[string](m, "/app/unclear")
-	retry := recipes.Retry[string]{Times: 1, Failed: unclear, Grace: time.Second} // after a crash, Work moves the job
+	retry := recipes.Retry[string]{Times: 1, Failed: unclear, Grace: time.Second}
 	return payments.Work(ctx, 8, retry, func(ctx context.Context, job *recipes.Message[string]) error {
-		err := pay(ctx, job.Value)
-		if err == nil {
-			return nil
+		if err := pay(ctx, job.Value); err != nil {
+			return fmt.Errorf("%w: %w", recipes.ErrGiveUp, err)
 		}
-		log.Print(err)
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 3*time.Second) // outlasts the shutdown
-		defer cancel()
-		aside, err := unclear.EnqueueOps(ctx, job.Value, recipes.EnqueueOptions{})
-		if err != nil {
-			return err
-		}
-		return job.AckWith(ctx, aside...)
+		return nil
 	})
 }
 

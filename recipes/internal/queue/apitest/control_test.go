@@ -193,7 +193,7 @@ func TestJobGivesUp(t *testing.T) {
 func TestJobThatGivesUpInAShutdownIsReleased(t *testing.T) {
 	withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
 		must(t, jobs.Put(ctx, "x"))
-		for _, retry := range []recipes.Retry[string]{{}, {Times: 1, Failed: dead}} {
+		for _, retry := range []recipes.Retry[string]{{}, {Times: 2, Failed: dead}} {
 			began := make(chan struct{})
 			stop := startWork(t, ctx, jobs, 1, retry, func(ctx context.Context, _ *textMessage) error {
 				close(began)
@@ -207,6 +207,42 @@ func TestJobThatGivesUpInAShutdownIsReleased(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Q-S9
+func TestJobThatGivesUpOnItsOnlyAttemptRunsOnce(t *testing.T) {
+	for _, name := range []string{"in a shutdown", "with a full dead-letter queue"} {
+		t.Run(name, func(t *testing.T) {
+			withQueues(t, func(t *testing.T, ctx context.Context, _ *scene, jobs, dead *textQueue) {
+				retry := recipes.Retry[string]{Times: 1, Failed: dead}
+				if name == "with a full dead-letter queue" {
+					dead.MaxItems = 1
+					must(t, dead.Put(ctx, "in the way"))
+				}
+				must(t, jobs.Put(ctx, "x"))
+				began := make(chan struct{}, 2)
+				pay := func(ctx context.Context, _ *textMessage) error {
+					began <- struct{}{}
+					<-ctx.Done()
+					return fmt.Errorf("%w: %w", recipes.ErrGiveUp, ctx.Err())
+				}
+				stop := startWork(t, ctx, jobs, 1, retry, pay)
+				soon(t, "the job", began)
+				stop()
+				if dead.MaxItems > 0 {
+					_, err := dead.Take(ctx)
+					must(t, err)
+				}
+				stop = startWork(t, ctx, jobs, 1, retry, pay)
+				time.Sleep(5 * time.Second)
+				stop()
+				letters := listJobs(t, ctx, dead)
+				if len(began) > 0 || len(letters) != 1 || !strings.Contains(letters[0].Error, "given up") {
+					t.Errorf("it ran %d more times, and the dead letters are %+v, want only one that has given up", len(began), letters)
+				}
+			})
+		})
+	}
 }
 
 func TestJobTimesOut(t *testing.T) {

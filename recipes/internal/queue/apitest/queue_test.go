@@ -1004,6 +1004,29 @@ func TestRawCodecStoresBytesUnchanged(t *testing.T) {
 	})
 }
 
+func TestRemoveNamesCancelForAJobWithAnID(t *testing.T) {
+	withQueues(t, func(t *testing.T, ctx context.Context, sc *scene, jobs, _ *textQueue) {
+		_, err := jobs.Enqueue(ctx, "x", recipes.EnqueueOptions{ID: "a/1"})
+		must(t, err)
+		if n, err := jobs.Remove(ctx, "a/1"); n != 0 || !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), "Cancel") {
+			t.Errorf("got %d, %v, want ErrBadArguments that names Cancel", n, err)
+		}
+		must(t, jobs.PutID(ctx, "y", "a/1"))
+		if n, err := jobs.Remove(ctx, "a/1"); n != 1 || err != nil {
+			t.Errorf("beside a job of PutID: got %d, %v, want 1", n, err)
+		}
+
+		s, records := sc.s[0], "/app/jobs/ids"
+		names, _, err := s.Children(ctx, records)
+		must(t, err)
+		_, err = s.SetACL(ctx, records+"/"+names[0], []zk.ACL{{Perm: zk.PermWrite, Scheme: "world", ID: "anyone"}}, zk.AnyVersion)
+		must(t, err)
+		if n, err := jobs.Remove(ctx, "a/1"); n != 0 || err != nil {
+			t.Errorf("if the lookup is refused: got %d, %v, want 0 and no error", n, err)
+		}
+	})
+}
+
 func TestRemoveOfEmptyIDDeletesNothing(t *testing.T) {
 	onScene(t, 1, func(t *testing.T, ctx context.Context, sc *scene) {
 		q := recipes.NewQueue[int](sc.s[0], "/jobs")

@@ -205,13 +205,14 @@ func (p *Presence) Close() error {
 //
 // # Changing the TTL
 //
-// A TTLPresence never changes the TTL of a znode that already exists, even if
-// that znode has a different TTL or none at all. To change TTL in a new release
-// of your program, use a new path.
+// If the znode exists with a different TTL, Start deletes and recreates it in one
+// transaction, and watchers see both events. The znode keeps its ACL. If several
+// processes share the znode, it has the TTL of the one that started last.
 //
-// Alternatively, keep the path and delete the znode after the rollout, so that
-// it is recreated with the new TTL. Until you delete it, the znode still has
-// the old TTL, and so it can expire between two renewals.
+// A znode that has children or no TTL is not recreated. Neither is any znode on a
+// Go client, because a client cannot read a TTL. To change the TTL there, use a
+// new path, or delete the znode after the rollout. Until then the znode has the
+// old TTL, and so it can expire between two renewals.
 //
 // # Cost
 //

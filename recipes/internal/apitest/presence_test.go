@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -374,21 +375,51 @@ func TestSharedTTLPresenceStaysForHalfOfItsTTL(t *testing.T) {
 	})
 }
 
-func TestNewTTLCountsOnceTheZnodeWasDeleted(t *testing.T) {
-	const old, raised = 15 * time.Second, 30 * time.Second
+func TestStartChangesTheTTLOnAMember(t *testing.T) {
 	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-		s := session(t, ctx, c.Member(0))
-		for _, want := range []time.Duration{old, raised} {
-			before, after := recipes.NewTTLPresence(s, "/p", old), recipes.NewTTLPresence(s, "/p", raised)
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		acl := []zk.ACL{{Perm: zk.PermRead | zk.PermWrite, Scheme: "world", ID: "anyone"}}
+		const old = time.Minute
+		for _, ttl := range []time.Duration{10 * time.Second, old + time.Microsecond, 2 * time.Minute} {
+			before, after := recipes.NewTTLPresence(s.WithACL(acl...), "/p", old), recipes.NewTTLPresence(s, "/p", ttl)
 			must(t, before.Start(ctx))
+			first, _, err := s.Exists(ctx, "/p")
+			must(t, err)
 			must(t, after.Start(ctx))
 			must(t, before.Stop(ctx))
-			if want == raised {
-				must(t, s.Delete(ctx, "/p", zk.AnyVersion))
+			got, st, err := s.GetACL(ctx, "/p")
+			must(t, err)
+			if recreated := st.Czxid != first.Czxid; recreated == (ttl.Round(time.Second) == old) || !slices.Equal(got, acl) {
+				t.Errorf("TTL %v: recreated: %v, with the ACL %v, want it only for a new TTL, with %v", ttl, recreated, got, acl)
 			}
 			must(t, after.Set(ctx, []byte("new")))
-			if got := lifeAfterStop(t, ctx, s, after); (got - want).Abs() > 2*time.Second {
-				t.Errorf("it stays for %v, want %v", got, want)
+			if got := lifeAfterStop(t, ctx, s, after); (got - ttl).Abs() > 2*time.Second {
+				t.Errorf("it stays for %v, want %v", got, ttl)
+			}
+		}
+	})
+}
+
+func TestZnodeThatCannotBeRecreatedKeepsItsTTL(t *testing.T) {
+	bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		s, err := c.Member(0).Session(ctx)
+		must(t, err)
+		client, err := c.Client(ctx, "client")
+		must(t, err)
+		defer client.Close()
+		noDelete := zk.ACL{Perm: zk.PermRead | zk.PermCreate, Scheme: "world", ID: "anyone"}
+		withTTL := func(path string) zk.Op { return zk.OpCreate(path, nil, zk.Persistent).WithTTL(time.Hour) }
+		_, err = s.Txn(ctx, withTTL("/client"), withTTL("/parent"), withTTL("/parent/child"),
+			zk.OpCreate("/closed", nil, zk.Persistent).WithACL(noDelete), withTTL("/closed/p"))
+		must(t, err)
+		created := s.LastZxid()
+		for path, src := range map[string]zk.SessionSource{"/client": client, "/parent": s, "/closed/p": s} {
+			p := recipes.NewTTLPresence(src, path, time.Minute)
+			must(t, p.Start(ctx))
+			must(t, p.Stop(ctx))
+			if st, found, err := s.Exists(ctx, path); !found || st.Czxid > created {
+				t.Errorf("%s: got %+v, %v, want the old znode", path, st, err)
 			}
 		}
 	})

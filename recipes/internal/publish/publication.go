@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/layout"
 	"github.com/zk/zk/internal/util/wait"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/cas"
 	"github.com/zk/zk/recipes/internal/contend"
@@ -228,6 +230,13 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 		(p.Mode&zk.Ephemeral == 0 || st.EphemeralOwner == s.ID())
 	left := p.maybeCreated() || p.Mode&zk.Ephemeral == 0 && p.own == nil && !p.Replace
 	switch {
+	case there && p.own == nil && p.hasOtherTTL(watching, s):
+		err := p.recreate(s, st)
+		if err == nil || fault.SessionOver(err) || zk.MaybeApplied(err) {
+			return true, w, err
+		}
+		s.Logger().Warn("znode keeps its old TTL, because it cannot be recreated", "path", path, "err", err)
+		return p.maintain(s, path, st, w)
 	case ours, there && st.EphemeralOwner == 0 && (p.TTL > 0 || left):
 		// Maintain the znode if this publication already owns it, or can adopt
 		// it. Two kinds of znode can be adopted. One is a znode with a TTL,
@@ -262,6 +271,36 @@ func (p *publication) reconcile(watching context.Context, s *zk.Session) (again 
 			"path", path, "session", st.EphemeralOwner)
 	}
 	return false, w, nil
+}
+
+// hasOtherTTL reports whether the existing znode must be recreated to get the
+// publication's TTL. A client cannot read a TTL, and so gets false. A znode
+// without a TTL or with children is left alone, because it may be Curator's.
+//
+// Only a publication that is starting asks. Otherwise two processes with
+// different TTLs would replace each other's znode forever.
+func (p *publication) hasOtherTTL(ctx context.Context, s *zk.Session) bool {
+	if p.TTL == 0 {
+		return false
+	}
+	found, _, err := s.Listener().MultiRead(ctx, zk.ReadRequest{Path: s.FullPath(p.Path)})
+	if err != nil {
+		return false
+	}
+	z := found[0]
+	return z.TTL != 0 && z.TTL != p.TTL.Truncate(time.Millisecond) && z.Stat.NumChildren == 0
+}
+
+// recreate replaces the znode whose Stat is st with one that has the same ACL
+// and the publication's TTL.
+func (p *publication) recreate(s *zk.Session, st zk.Stat) error {
+	sameACL := zk.ACL{Scheme: layout.ACLOfDeleted, ID: zkpath.Base(p.Path)}
+	data, req := p.latest()
+	err := p.write(req, &contend.Contender{Session: s}, data,
+		zk.OpCreate(p.Path, data, p.Mode).WithTTL(p.TTL).WithACL(sameACL),
+		cas.DeleteOps(p.Path, zk.Token(st.Czxid), zk.AnyVersion)...)
+	p.created = false // the znode was there before, so a Start that fails must leave it
+	return err
 }
 
 var errStays = errors.New("it is not ephemeral: delete it, or set Replace")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -97,7 +98,7 @@ func (a Allowance) String() string {
 // Allowance is not one of the defined constants.
 func (a Allowance) MarshalText() ([]byte, error) {
 	if a > Cannot {
-		return nil, errAllowance
+		return nil, errAllowance(strconv.Itoa(int(a)))
 	}
 	return []byte(a.String()), nil
 }
@@ -107,13 +108,13 @@ func (a Allowance) MarshalText() ([]byte, error) {
 func (a *Allowance) UnmarshalText(b []byte) error {
 	i := slices.Index([]string{"can", "must", "cannot"}, strings.ToLower(string(b)))
 	if i < 0 {
-		return errAllowance
+		return errAllowance(strconv.Quote(string(b)))
 	}
 	*a = Allowance(i)
 	return nil
 }
 
-var errAllowance = errors.New("neither can, must nor cannot")
+func errAllowance(value string) error { return errors.New(value + " is neither can, must nor cannot") }
 
 // Rule restricts the operations on the paths that match its Pattern, as part of
 // a [Schema]. A Rule that has only a Pattern allows everything.

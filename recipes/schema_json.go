@@ -86,8 +86,7 @@ func (SchemaJSON) Encode(x *Schema) ([]byte, error) {
 // error names that rule. A [Value] wraps the error in a [*DecodeError].
 func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 	d := json.NewDecoder(bytes.NewReader(payload.WithoutBOM(b)))
-	d.DisallowUnknownFields()
-	var list []ruleJSON
+	var list []json.RawMessage
 	if err := d.Decode(&list); err != nil {
 		return nil, err
 	}
@@ -95,7 +94,11 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 		return nil, errors.New("unexpected text after the schema")
 	}
 	x := &Schema{}
-	for i, j := range list {
+	for i, text := range list {
+		j, err := decodeRule(i, text)
+		if err != nil {
+			return nil, err
+		}
 		if j.Name == "" || j.Path == "" {
 			return nil, fmt.Errorf("rule %d has no name or no path", i)
 		}
@@ -115,4 +118,19 @@ func (c SchemaJSON) Decode(b []byte) (*Schema, error) {
 		x.Rules = append(x.Rules, r)
 	}
 	return x, x.compile()
+}
+
+// decodeRule decodes the rule with index i. Its error has the rule's name, or the
+// index if the rule has no name.
+func decodeRule(i int, text []byte) (j ruleJSON, err error) {
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err = d.Decode(&j); err == nil {
+		return j, nil
+	}
+	var named struct{ Name string } // the decoder may have stopped before the name
+	if json.Unmarshal(text, &named) != nil || named.Name == "" {
+		return j, fmt.Errorf("rule %d: %w", i, err)
+	}
+	return j, fmt.Errorf("rule %q: %w", named.Name, err)
 }

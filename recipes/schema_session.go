@@ -39,6 +39,26 @@ func (s *SchemaSession) Sub(prefix string) *SchemaSession {
 	return &SchemaSession{Session: s.Session.Sub(prefix), schema: s.schema, prefix: s.at(prefix)}
 }
 
+// WithACL is like [zk.Session.WithACL]. The schema still applies.
+func (s *SchemaSession) WithACL(acl ...zk.ACL) *SchemaSession { return s.on(s.Session.WithACL(acl...)) }
+
+// WithParentACL is like [zk.Session.WithParentACL]. The schema still applies.
+func (s *SchemaSession) WithParentACL() *SchemaSession { return s.on(s.Session.WithParentACL()) }
+
+// Guarded is like [zk.Session.Guarded]. The schema still applies to the writes,
+// but not to the checks in steps.
+func (s *SchemaSession) Guarded(lost func(refused bool) error, steps ...zk.Op) *SchemaSession {
+	return s.on(s.Session.Guarded(lost, steps...))
+}
+
+// Unguarded is like [zk.Session.Unguarded]. The schema still applies.
+func (s *SchemaSession) Unguarded() *SchemaSession { return s.on(s.Session.Unguarded()) }
+
+// on applies the schema to another handle of s's session that has the same prefix.
+func (s *SchemaSession) on(handle *zk.Session) *SchemaSession {
+	return &SchemaSession{Session: handle, schema: s.schema, prefix: s.prefix}
+}
+
 // at adds the prefix of Sub to a path, because the rules have full paths.
 func (s *SchemaSession) at(path string) string {
 	switch {

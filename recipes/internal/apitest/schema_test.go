@@ -312,3 +312,37 @@ func TestSchemaStored(t *testing.T) {
 		}
 	})
 }
+
+func TestDerivedSessionsKeepTheSchema(t *testing.T) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		x := &recipes.Schema{Rules: []recipes.Rule{{Pattern: "/app/host", Ephemeral: recipes.Must}}}
+		s := x.On(sc.s[0]).Sub("/app")
+		for name, derived := range map[string]*recipes.SchemaSession{
+			"WithACL": s.WithACL(zk.OpenACL()...), "WithParentACL": s.WithParentACL(),
+			"Guarded": s.Guarded(nil), "Unguarded": s.Unguarded(),
+		} {
+			_, err := derived.Create(ctx, "/host", nil, zk.Persistent|zk.Parents)
+			if _, ok := errors.AsType[*recipes.SchemaError](err); !ok {
+				t.Errorf("%s: got %v, want a SchemaError", name, err)
+			}
+		}
+		guarded := s.Guarded(nil, zk.OpCheck("/missing", 0))
+		_, err := guarded.Create(ctx, "/host", nil, zk.Ephemeral|zk.Parents)
+		wants(t, err, zk.ErrRolledBack)
+		_, err = guarded.Unguarded().Create(ctx, "/host", nil, zk.Ephemeral|zk.Parents)
+		must(t, err)
+	})
+}
+
+func TestSchemaErrorNamesTheRule(t *testing.T) {
+	for rule, want := range map[string]string{
+		`{"ephemeral": "yes", "name": "hosts", "path": "/b"}`: `rule "hosts": "yes" is neither can, must nor cannot`,
+		`{"name": "hosts", "path": "/b", "watch": "can"}`:     `rule "hosts": json: unknown field "watch"`,
+		`{"path": "/b", "watched": "no"}`:                     `rule 1: "no" is neither`,
+	} {
+		_, err := recipes.SchemaJSON{}.Decode([]byte(`[{"name": "first", "path": "/a"}, ` + rule + "]"))
+		if !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", rule, err, want)
+		}
+	}
+}

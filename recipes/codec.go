@@ -40,8 +40,9 @@ type Codec[T any] interface {
 // stored as {}, so store the error's text instead.
 //
 // JSON also refuses a protobuf message of the Opaque API, unless the message is
-// empty, because its data is in unexported fields. Encode such a message with
-// protojson, in a [Codec] or in the JSON methods of a type that wraps it.
+// empty, because its data is in unexported fields. It refuses any message whose
+// oneof is set, because encoding/json cannot read a oneof. Encode such messages
+// with protojson, in a [Codec] or in the JSON methods of a type that wraps them.
 //
 // A [Queue] that uses JSON also protects jobs from a consumer of the wrong
 // type. If T is a struct, these jobs count as jobs that cannot be decoded:

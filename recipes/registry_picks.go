@@ -44,7 +44,7 @@ func (p *Provider[T]) Picks(ctx context.Context) iter.Seq2[Instance[T], error] {
 		for _, rest := range [...][]Instance[T]{fit, skipped} {
 			for rest = slices.DeleteFunc(rest, first.same); len(rest) > 0; {
 				next, err := p.choose(pick, slices.Clone(rest))
-				if !yield(next.own(), err) || err != nil {
+				if !yield(p.registry.own(next), err) || err != nil {
 					return
 				}
 				rest = slices.DeleteFunc(rest, next.same)

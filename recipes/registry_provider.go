@@ -171,7 +171,7 @@ func (p *Provider[T]) Pick(ctx context.Context) (in Instance[T], err error) {
 	} else {
 		in, err = p.pickByStrategy()
 	}
-	return in.own(), err
+	return p.registry.own(in), err
 }
 
 func (p *Provider[T]) pickRoundRobin() (Instance[T], error) {

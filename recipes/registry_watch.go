@@ -47,7 +47,7 @@ func (r *Registry[T]) Watch(ctx context.Context, service string) iter.Seq2[[]Ins
 			}
 			all := appendInstances[T](nil, list)
 			for i := range all {
-				all[i] = all[i].own()
+				all[i] = r.own(all[i])
 			}
 			return yield(all, nil)
 		}, func(err error) bool { return yield(nil, err) })

@@ -19,10 +19,10 @@ func (v *Value[T]) withNewFields(s *zk.Session, z zk.Znode, x T) T {
 	if _, ok := v.codec().(JSON[T]); !ok || v.MergeDefault {
 		return x
 	}
-	defaults := reflect.ValueOf(&v.Default).Elem()
-	if last := v.complete.Load(); last != nil && *last == z.Data || defaults.IsZero() {
+	if last := v.complete.Load(); last != nil && *last == z.Data || reflect.ValueOf(&v.Default).Elem().IsZero() {
 		return x
 	}
+	defaults := reflect.ValueOf(new(v.ownDefault())).Elem()
 	filled := new(x) // a copy, so that x does not move to the heap on every read
 	names := jsonmerge.Fill(reflect.ValueOf(filled).Elem(), defaults, payload.WithoutBOM([]byte(z.Data)))
 	if len(names) == 0 {

@@ -22,15 +22,15 @@ type valueWatch[T any] struct {
 	stored bool // whether the last valid value came from the znode rather than from Default
 }
 
-// all calls decode on the znode's current state and again after each change,
-// and passes the results to yield. It also yields the errors of the watch.
-func (w *valueWatch[T]) all(
-	ctx context.Context, decode func(*zk.Session, zk.Znode) (T, error), yield func(T, error) bool,
+// watchAs calls decode on the current state of w's znode and again after each
+// change, and passes the results to yield. It also yields the errors of the watch.
+func watchAs[T, R any](
+	ctx context.Context, w *valueWatch[T], decode func(*zk.Session, zk.Znode) (R, error), yield func(R, error) bool,
 ) {
 	v := w.value
 	show := func(s *zk.Session, z zk.Znode, refusal error) bool {
 		if refusal != nil {
-			return yield(*new(T), refusal)
+			return yield(*new(R), refusal)
 		}
 		x, err := decode(s, z)
 		if err == nil {
@@ -42,7 +42,7 @@ func (w *valueWatch[T]) all(
 		return yield(x, err)
 	}
 	if err := watchZnode(ctx, v.Session, "watch value", v.Path, &w.fresh, show); err != nil {
-		yield(*new(T), err)
+		yield(*new(R), err)
 	}
 }
 

@@ -22,7 +22,7 @@ func mails(s zk.SessionSource) *recipes.Queue[mail] {
 // sendMails sends the mails in the queue, up to four at a time, until ctx is
 // canceled.
 func sendMails(ctx context.Context, m *zk.Member, send sender) error {
-	live, err := storedSettings(m).Live(ctx) // blocks until the ensemble has a quorum
+	live, err := storedSettings(m).Live(ctx) // follows the settings until ctx is canceled
 	if err != nil {
 		return err
 	}

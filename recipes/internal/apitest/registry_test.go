@@ -680,3 +680,22 @@ func FuzzRegistryDecode(f *testing.F) {
 		}
 	})
 }
+
+// tagList keeps its data in an unexported field.
+type tagList struct{ tags []string }
+
+func (l tagList) MarshalJSON() ([]byte, error)  { return json.Marshal(l.tags) }
+func (l *tagList) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &l.tags) }
+
+func TestEachCallerHasItsOwnOpaquePayload(t *testing.T) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		r := &recipes.Registry[tagList]{Session: sc.s[0], Base: "/services"}
+		k, err := r.Register(ctx, recipes.Instance[tagList]{Name: "web", Payload: tagList{[]string{"a"}}, Enabled: true})
+		must(t, err)
+		defer k.Deregister(ctx)
+		k.Instance().Payload.tags[0] = "b"
+		if got := k.Instance().Payload.tags; got[0] != "a" {
+			t.Errorf("got %q after a change of another copy, want a", got)
+		}
+	})
+}

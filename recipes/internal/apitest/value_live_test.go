@@ -5,7 +5,10 @@ package apitest
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
@@ -44,6 +47,66 @@ func TestLiveKeepsLastGood(t *testing.T) {
 		}
 		if !log.Has("keeping the last good one") || !log.Has("no workers") || log.Has("no longer followed") {
 			t.Errorf("log: %s, want \"keeping the last good one\" and \"no workers\", but not \"no longer followed\"", log.String())
+		}
+	})
+}
+
+func TestLiveWarnsWhenADeadlineEndsIt(t *testing.T) {
+	log := &logged{}
+	onScene(t, logTo(log), func(t *testing.T, ctx context.Context, sc *scene) {
+		startup, cancel := context.WithTimeout(ctx, 5*time.Second)
+		defer cancel()
+		live, err := recipes.NewValue[int](sc.s[0], "/n").Live(startup)
+		must(t, err)
+		<-live.Changed()
+		wants(t, live.Err(), context.DeadlineExceeded)
+		synctest.Wait()
+		if !log.Has("its context had a deadline") {
+			t.Errorf("log: %s, want a warning about the deadline", log.String())
+		}
+	})
+}
+
+// opaqueAccount has the shape of a protobuf message of the Opaque API.
+type opaqueAccount struct {
+	encoded bool // bookkeeping, in which equal messages differ
+	cents   *int `protobuf:"varint,1,opt,name=cents"`
+}
+
+func (*opaqueAccount) ProtoMessage() {}
+
+type accountCodec struct{}
+
+func (accountCodec) Encode(a *opaqueAccount) ([]byte, error) {
+	return []byte(strconv.Itoa(*a.cents)), nil
+}
+
+func (accountCodec) Decode(data []byte) (*opaqueAccount, error) {
+	cents, err := strconv.Atoi(string(data))
+	return &opaqueAccount{encoded: true, cents: &cents}, err
+}
+
+func TestEachCallerHasItsOwnOpaqueMessage(t *testing.T) {
+	onOneMember(t, func(t *testing.T, ctx context.Context, sc *scene) {
+		welcome := &opaqueAccount{cents: new(1000)}
+		v := &recipes.Value[*opaqueAccount]{Session: sc.s[0], Path: "/ada", Codec: accountCodec{}, Default: welcome}
+		for _, want := range []int{1000, 700} { // Default, and then a stored value
+			following, stop := context.WithCancel(ctx)
+			live, err := v.Live(following)
+			must(t, err)
+			*live.Get().cents = 1
+			if got := *live.Get().cents; got != want {
+				t.Errorf("Live.Get: got %d after a change of another copy, want %d", got, want)
+			}
+			stop()
+			_, err = v.Update(ctx, func(a *opaqueAccount) (*opaqueAccount, error) {
+				*a.cents -= 300
+				return a, nil
+			})
+			must(t, err)
+		}
+		if *welcome.cents != 1000 {
+			t.Errorf("Default has changed to %d", *welcome.cents)
 		}
 	})
 }

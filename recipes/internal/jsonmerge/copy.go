@@ -3,22 +3,63 @@
 package jsonmerge
 
 import (
+	"bytes"
 	"reflect"
 
+	"github.com/zk/zk/recipes/internal/fault"
 	"github.com/zk/zk/recipes/internal/payload"
 )
 
-// DeepCopy returns a copy of x that has its own maps, slices and pointers, so
-// that the caller may modify it. Data that is reachable only through unexported
-// fields is still shared with x, except for the exported fields of embedded
-// structs and the numbers of math/big.
-//
-// A round trip through JSON would be much slower, and would drop the data that
-// JSON does not store.
-func DeepCopy[T any](x T) T {
-	unshare(reflect.ValueOf(&x).Elem(), map[reference]reflect.Value{})
-	return x
+// Codec is the same as recipes.Codec.
+type Codec[T any] interface {
+	Encode(T) ([]byte, error)
+	Decode([]byte) (T, error)
 }
+
+// Copy returns a copy of x that the caller may modify. If DeepCopy would leave
+// stored data shared, Copy encodes and decodes x instead. It keeps the result of
+// DeepCopy if the codec fails or changes the value, for example by hiding a
+// password.
+func Copy[T any](x T, codec Codec[T]) T {
+	own, whole := DeepCopy(x)
+	if whole {
+		return own
+	}
+	var decoded T
+	err := fault.CatchPanic(func() error { // a program that only reads may never have called Encode
+		data, err := codec.Encode(x)
+		if err == nil {
+			decoded, err = codec.Decode(bytes.Clone(data))
+		}
+		return err
+	})
+	// Equal protobuf messages can differ in their bookkeeping.
+	if err == nil && (reflect.DeepEqual(decoded, x) || payload.HoldsMessage(reflect.TypeOf(x))) {
+		return decoded
+	}
+	return own
+}
+
+// DeepCopy returns a copy of x that has its own maps, slices and pointers. Data
+// that is reachable only through unexported fields is still shared with x, except
+// for the exported fields of embedded structs and the numbers of math/big. The
+// result whole is false if a codec may store such data (see payload.Layout.Sealed).
+//
+// A round trip through a codec is much slower, and drops the data that the codec
+// does not store.
+func DeepCopy[T any](x T) (own T, whole bool) {
+	c := newCopier()
+	c.unshare(reflect.ValueOf(&x).Elem())
+	return x, !c.metSealed
+}
+
+// copier holds the state of one deep copy.
+type copier struct {
+	copies    map[reference]reflect.Value
+	metSealed bool
+}
+
+func newCopier() *copier { return &copier{copies: map[reference]reflect.Value{}} }
 
 // reference identifies a pointer, map or slice. DeepCopy copies each reference
 // only once, so that the copy has the same aliases and cycles as the original.
@@ -28,26 +69,20 @@ type reference struct {
 	of  reflect.Type
 }
 
-func unshare(v reflect.Value, copies map[reference]reflect.Value) {
+func (c *copier) unshare(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Interface:
 		if !v.IsNil() {
 			inner := reflect.New(v.Elem().Type()).Elem()
 			inner.Set(v.Elem())
-			unshare(inner, copies)
+			c.unshare(inner)
 			v.Set(inner)
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if f := v.Field(i); f.CanSet() {
-				unshare(f, copies)
-			} else if mustEnter(v, i) {
-				unshare(reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem(), copies)
-			}
-		}
+		c.unshareStruct(v)
 	case reflect.Array:
 		for i := range v.Len() {
-			unshare(v.Index(i), copies)
+			c.unshare(v.Index(i))
 		}
 	case reflect.Pointer, reflect.Map, reflect.Slice:
 		if v.IsNil() {
@@ -57,13 +92,28 @@ func unshare(v reflect.Value, copies map[reference]reflect.Value) {
 		if v.Kind() == reflect.Slice {
 			key.len = v.Len()
 		}
-		if known, ok := copies[key]; ok {
+		if known, ok := c.copies[key]; ok {
 			v.Set(known)
 			return
 		}
-		copies[key] = unshared(v, copies, key)
-		v.Set(copies[key])
+		c.copies[key] = c.unshared(v, key)
+		v.Set(c.copies[key])
 	}
+}
+
+func (c *copier) unshareStruct(v reflect.Value) {
+	skipped := false
+	for i := range v.NumField() {
+		switch f := v.Field(i); {
+		case f.CanSet():
+			c.unshare(f)
+		case mustEnter(v, i):
+			c.unshare(reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem())
+		case !f.IsZero():
+			skipped = true
+		}
+	}
+	c.metSealed = c.metSealed || skipped && payload.LayoutOf(v.Type()).Sealed
 }
 
 // mustEnter reports whether DeepCopy copies the unexported field i of the struct
@@ -79,30 +129,30 @@ func mustEnter(v reflect.Value, i int) bool {
 }
 
 // unshared returns a deep copy of the pointer, map or slice v, and records it
-// in copies under key.
-func unshared(v reflect.Value, copies map[reference]reflect.Value, key reference) (own reflect.Value) {
+// in c.copies under key.
+func (c *copier) unshared(v reflect.Value, key reference) (own reflect.Value) {
 	switch v.Kind() {
 	case reflect.Pointer:
 		own = reflect.New(v.Type().Elem())
-		copies[key] = own // record the copy before filling it, in case the value has a cycle
+		c.copies[key] = own // record the copy before filling it, in case the value has a cycle
 		own.Elem().Set(v.Elem())
-		unshare(own.Elem(), copies)
+		c.unshare(own.Elem())
 	case reflect.Map:
 		own = reflect.MakeMapWithSize(v.Type(), v.Len())
-		copies[key] = own
+		c.copies[key] = own
 		for each := v.MapRange(); each.Next(); {
 			value := reflect.New(v.Type().Elem()).Elem()
 			value.Set(each.Value())
-			unshare(value, copies)
+			c.unshare(value)
 			own.SetMapIndex(each.Key(), value)
 		}
 	default:
 		own = reflect.MakeSlice(v.Type(), v.Len(), v.Len())
-		copies[key] = own
+		c.copies[key] = own
 		reflect.Copy(own, v)
 		if kind := v.Type().Elem().Kind(); kind > reflect.Complex128 && kind != reflect.String {
 			for i := range own.Len() {
-				unshare(own.Index(i), copies)
+				c.unshare(own.Index(i))
 			}
 		}
 	}

@@ -3,9 +3,12 @@
 package jsonmerge
 
 import (
+	"encoding/json"
 	"math/big"
+	"net/netip"
 	"os"
 	"reflect"
+	"regexp"
 	"testing"
 	"time"
 )
@@ -29,7 +32,7 @@ func TestCopyOwnsEmbeddedStructsAndBigNumbers(t *testing.T) {
 		}
 	}
 	original := create()
-	own := DeepCopy(original)
+	own, _ := DeepCopy(original)
 	if !reflect.DeepEqual(own, original) {
 		t.Fatalf("got the copy %+v, want %+v", own, original)
 	}
@@ -48,7 +51,49 @@ func TestCopyKeepsTheIdentityOfOtherUnexportedData(t *testing.T) {
 		At  time.Time
 		Out os.File // embeds a pointer
 	}
-	if original := (handles{time.Now(), *os.Stderr}); DeepCopy(original) != original {
+	original := handles{time.Now(), *os.Stderr}
+	if own, _ := DeepCopy(original); own != original {
 		t.Error("the copy has a location or a file of its own, want those of the original")
+	}
+}
+
+// sealedList keeps its data in an unexported field.
+type sealedList struct{ items []string }
+
+func (l sealedList) MarshalJSON() ([]byte, error)  { return json.Marshal(l.items) }
+func (l *sealedList) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &l.items) }
+
+type password struct{ text []byte }
+
+func (password) MarshalJSON() ([]byte, error)    { return []byte(`"AAAA"`), nil }
+func (p *password) UnmarshalJSON(b []byte) error { return json.Unmarshal(b, &p.text) }
+
+type viaJSON[T any] struct{}
+
+func (viaJSON[T]) Encode(v T) ([]byte, error)       { return json.Marshal(v) }
+func (viaJSON[T]) Decode(b []byte) (v T, err error) { return v, json.Unmarshal(b, &v) }
+
+func TestCopyUsesTheCodecUnlessItChangesTheValue(t *testing.T) {
+	list := sealedList{[]string{"a"}}
+	if Copy(list, viaJSON[sealedList]{}).items[0] = "b"; list.items[0] != "a" {
+		t.Error("a change of the copy has reached the original")
+	}
+	if got := Copy(password{[]byte("secret")}, viaJSON[password]{}); string(got.text) != "secret" {
+		t.Errorf("got the password %q, want the one that the encoder hides", got.text)
+	}
+}
+
+func TestOrdinaryValuesNeedNoCodec(t *testing.T) {
+	type rule struct {
+		At      time.Time
+		Zone    *time.Location
+		From    netip.Prefix
+		Pattern *regexp.Regexp
+		Budget  *big.Int
+		cache   map[string]int
+	}
+	r := rule{time.Now(), time.FixedZone("x", 60), netip.MustParsePrefix("fd00::/8"), regexp.MustCompile("a"), big.NewInt(1), map[string]int{}}
+	if _, whole := DeepCopy(r); !whole {
+		t.Error("the value would be decoded for each copy, want it copied field by field")
 	}
 }

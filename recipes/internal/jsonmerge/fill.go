@@ -52,7 +52,7 @@ func fillStruct(x, defaults reflect.Value, stored json.RawMessage) (names []stri
 			}
 		} else if to.CanSet() && to.IsZero() && !layout.Optional(f) {
 			to.Set(from)
-			unshare(to, map[reference]reflect.Value{})
+			newCopier().unshare(to)
 			names = append(names, f.Key)
 		}
 	}

@@ -14,38 +14,128 @@ import (
 )
 
 // WithUnknown returns next, the JSON that Value.Update is about to write,
-// extended by the fields of the stored JSON that the Go type does not have.
-// This keeps an older program from erasing what a newer program wrote.
+// extended by the fields of the stored JSON that T does not have. This keeps an
+// older program from erasing what a newer program wrote.
 //
-// To show which fields the Go type has, the caller decodes the stored JSON into
-// that type, encodes it again, and passes the result as the known argument. t
-// is the Go type, or nil for a value inside an interface.
-func WithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+// To show which fields T has, the caller decodes the stored JSON into a T,
+// encodes it again, and passes the result as the known argument. A key that is
+// missing there may still be a second name of one of T's fields. WithUnknown
+// therefore keeps only the keys with which the JSON still decodes to the new
+// value.
+func WithUnknown[T any](stored, known, next json.RawMessage) json.RawMessage {
+	m := merger{dropped: map[unknownKey]bool{}}
+	merge := func() json.RawMessage { return m.value(reflect.TypeFor[T](), 0, stored, known, next) }
+	merged := merge()
+	if len(m.keys) == 0 {
+		return merged
+	}
+	unchanged := decodesLike[T](next)
+	if unchanged(merged) {
+		return merged
+	}
+	// Each try merges and decodes the whole value, so begin with none of the
+	// keys, and add as many at a time as possible.
+	m.setDropped(m.keys, true)
+	var restore func(keys []unknownKey)
+	restore = func(keys []unknownKey) {
+		m.setDropped(keys, false)
+		if unchanged(merge()) {
+			return
+		}
+		m.setDropped(keys, true)
+		if half := len(keys) / 2; half > 0 {
+			restore(keys[:half])
+			restore(keys[half:])
+		}
+	}
+	restore(m.keys)
+	return merge()
+}
+
+// decodesLike returns a function that reports whether its argument decodes to
+// the T that was encoded as next. It compares both the values and their JSON,
+// because neither is enough alone: a decoder may record the time or the raw
+// input, and an encoder may write a set in any order.
+func decodesLike[T any](next json.RawMessage) func(json.RawMessage) bool {
+	var want T
+	var normalized []byte // differs from next if the decoder sorts a list, for example
+	if json.Unmarshal(next, &want) == nil {
+		normalized, _ = json.Marshal(want)
+	}
+	return func(data json.RawMessage) bool {
+		var got T
+		if json.Unmarshal(data, &got) != nil {
+			return false
+		}
+		if normalized != nil && reflect.DeepEqual(got, want) {
+			return true
+		}
+		text, err := json.Marshal(got)
+		return err == nil && (bytes.Equal(text, next) || bytes.Equal(text, normalized))
+	}
+}
+
+// unknownKey stands for all stored keys of one name in objects of the same type
+// and depth, such as the elements of a list. They are kept or dropped together,
+// so that the number of tries does not grow with the length of the list.
+type unknownKey struct {
+	of    reflect.Type
+	depth int
+	name  string
+}
+
+// merger adds the unknown keys of a stored value to its successor.
+type merger struct {
+	keys    []unknownKey        // all that were met, in the order of the first merge
+	dropped map[unknownKey]bool // has an entry for each of keys
+}
+
+func (m *merger) setDropped(keys []unknownKey, dropped bool) {
+	for _, key := range keys {
+		m.dropped[key] = dropped
+	}
+}
+
+// keeps records key, and reports whether to keep it.
+func (m *merger) keeps(key unknownKey) bool {
+	dropped, met := m.dropped[key]
+	if !met {
+		m.keys, m.dropped[key] = append(m.keys, key), false
+	}
+	return !dropped
+}
+
+// value merges one part of the value, at the given depth. t is the part's Go
+// type, or nil if that is unknown.
+func (m *merger) value(t reflect.Type, depth int, stored, known, next json.RawMessage) json.RawMessage {
 	switch {
 	case bytes.Equal(stored, known):
 		return next
 	case bytes.HasPrefix(next, []byte("{")):
-		return objectWithUnknown(t, stored, known, next)
+		return m.object(t, depth, stored, known, next)
 	case bytes.HasPrefix(next, []byte("[")):
-		return listWithUnknown(elementType(t), stored, known, next)
+		return m.list(elementType(t), depth, stored, known, next)
 	}
 	return next
 }
 
-func objectWithUnknown(t reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+func (m *merger) object(t reflect.Type, depth int, stored, known, next json.RawMessage) json.RawMessage {
 	var was, knew, now payload.Object
 	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
 		return next
 	}
 	types, changed := fieldTypes(t), false
-	for name, value := range was {
+	for _, name := range slices.Sorted(maps.Keys(was)) {
+		value := was[name]
 		if k, found := knew.Find(name); found {
 			if now[k] == nil { // the update has removed this field
 				continue
 			}
-			name, value = k, WithUnknown(types(k), value, knew[k], now[k])
+			name, value = k, m.value(types(k), depth+1, value, knew[k], now[k])
 		} else if n, set := now.Find(name); set { // the type has this field, but omitted it as empty
-			name, value = n, WithUnknown(types(n), value, json.RawMessage("{}"), now[n])
+			name, value = n, m.value(types(n), depth+1, value, json.RawMessage("{}"), now[n])
+		} else if !m.keeps(unknownKey{t, depth, name}) {
+			continue
 		}
 		changed = changed || !bytes.Equal(value, now[name])
 		now[name] = value
@@ -58,7 +148,7 @@ func objectWithUnknown(t reflect.Type, stored, known, next json.RawMessage) json
 	return next
 }
 
-func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) json.RawMessage {
+func (m *merger) list(element reflect.Type, depth int, stored, known, next json.RawMessage) json.RawMessage {
 	var was, knew, now []json.RawMessage
 	if json.Unmarshal(stored, &was) != nil || json.Unmarshal(known, &knew) != nil || json.Unmarshal(next, &now) != nil {
 		return next
@@ -71,7 +161,7 @@ func listWithUnknown(element reflect.Type, stored, known, next json.RawMessage) 
 	}
 	for i, k := range knownAt {
 		if k >= 0 && storedAt[k] >= 0 {
-			now[i] = WithUnknown(element, was[storedAt[k]], knew[k], now[i])
+			now[i] = m.value(element, depth+1, was[storedAt[k]], knew[k], now[i])
 		}
 	}
 	if all, err := json.Marshal(now); err == nil {

@@ -24,11 +24,17 @@ type Layout struct {
 	EncodesItself bool    // whether the type has a method that encodes it
 	DecodesItself bool    // whether a pointer to the type has a method that decodes an object
 
+	// Sealed reports whether the type is a struct that stores data which lies
+	// behind its unexported pointers, maps, slices or interfaces. A copy of the
+	// struct's fields shares that data with the original.
+	Sealed bool
+
 	standIn reflect.Type
 	zero    func() Object // returns the encoded zero value of the struct
 	mayLose func() bool   // caches the result of the function mayLose
 	hidden  bool          // whether the struct holds data, but has no field that is exported or stored
 	opaque  [][]int       // the indexes of the unexported fields in which a protobuf message keeps its data
+	oneofs  [][]int       // the indexes of the stored fields that are oneofs of a protobuf message
 }
 
 // Field is a field that encoding/json stores. It may belong to an inner struct
@@ -62,6 +68,7 @@ func LayoutOf(t reflect.Type) *Layout {
 		})
 		l.findFields(t)
 		l.hidden = !exported && len(l.Fields) == 0 && holdsData(t)
+		l.Sealed = len(l.opaque) > 0 || (l.hidden || LayoutOf(pointer).EncodesItself) && hidesReference(t)
 	}
 	layouts.Store(t, l)
 	return l
@@ -131,6 +138,9 @@ func (l *Layout) standInFor(t reflect.Type, at []int, outer []reflect.Type) refl
 			s.Anonymous, s.Type = f.Anonymous, l.standInFor(inner, index, append(outer, t))
 		default:
 			l.Fields = append(l.Fields, Field{Type: f.Type, Index: index})
+			if isMessage(t) && f.Tag.Get("protobuf_oneof") != "" && f.Tag.Get("json") != "-" {
+				l.oneofs = append(l.oneofs, index)
+			}
 		}
 		fields = append(fields, s)
 	}

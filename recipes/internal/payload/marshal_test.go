@@ -233,3 +233,25 @@ func BenchmarkMarshal(b *testing.B) {
 		}
 	}
 }
+
+type (
+	notice struct {
+		Text string
+		To   any `protobuf_oneof:"to"`
+	}
+	noticeByMail struct{ Mail string }
+)
+
+func (*notice) ProtoMessage() {}
+
+func TestMarshalRejectsAOneofThatIsSet(t *testing.T) {
+	if _, err := Marshal(&notice{Text: "hello"}); err != nil {
+		t.Errorf("without the oneof: got %v, want no error", err)
+	}
+	set := &notice{To: &noticeByMail{"ada"}}
+	for _, v := range []any{set, map[string][]*notice{"a": {set}}, struct{ *notice }{set}} {
+		if _, err := Marshal(v); !errors.Is(err, zk.ErrBadArguments) || !strings.Contains(err.Error(), "oneof To") {
+			t.Errorf("%T: got %v, want ErrBadArguments that names the oneof", v, err)
+		}
+	}
+}

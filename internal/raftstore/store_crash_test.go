@@ -215,17 +215,15 @@ func firstFormat(t *testing.T) func(root *inode) promised {
 // P19).
 func TestCrashModel(t *testing.T) {
 	old, scratch := firstFormat(t), t.TempDir()
-	for seed := range uint64(cmp.Or(*crashSeeds, testsize.Scale(5, 20, 600))) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				root, before := newDirInode(), promised{}
-				if seed%4 == 3 {
-					before = old(root)
-				}
-				crashes(t, rand.New(rand.NewPCG(seed, 0)), root, scratch, before)
-			})
+	testsize.Search(t, testsize.Seeds{Count: testsize.Scale(5, 20, 20), Asked: *crashSeeds}, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			root, before := newDirInode(), promised{}
+			if seed%4 == 3 {
+				before = old(root)
+			}
+			crashes(t, rand.New(rand.NewPCG(seed, 0)), root, scratch, before)
 		})
-	}
+	})
 }
 
 func crashes(t *testing.T, chance *rand.Rand, root *inode, scratch string, before promised) {

@@ -108,7 +108,7 @@ func effectsOf(w *world, id SessionID, ops []Op) (code Code, effects []any) {
 
 // DM-131
 func TestClaimsEqualTheOperationsThatTheyStandFor(t *testing.T) {
-	for seed := range uint64(testsize.Pick(5, 200)) {
+	testsize.Search(t, testsize.Seeds{Count: 5}, func(t *testing.T, seed uint64) {
 		r, a, b := rand.New(rand.NewPCG(seed, 1)), newWorld(), newWorld()
 		var id SessionID
 		for _, w := range []*world{a, b} {
@@ -130,7 +130,7 @@ func TestClaimsEqualTheOperationsThatTheyStandFor(t *testing.T) {
 		if !slices.Equal(written(t, a.State), written(t, b.State)) {
 			t.Fatalf("seed %d: got the snapshot of %q, want that of %q", seed, listing(a.State), listing(b.State))
 		}
-	}
+	})
 }
 
 // DM-131: the child that counts a delivery fails as it would by itself.

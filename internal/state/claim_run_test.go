@@ -166,7 +166,7 @@ func TestBadRunChangesNothing(t *testing.T) {
 
 // DM-138
 func TestRunEqualsSingleClaims(t *testing.T) {
-	for seed := range uint64(testsize.Pick(20, 300)) {
+	testsize.Search(t, testsize.Seeds{Count: 20}, func(t *testing.T, seed uint64) {
 		r, a, b := rand.New(rand.NewPCG(seed, 2)), newWorld(), newWorld()
 		id := a.open()
 		b.open()
@@ -194,5 +194,5 @@ func TestRunEqualsSingleClaims(t *testing.T) {
 			}
 		}
 		check(t, a.State)
-	}
+	})
 }

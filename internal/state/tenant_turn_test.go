@@ -121,11 +121,11 @@ func (o *overload) claimAfter(ack []Op) {
 
 // DM-142
 func TestNoTenantGetsTwoTurnsWhileAnotherWaits(t *testing.T) {
-	for seed := range uint64(testsize.Pick(8, 200)) {
+	testsize.Search(t, testsize.Seeds{Count: 8}, func(t *testing.T, seed uint64) {
 		if most := playOverload(t, formatTimedTurns, seed); most != 1 {
-			t.Errorf("seed %d: a tenant has had %d turns while another waited, want 1", seed, most)
+			t.Errorf("a tenant has had %d turns while another waited, want 1", most)
 		}
-	}
+	})
 }
 
 // A log must replay with its original results, however unfair they were.

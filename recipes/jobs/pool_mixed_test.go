@@ -125,14 +125,12 @@ func TestLogNamesTheKind(t *testing.T) {
 // rolling release adds the kind reindex, and removes fax.
 func TestMixedPoolThroughARelease(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates a long rollout")
-	for seed := range uint64(testsize.Pick(1, 10)) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			onMember(t, slog.DiscardHandler, func(_ *testing.T, _ context.Context, s *scene) {
-				p := &mixedPool{scene: s, random: rand.New(rand.NewPCG(seed, 0)), pending: map[int]bool{}, added: map[string]int{}}
-				p.run()
-			})
+	testsize.Search(t, testsize.Seeds{Count: 1}, func(t *testing.T, seed uint64) {
+		onMember(t, slog.DiscardHandler, func(_ *testing.T, _ context.Context, s *scene) {
+			p := &mixedPool{scene: s, random: rand.New(rand.NewPCG(seed, 0)), pending: map[int]bool{}, added: map[string]int{}}
+			p.run()
 		})
-	}
+	})
 }
 
 type mixedJob struct {

@@ -3,10 +3,8 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"flag"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -28,13 +26,9 @@ var bootstrapSeeds = flag.Int("sim.bootstraps", 0, "seeds of TestDiscoveryBootst
 // never more than one ensemble, and in the end all are in it.
 func TestDiscoveryBootstrapsOneEnsemble(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*bootstrapSeeds, testsize.Scale(3, 15, 30))
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { bootstrapByDiscovery(t, seed) })
-		})
-	}
+	testsize.Search(t, seedsOf(*bootstrapSeeds, testsize.Scale(3, 15, 15), 9105), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { bootstrapByDiscovery(t, seed) })
+	})
 }
 
 func bootstrapByDiscovery(t *testing.T, seed uint64) {

@@ -3,10 +3,8 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -25,19 +23,15 @@ var lastingSeeds = flag.Int("sim.lasting", 0, "seeds of TestLastingFaults; 0 let
 // none in the second half of a run.
 func TestLastingFaults(t *testing.T) {
 	t.Parallel()
-	seeds, waits := cmp.Or(*lastingSeeds, testsize.Scale(1, 3, 100)), newWaits()
-	t.Cleanup(func() { waits.judge(t, seeds) })
-	for i := range seeds {
-		seed := *first + uint64(i)
+	waits, known := newWaits(), testsize.Pick([]uint64{989, 7818}, []uint64{50, 989, 7818})
+	tried := testsize.Search(t, seedsOf(*lastingSeeds, testsize.Scale(1, 3, 3), known...), func(t *testing.T, seed uint64) {
 		play := (*run).playFewParts
 		if seed%200 == 50 { // all recipes and their checks cost as much as thirty other seeds
 			play = (*run).playAllParts
 		}
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { withRun(t, lastingShape(seed, waits), play) })
-		})
-	}
+		synctest.Test(t, func(t *testing.T) { withRun(t, lastingShape(seed, waits), play) })
+	})
+	t.Cleanup(func() { waits.judge(t, tried) })
 }
 
 func lastingShape(seed uint64, waits *waits) shape {

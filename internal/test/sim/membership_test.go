@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -36,21 +35,17 @@ var (
 func TestMembershipChangesLoseNoWrite(t *testing.T) {
 	testsize.SkipByDefault(t, "each ensemble runs for minutes of simulated time")
 	t.Parallel()
-	n := cmp.Or(*memberSeeds, testsize.Pick(3, 9))
-	t.Cleanup(func() { t.Logf("%d ensembles ran for %v", n, time.Duration(simulatedTime.Load())) })
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			runMembers(t, seed, func(e *memberRun) error {
-				for range *eventCount {
-					if err := e.runEvent(); err != nil {
-						return err
-					}
+	t.Cleanup(func() { t.Logf("the ensembles ran for %v", time.Duration(simulatedTime.Load())) })
+	testsize.Search(t, seedsOf(*memberSeeds, 3), func(t *testing.T, seed uint64) {
+		runMembers(t, seed, func(e *memberRun) error {
+			for range *eventCount {
+				if err := e.runEvent(); err != nil {
+					return err
 				}
-				return nil
-			})
+			}
+			return nil
 		})
-	}
+	})
 }
 
 // simulatedTime is how long all ensembles have run, in virtual time.

@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"math/rand/v2"
@@ -25,7 +24,7 @@ var neighbourSeeds = flag.Int("sim.neighbours", 0, "seeds of TestNeighboursReuse
 func TestNeighboursReuseAddresses(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates two installations")
 	t.Parallel()
-	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Scale(1, 4, 48)), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*neighbourSeeds, 4), func(t *testing.T, seed uint64) {
 		newCloud(t, seed, cloudConfig{usePeers: seed%2 == 0, diskless: seed/2%2 == 0, lag: dnsLags[seed/4%3]}).reuseAddresses()
 	})
 }

@@ -3,11 +3,9 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -26,27 +24,17 @@ var operators = flag.Int("sim.operators", 0, "seeds of TestOperatorMistakes; 0 l
 func TestOperatorMistakes(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates a long series of procedures")
 	t.Parallel()
-	n := cmp.Or(*operators, testsize.Pick(1, 48)) // four seeds have every style
-	var seeds []uint64
-	if *operators == 0 {
-		seeds = append(seeds, 559) // it recovers the quorum of a bootstrap that has not finished
-	}
-	for i := range uint64(n) {
-		seeds = append(seeds, *first+i)
-	}
-	for _, seed := range seeds {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				o := &operator{site: newSite(t, seed), rand: rand.New(rand.NewPCG(seed, 9))}
-				defer o.close()
-				stuck := time.AfterFunc(time.Hour, func() { panic("a step hangs, after\n" + o.schedule.text()) })
-				defer stuck.Stop()
-				o.work()
-				o.tidyUp()
-			})
+	// Four seeds have every style. Seed 559 recovers the quorum of a bootstrap that has not finished.
+	testsize.Search(t, seedsOf(*operators, testsize.Pick(1, 4), 559), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			o := &operator{site: newSite(t, seed), rand: rand.New(rand.NewPCG(seed, 9))}
+			defer o.close()
+			stuck := time.AfterFunc(time.Hour, func() { panic("a step hangs, after\n" + o.schedule.text()) })
+			defer stuck.Stop()
+			o.work()
+			o.tidyUp()
 		})
-	}
+	})
 }
 
 // operator draws the schedule. No draw depends on what the members do, so a seed

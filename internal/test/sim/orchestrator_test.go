@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -31,18 +30,15 @@ var (
 // them at the same time (P1, P13, P20).
 func TestOrchestrator(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*fleets, testsize.Scale(1, 3, 12)) // three seeds have every workload, and six both kinds of Deployment
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(o *orchestrator) {
-				for range *rounds {
-					o.drawRound()
-					o.check()
-				}
-			})
+	// Three seeds have every workload, and six have both kinds of Deployment.
+	testsize.Search(t, seedsOf(*fleets, testsize.Scale(1, 3, 6)), func(t *testing.T, seed uint64) {
+		orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(o *orchestrator) {
+			for range *rounds {
+				o.drawRound()
+				o.check()
+			}
 		})
-	}
+	})
 }
 
 // TestOrchestratorRegressions replays sequences that have broken an ensemble,

@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -137,12 +136,9 @@ func (r *run) keysPart() part {
 // than a keyService, so that many seeds are affordable.
 func TestKeysHaveOneOwner(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(cmp.Or(*seeds, testsize.Scale(2, 8, 40))); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { withRun(t, shaped(seed), (*run).playKeys) })
-		})
-	}
+	testsize.Search(t, seedsOf(*seeds, testsize.Scale(2, 8, 8)), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { withRun(t, shaped(seed), (*run).playKeys) })
+	})
 }
 
 func (r *run) playKeys() {

@@ -416,27 +416,24 @@ func (o *outage) loseAgain() {
 func TestInterruptedQuorumRecovery(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(3, 18))); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			inOutage(t, seed, 6, 3, func(o *outage) {
-				o.crash(0, 1)
-				victim := o.interrupt(seed % 3)
-				left := o.insist(slices.DeleteFunc([]int{2, 3, 4, 5}, func(i int) bool { return i == victim }))
-				o.write(left[0])
-				o.c.Heal()
-				o.restart(0, 1, victim)
-				o.awaitStop(0, 1)
-				if o.isListed(left[0], victim) {
-					o.must(o.c.Member(victim).Ready(o.ctx))
-					left = append(left, victim)
-				} else {
-					o.awaitStop(victim)
-				}
-				o.check(left...)
-			})
+	testsize.Search(t, seedsOf(*seeds, 3), func(t *testing.T, seed uint64) {
+		inOutage(t, seed, 6, 3, func(o *outage) {
+			o.crash(0, 1)
+			victim := o.interrupt(seed % 3)
+			left := o.insist(slices.DeleteFunc([]int{2, 3, 4, 5}, func(i int) bool { return i == victim }))
+			o.write(left[0])
+			o.c.Heal()
+			o.restart(0, 1, victim)
+			o.awaitStop(0, 1)
+			if o.isListed(left[0], victim) {
+				o.must(o.c.Member(victim).Ready(o.ctx))
+				left = append(left, victim)
+			} else {
+				o.awaitStop(victim)
+			}
+			o.check(left...)
 		})
-	}
+	})
 }
 
 // interrupt runs two recoveries and one fault, and returns whom that has hit.

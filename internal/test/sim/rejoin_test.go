@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"log/slog"
@@ -27,7 +26,7 @@ var rejoinSeeds = flag.Int("sim.rejoins", 0, "seeds of TestJoinsSurviveRestarts;
 func TestJoinsSurviveRestarts(t *testing.T) {
 	testsize.SkipByDefault(t, "it replaces five disks in turn")
 	t.Parallel()
-	eachSeed(t, cmp.Or(*rejoinSeeds, testsize.Scale(1, 3, 48)), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*rejoinSeeds, 3), func(t *testing.T, seed uint64) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 		defer cancel()
 		r := newRollout(t, seed)

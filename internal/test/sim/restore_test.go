@@ -25,12 +25,9 @@ import (
 func TestRestoreNeverGivesALockTwoHolders(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates minutes")
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 8))); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { restoreAmongHolders(t, seed) })
-		})
-	}
+	testsize.Search(t, seedsOf(*seeds, 1), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { restoreAmongHolders(t, seed) })
+	})
 }
 
 // lastHolders has the latest grant of each lock.

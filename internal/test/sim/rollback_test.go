@@ -43,22 +43,19 @@ type rollbacks struct {
 // (DM-39, RS-12, WT-49, P13).
 func TestCachesAndFeedsRecoverFromRollbacks(t *testing.T) {
 	t.Parallel()
-	for seed := *first; seed < *first+uint64(max(*seeds, testsize.Pick(1, 18))); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			clocks := newClocks(seed, 10*time.Millisecond)
-			cfg := zktest.Config{Seed: seed, Configure: func(i int, cfg *zk.Config) {
-				clocks.configure(i, cfg)
-				if now, wrong := cfg.Now, time.Duration(int(seed%3)-1)*year; i == int(seed/3%3) {
-					cfg.Now = func() time.Time { return now().Add(wrong) }
-				}
-			}, Base: zk.Config{SessionTimeout: 20 * time.Second, Logger: slog.New(slog.DiscardHandler)}}
-			zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				r := &rollbacks{t: t, ctx: ctx, c: c, h: newHistory(), random: rand.New(rand.NewPCG(seed, 6))}
-				r.run()
-			})
+	testsize.Search(t, seedsOf(*seeds, 1), func(t *testing.T, seed uint64) {
+		clocks := newClocks(seed, 10*time.Millisecond)
+		cfg := zktest.Config{Seed: seed, Configure: func(i int, cfg *zk.Config) {
+			clocks.configure(i, cfg)
+			if now, wrong := cfg.Now, time.Duration(int(seed%3)-1)*year; i == int(seed/3%3) {
+				cfg.Now = func() time.Time { return now().Add(wrong) }
+			}
+		}, Base: zk.Config{SessionTimeout: 20 * time.Second, Logger: slog.New(slog.DiscardHandler)}}
+		zktest.Run(t, 3, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			r := &rollbacks{t: t, ctx: ctx, c: c, h: newHistory(), random: rand.New(rand.NewPCG(seed, 6))}
+			r.run()
 		})
-	}
+	})
 }
 
 func (r *rollbacks) must(err error) {

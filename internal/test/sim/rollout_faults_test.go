@@ -3,8 +3,6 @@
 package sim
 
 import (
-	"cmp"
-	"fmt"
 	"sync"
 	"testing"
 	"time"
@@ -20,25 +18,21 @@ import (
 // unlike in TestOrchestrator, a failed Shutdown does not excuse a lost quorum.
 func TestRolloutsSurviveFaults(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*rollouts, testsize.Scale(1, 6, 40))
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			on := drawPlatform(seed)
-			on.onePort = seed%4 != 0
-			orchestrateOn(t, seed, deployment, on, func(base *orchestrator) {
-				o := &calmOrchestrator{orchestrator: base, sessions: map[*zk.Member]*zk.Session{}}
-				// The founders have all met in the bootstrap, unlike their successors.
-				founders := o.shuffled()
-				o.add(o.replicas)
-				o.terminate(founders...)
-				for _, fault := range []func(){o.loseLeader, o.cutOffLeader, o.splitNetwork}[:testsize.Scale(1, 3, 3)] {
-					o.surgeDuring(fault)
-					o.check()
-				}
-			})
+	testsize.Search(t, seedsOf(*rollouts, testsize.Scale(1, 6, 6)), func(t *testing.T, seed uint64) {
+		on := drawPlatform(seed)
+		on.onePort = seed%4 != 0
+		orchestrateOn(t, seed, deployment, on, func(base *orchestrator) {
+			o := &calmOrchestrator{orchestrator: base, sessions: map[*zk.Member]*zk.Session{}}
+			// The founders have all met in the bootstrap, unlike their successors.
+			founders := o.shuffled()
+			o.add(o.replicas)
+			o.terminate(founders...)
+			for _, fault := range []func(){o.loseLeader, o.cutOffLeader, o.splitNetwork}[:testsize.Scale(1, 3, 3)] {
+				o.surgeDuring(fault)
+				o.check()
+			}
 		})
-	}
+	})
 }
 
 // surgeDuring replaces all pods. The old ones finish their requests for up to a

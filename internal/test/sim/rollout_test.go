@@ -3,9 +3,7 @@
 package sim
 
 import (
-	"cmp"
 	"flag"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -22,23 +20,19 @@ var rollouts = flag.Int("sim.rollouts", 0, "seeds of TestRollouts; 0 lets the si
 // all members know each other's current addresses.
 func TestRollouts(t *testing.T) {
 	t.Parallel()
-	n := cmp.Or(*rollouts, testsize.Scale(1, 10, 40))
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(base *orchestrator) {
-				o := &calmOrchestrator{orchestrator: base, sessions: map[*zk.Member]*zk.Session{}}
-				steps := []func(){o.surge, o.restartInTurn, o.evictLeaders, o.shrinkAfterLoss, o.moveAndDrain, o.stopAll}
-				o.rand.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
-				for _, step := range steps[:testsize.Scale(1, len(steps), len(steps))] {
-					step()
-					o.check()
-					o.checkAddresses()
-					o.checkSessions()
-				}
-			})
+	testsize.Search(t, seedsOf(*rollouts, testsize.Scale(1, 10, 10)), func(t *testing.T, seed uint64) {
+		orchestrateOn(t, seed, workload(seed%3), drawPlatform(seed), func(base *orchestrator) {
+			o := &calmOrchestrator{orchestrator: base, sessions: map[*zk.Member]*zk.Session{}}
+			steps := []func(){o.surge, o.restartInTurn, o.evictLeaders, o.shrinkAfterLoss, o.moveAndDrain, o.stopAll}
+			o.rand.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+			for _, step := range steps[:testsize.Scale(1, len(steps), len(steps))] {
+				step()
+				o.check()
+				o.checkAddresses()
+				o.checkSessions()
+			}
 		})
-	}
+	})
 }
 
 // calmOrchestrator has the operations and the additional checks of TestRollouts.

@@ -3,9 +3,7 @@
 package sim
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -14,14 +12,16 @@ import (
 	"github.com/zk/zk/internal/test/testsize"
 )
 
-// eachSeed runs a simulation for n seeds.
-func eachSeed(t *testing.T, n int, simulate func(t *testing.T, seed uint64)) {
-	for seed := *first; seed < *first+uint64(n); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
-		})
-	}
+// seedsOf returns the seeds of a simulation whose flag has the value asked.
+func seedsOf(asked, count int, known ...uint64) testsize.Seeds {
+	return testsize.Seeds{First: *first, Count: count, Known: known, Asked: asked, Parallel: true}
+}
+
+// eachSeed runs a simulation in a bubble for each seed.
+func eachSeed(t *testing.T, seeds testsize.Seeds, simulate func(t *testing.T, seed uint64)) {
+	testsize.Search(t, seeds, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { simulate(t, seed) })
+	})
 }
 
 // TestNeighboursWithSeedLists is TestNeighboursReuseAddresses for pods that each look up
@@ -29,7 +29,7 @@ func eachSeed(t *testing.T, n int, simulate func(t *testing.T, seed uint64)) {
 func TestNeighboursWithSeedLists(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates two installations")
 	t.Parallel()
-	eachSeed(t, cmp.Or(*neighbourSeeds, testsize.Pick(1, 24)), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*neighbourSeeds, 1), func(t *testing.T, seed uint64) {
 		w := newCloud(t, seed, cloudConfig{diskless: seed%2 == 0, lag: dnsLags[seed/2%3]})
 		for i := range 3 {
 			other, second := (i+1+w.rand.IntN(2))%3, w.rand.IntN(3)
@@ -44,7 +44,7 @@ func TestNeighboursWithSeedLists(t *testing.T) {
 // TestSeedListsFormOneEnsemble starts six pods whose lists link them, but only just.
 func TestSeedListsFormOneEnsemble(t *testing.T) {
 	t.Parallel()
-	eachSeed(t, cmp.Or(*bootstrapSeeds, testsize.Scale(2, 4, 40)), func(t *testing.T, seed uint64) {
+	eachSeed(t, seedsOf(*bootstrapSeeds, testsize.Scale(2, 4, 4)), func(t *testing.T, seed uint64) {
 		w := newCloud(t, seed, cloudConfig{})
 		for _, p := range w.pods[1] {
 			p.id += p.id

@@ -44,19 +44,13 @@ func TestMain(m *testing.M) {
 func TestSimulation(t *testing.T) {
 	t.Parallel()
 	t.Cleanup(func() { t.Log(&total) })
-	list := []uint64{2, 15}[:testsize.Scale(1, 2, 2)] // one has clients, and the other five members that change
-	if *seeds > 0 || *first != 1 || testsize.Long() {
-		list = nil
-		for i := range cmp.Or(*seeds, testsize.Pick(2, 9)) {
-			list = append(list, *first+uint64(i))
-		}
+	list := seedsOf(*seeds, 2)
+	if *seeds == 0 && *first == 1 {
+		list.First, list.Count, list.Known = 2, 1, []uint64{15} // one has clients, and the other five members that change
 	}
-	for _, seed := range list {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) { simulate(t, shaped(seed)) })
-		})
-	}
+	testsize.Search(t, list, func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) { simulate(t, shaped(seed)) })
+	})
 }
 
 // TestSimulationOnDisk runs one seed on real files and in real time.

@@ -3,7 +3,6 @@
 package takeover
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -33,24 +32,22 @@ var seeds = flag.Int("takeover.seeds", 0, "how many random takeovers to run; by 
 // that has failed, with -count.
 func TestOperatorsMistakesLoseNoWrite(t *testing.T) {
 	testsize.SkipByDefault(t, "each seed simulates a whole takeover")
-	for seed := range uint64(cmp.Or(*seeds, testsize.Pick(2, 50))) {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			cfg := zktest.Config{Seed: seed, Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
-			zktest.Run(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				s := newSchedule(t, ctx, c, seed)
-				defer s.forAll(func(i int) { s.hosts[i].kill() })
-				if s.old.isWeighted() && seed%2 == 0 {
-					s.swapWeightless()
-				}
-				for range 5 + s.random.IntN(6) {
-					s.act()
-					s.wait()
-					s.check()
-				}
-				s.finish()
-			})
+	testsize.Search(t, testsize.Seeds{Count: 2, Asked: *seeds}, func(t *testing.T, seed uint64) {
+		cfg := zktest.Config{Seed: seed, Base: zk.Config{Logger: slog.New(slog.DiscardHandler)}}
+		zktest.Run(t, 0, cfg, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			s := newSchedule(t, ctx, c, seed)
+			defer s.forAll(func(i int) { s.hosts[i].kill() })
+			if s.old.isWeighted() && seed%2 == 0 {
+				s.swapWeightless()
+			}
+			for range 5 + s.random.IntN(6) {
+				s.act()
+				s.wait()
+				s.check()
+			}
+			s.finish()
 		})
-	}
+	})
 }
 
 // schedule is one operator's day.

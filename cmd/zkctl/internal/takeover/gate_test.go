@@ -5,7 +5,6 @@ package takeover
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -155,39 +154,37 @@ func TestOldLocksHaveExpiredBeforeAnyMemberServes(t *testing.T) {
 // tree (OP-80).
 func TestTakeoverSurvivesFaults(t *testing.T) {
 	testsize.SkipByDefault(t, "it simulates many takeovers")
-	for seed := range uint64(testsize.Pick(3, 30)) {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				random := rand.New(rand.NewPCG(seed, 0))
-				files := []*zooKeeper{newZooKeeper(t, 3), newZooKeeper(t, 4), newZooKeeper(t, 4)}
-				var attempts []*attempt
-				for i, z := range files {
-					c.SlowDisk(i, 50*time.Millisecond)
-					attempts = append(attempts, start(t, ctx, c.Member(i), z, nil))
+	testsize.Search(t, testsize.Seeds{Count: 3}, func(t *testing.T, seed uint64) {
+		run(t, 3, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			files := []*zooKeeper{newZooKeeper(t, 3), newZooKeeper(t, 4), newZooKeeper(t, 4)}
+			var attempts []*attempt
+			for i, z := range files {
+				c.SlowDisk(i, 50*time.Millisecond)
+				attempts = append(attempts, start(t, ctx, c.Member(i), z, nil))
+			}
+			for range 6 {
+				time.Sleep(time.Duration(random.IntN(400)) * time.Millisecond)
+				i := random.IntN(3)
+				if random.IntN(3) == 0 {
+					c.Isolate(i)
+					time.Sleep(3 * time.Second)
+					c.Heal()
+					continue
 				}
-				for range 6 {
-					time.Sleep(time.Duration(random.IntN(400)) * time.Millisecond)
-					i := random.IntN(3)
-					if random.IntN(3) == 0 {
-						c.Isolate(i)
-						time.Sleep(3 * time.Second)
-						c.Heal()
-						continue
-					}
-					attempts[i].stop()
-					if attempts[i].err == nil {
-						attempts[i].wantInvoice("4")
-					}
-					must(t, c.Crash(i))
-					must(t, c.Restart(ctx, i))
-					attempts[i] = start(t, ctx, c.Member(i), files[i], nil)
+				attempts[i].stop()
+				if attempts[i].err == nil {
+					attempts[i].wantInvoice("4")
 				}
-				for _, a := range attempts {
-					a.wantInvoice("4")
-				}
-			})
+				must(t, c.Crash(i))
+				must(t, c.Restart(ctx, i))
+				attempts[i] = start(t, ctx, c.Member(i), files[i], nil)
+			}
+			for _, a := range attempts {
+				a.wantInvoice("4")
+			}
 		})
-	}
+	})
 }
 
 func TestVerificationFindsEveryKindOfDifference(t *testing.T) {

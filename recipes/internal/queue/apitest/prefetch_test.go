@@ -837,40 +837,38 @@ func (p workPlan) run(t *testing.T, prefetch int) *workTrace {
 
 // Q-S21 to Q-S23: the differences are those that the guide lists.
 func TestPrefetchChangesOnlyWhatItsPageLists(t *testing.T) {
-	for seed := range uint64(testsize.Pick(4, 40)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, 0))
-			p, prefetch := randomPlan(r), oneOf(r, 1, 5, 500)
-			plain, ahead := p.run(t, 0), p.run(t, prefetch)
-			lost := 0
-			for i := range p.jobs {
-				got, want := ahead.attempts[i], plain.attempts[i]
-				if ahead.ends[i] != plain.ends[i] {
-					t.Errorf("job %d: got the end %q, want %q", i, ahead.ends[i], plain.ends[i])
-				}
-				if slices.Equal(got, want) {
-					continue
-				}
-				lost++
-				unstarted := len(want) > 1 && slices.Equal(got, want[1:]) || len(want) == 1 && slices.Equal(got, []int{2})
-				repeated := p.jobs[i].script[0] == "succeed" && slices.Equal(got, []int{1, 2})
-				if !unstarted && !repeated {
-					t.Errorf("job %d: got the attempts %v, want %v or only the first one lost", i, got, want)
-				}
+	testsize.Search(t, testsize.Seeds{Count: 4}, func(t *testing.T, seed uint64) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		p, prefetch := randomPlan(r), oneOf(r, 1, 5, 500)
+		plain, ahead := p.run(t, 0), p.run(t, prefetch)
+		lost := 0
+		for i := range p.jobs {
+			got, want := ahead.attempts[i], plain.attempts[i]
+			if ahead.ends[i] != plain.ends[i] {
+				t.Errorf("job %d: got the end %q, want %q", i, ahead.ends[i], plain.ends[i])
 			}
-			if lost > ahead.crashes*prefetch {
-				t.Errorf("%d jobs have lost an attempt in %d crashes, want at most %d in each", lost, ahead.crashes, prefetch)
+			if slices.Equal(got, want) {
+				continue
 			}
-			// Jobs without a key keep their order if they are ready from the start.
-			for _, key := range []string{"a", "b", ""} {
-				other := func(i int) bool {
-					return p.jobs[i].OrderKey != key || key == "" && (p.jobs[i].Delay > 0 || p.workers > 1)
-				}
-				got := slices.DeleteFunc(slices.Clone(ahead.starts), other)
-				if want := slices.DeleteFunc(slices.Clone(plain.starts), other); !slices.Equal(got, want) {
-					t.Errorf("key %q: got the order %v, want %v", key, got, want)
-				}
+			lost++
+			unstarted := len(want) > 1 && slices.Equal(got, want[1:]) || len(want) == 1 && slices.Equal(got, []int{2})
+			repeated := p.jobs[i].script[0] == "succeed" && slices.Equal(got, []int{1, 2})
+			if !unstarted && !repeated {
+				t.Errorf("job %d: got the attempts %v, want %v or only the first one lost", i, got, want)
 			}
-		})
-	}
+		}
+		if lost > ahead.crashes*prefetch {
+			t.Errorf("%d jobs have lost an attempt in %d crashes, want at most %d in each", lost, ahead.crashes, prefetch)
+		}
+		// Jobs without a key keep their order if they are ready from the start.
+		for _, key := range []string{"a", "b", ""} {
+			other := func(i int) bool {
+				return p.jobs[i].OrderKey != key || key == "" && (p.jobs[i].Delay > 0 || p.workers > 1)
+			}
+			got := slices.DeleteFunc(slices.Clone(ahead.starts), other)
+			if want := slices.DeleteFunc(slices.Clone(plain.starts), other); !slices.Equal(got, want) {
+				t.Errorf("key %q: got the order %v, want %v", key, got, want)
+			}
+		}
+	})
 }

@@ -680,19 +680,17 @@ func TestAllWorkersStartAtOnceLongAfterABurst(t *testing.T) {
 
 // Q-L8. Each round has a new load of the host, and adds a random mix of jobs.
 func TestThrottleWithRandomJobsAndLoad(t *testing.T) {
-	for seed := range testsize.Scale[uint64](1, 6, 60) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			onBusyHost(t, busyWays[seed%2], func(h *busyHost) {
-				r, laps := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
-				h.noise = func() float64 { return 0.8 + 0.4*laps.Float64() }
-				defer h.slowWrites()()
-				defer h.work(150)()
-				for range 4 {
-					h.randomRound(r)
-				}
-			})
+	testsize.Search(t, testsize.Seeds{Count: testsize.Scale(1, 6, 6)}, func(t *testing.T, seed uint64) {
+		onBusyHost(t, busyWays[seed%2], func(h *busyHost) {
+			r, laps := rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
+			h.noise = func() float64 { return 0.8 + 0.4*laps.Float64() }
+			defer h.slowWrites()()
+			defer h.work(150)()
+			for range 4 {
+				h.randomRound(r)
+			}
 		})
-	}
+	})
 }
 
 func (h *busyHost) randomRound(r *rand.Rand) {

@@ -342,26 +342,24 @@ func (j *modelJob) run(ctx context.Context, m *recipes.Message[int]) error {
 
 // Q-S4, Q-S9, Q-S12 and Q-S14 to Q-S16, Q-S20 and Q-S23, with the options in random combinations.
 func TestWorkFollowsTheModel(t *testing.T) {
-	for seed := range uint64(testsize.Pick(2, 40)) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
-				holdClients(c) // the jobs take minutes, and a move costs much
-				s := session(t, ctx, c.Member(0))
-				jobs, dead := recipes.NewQueue[int](s, "/jobs"), recipes.NewQueue[int](s, "/dead")
-				model := enqueueRandomJobs(t, ctx, jobs, rand.New(rand.NewPCG(seed, 0)))
-				workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
-					retry := recipes.Retry[int]{After: modelDelay, Times: modelTimes, Failed: dead, Prefetch: int(seed / 2 % 2 * 10)}
-					return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *recipes.Message[int]) error {
-						if err := model.mayStart(m.Value, time.Now(), retry.Prefetch > 0); err != nil {
-							t.Errorf("got job %d, %+v, want another: %v", m.Value, model[m.Value], err)
-						}
-						return model[m.Value].run(ctx, m)
-					})
+	testsize.Search(t, testsize.Seeds{Count: testsize.Pick(2, 4)}, func(t *testing.T, seed uint64) {
+		bubble(t, 1, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+			holdClients(c) // the jobs take minutes, and a move costs much
+			s := session(t, ctx, c.Member(0))
+			jobs, dead := recipes.NewQueue[int](s, "/jobs"), recipes.NewQueue[int](s, "/dead")
+			model := enqueueRandomJobs(t, ctx, jobs, rand.New(rand.NewPCG(seed, 0)))
+			workUntil(t, ctx, jobs, 0, func(ctx context.Context) error {
+				retry := recipes.Retry[int]{After: modelDelay, Times: modelTimes, Failed: dead, Prefetch: int(seed / 2 % 2 * 10)}
+				return jobs.Work(ctx, 1, retry, func(ctx context.Context, m *recipes.Message[int]) error {
+					if err := model.mayStart(m.Value, time.Now(), retry.Prefetch > 0); err != nil {
+						t.Errorf("got job %d, %+v, want another: %v", m.Value, model[m.Value], err)
+					}
+					return model[m.Value].run(ctx, m)
 				})
-				model.checkOutcomes(t, ctx, jobs, dead)
 			})
+			model.checkOutcomes(t, ctx, jobs, dead)
 		})
-	}
+	})
 }
 
 type enqueueFunc func(context.Context, int, recipes.EnqueueOptions) (added bool, err error)

@@ -38,6 +38,7 @@ type member interface {
 	Transfer(ctx context.Context, to string) error
 	Remove(ctx context.Context, id string) error
 	Lock(ctx context.Context, path string) (today.Lock, error)
+	Participant(ctx context.Context, path string, size int) (do func(context.Context, func(context.Context) error) error, crash func() error, err error)
 	Write(context.Context) error
 	Append(ctx context.Context, name string) error
 	Appended(context.Context) ([]string, error)

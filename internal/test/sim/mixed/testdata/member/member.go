@@ -127,6 +127,18 @@ func (m Member) Lock(ctx context.Context, path string) (Lock, error) {
 	return recipes.NewLock(m.c.Member(0), path).Acquire(ctx)
 }
 
+// Participant returns the Do of a double barrier on a session of its own, and a
+// function that ends the session.
+func (m Member) Participant(
+	ctx context.Context, path string, size int,
+) (do func(context.Context, func(context.Context) error) error, crash func() error, err error) {
+	s, err := m.c.Member(0).NewSession(ctx, zk.SessionConfig{})
+	if err != nil {
+		return nil, nil, err
+	}
+	return recipes.NewDoubleBarrier(s, path, size).Do, s.Close, nil
+}
+
 // Partition returns a Partitioner, and a function that runs it.
 func (m Member) Partition(id string, items []string) (interface{ Owned() []string }, func(context.Context) error) {
 	p := recipes.NewPartitioner(m.c.Member(0), "/shards", id, items)

@@ -33,6 +33,8 @@ type fsm struct {
 	ttls     atomic.Int64           // number of TTL znodes created
 
 	lowOnNumbers atomic.Pointer[sighting] // the last znode seen to be running out of sequence numbers
+
+	leasesEnd time.Time // see noteLapsing; guarded by the replica's lock
 }
 
 var _ ensemble.Machine = (*fsm)(nil)
@@ -66,6 +68,7 @@ func (f *fsm) Lead(e state.Epoch, stamp state.Stamp) {
 			f.resetFeed(st)
 		}
 		l.Stamped(time.Now())
+		f.noteLapsing(st)
 		if e.Recovery != nil {
 			f.watches.AnnounceExpiry(st)
 			f.watches.EndGrants(st)
@@ -222,6 +225,16 @@ func (f *fsm) replaced(l hosted.Locked, old *state.State) {
 	f.resetFeed(l.State())
 	f.watches.FireDifferences(old, l.State())
 	l.SyncSessions()
+	f.noteLapsing(l.State())
+}
+
+// noteLapsing estimates when the leases that a restore or a recovery has ended
+// will have run out. Only the leader knows their deadlines, but none is more than
+// a full timeout away, even if a new leader has just set them.
+func (f *fsm) noteLapsing(st *state.State) {
+	if st.Lapsing() > 0 {
+		f.leasesEnd = time.Now().Add(time.Duration(st.LongestLease("")) * time.Millisecond)
+	}
 }
 
 // publish moves the edits of the last request to the change feed.

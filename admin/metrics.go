@@ -46,6 +46,7 @@ var ranks = [4]string{"0.5", "0.95", "0.99", "0.999"}
 // the leader, it also asks the other members for their progress, and waits at
 // most a second for their replies.
 func collectMetrics(ctx context.Context, m *zk.Member) []metric {
+	ready := m.Health(ctx).Ready == nil // first, because the member may catch up while Health waits
 	st := m.Stats()
 	list := []metric{
 		{name: "zk_build_info", help: "1, with the versions of zk and Go.", kind: gauged, value: 1, labels: []label{
@@ -64,29 +65,31 @@ func collectMetrics(ctx context.Context, m *zk.Member) []metric {
 	}
 	info := m.RoleInfo()
 	truth("zk_up", "Whether the member is running.", st.Role != zk.RoleStopped)
-	truth("zk_ready", "Whether the member is ready, as in readyz.", m.Health(ctx).Ready == nil)
+	truth("zk_ready", "Whether the member is ready, as in readyz.", ready)
 	truth("zk_has_leader", "Whether the member knows a leader.", info.Leader != "")
 	truth("zk_is_leader", "Whether the member is the leader.", st.Role == zk.RoleLeader)
 	gauge("zk_raft_term", "The Raft term.", float64(st.Term))
 	gauge("zk_last_zxid", "The last request applied here.", float64(st.Applied))
 	lag, _ := m.Lag(ctx) // a member that has stopped has nothing to apply
 	gauge("zk_apply_lag_writes", "Requests known to be committed and not applied here yet.", float64(lag))
-	voters, observers := countMembers(ctx, m)
-	gauge("zk_members", "Members of the ensemble.", float64(voters), label{"role", "voter"})
-	gauge("zk_members", "Members of the ensemble.", float64(observers), label{"role", "observer"})
 	gauge("zk_wanted_voters", "How many members should have a vote; 0 if an operator decides.",
 		float64(st.WantedVoters))
-	gauge("zk_znodes", "Znodes of the ensemble.", float64(st.Znodes))
-	gauge("zk_ephemerals", "Ephemeral znodes among them.", float64(st.Ephemerals))
-	gauge("zk_data_bytes", "Bytes of paths and data.", float64(st.DataBytes))
+	if st.CaughtUp {
+		voters, observers := countMembers(ctx, m)
+		gauge("zk_members", "Members of the ensemble.", float64(voters), label{"role", "voter"})
+		gauge("zk_members", "Members of the ensemble.", float64(observers), label{"role", "observer"})
+		gauge("zk_znodes", "Znodes of the ensemble.", float64(st.Znodes))
+		gauge("zk_ephemerals", "Ephemeral znodes among them.", float64(st.Ephemerals))
+		gauge("zk_sessions", "Sessions of the ensemble.", float64(st.Sessions))
+		gauge("zk_data_bytes", "Bytes of paths and data.", float64(st.DataBytes))
+		gauge("zk_size_bytes", "Size of the tree as it counts against its limit.", float64(st.SizeBytes))
+	}
 	gauge("zk_kept_bytes", "Bytes of old versions kept for open Views.", float64(st.KeptBytes))
 	gauge("zk_log_size_bytes", "Bytes of the log on disk.", float64(st.LogBytes))
-	gauge("zk_size_bytes", "Size of the tree as it counts against its limit.", float64(st.SizeBytes))
 	gauge("zk_size_limit_bytes", "Size above which the tree may not grow; -1 for none.", float64(st.SizeLimitBytes))
 	if st.DiskFreeBytes >= 0 {
 		gauge("zk_disk_free_bytes", "Free bytes of the member's volume.", float64(st.DiskFreeBytes))
 	}
-	gauge("zk_sessions", "Sessions of the ensemble.", float64(st.Sessions))
 	gauge("zk_local_sessions", "Sessions that this member alone knows.", float64(st.LocalSessions))
 	gauge("zk_watches", "Watches on this member.", float64(st.Watches))
 	gauge("zk_waiting_reads", "Linearizable reads and calls of Sync that wait for the leader.",

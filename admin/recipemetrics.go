@@ -107,11 +107,15 @@ func runMetrics(r timings.Reading) []metric {
 // storedRecipeMetrics returns the metrics of queues and schedules that are read
 // from the tree, through the session s. Known recipes that get no metrics, for
 // example because s may not read them, are counted in the metric
-// zk_recipes_omitted. If the member cannot serve reads, storedRecipeMetrics
-// returns nothing. It adds the Partitioners that it finds to unserved.
+// zk_recipes_omitted. If the member has yet to catch up, or cannot serve reads,
+// storedRecipeMetrics returns nothing. It adds the Partitioners that it finds to
+// unserved.
 func (h *Handler) storedRecipeMetrics(
 	scrape context.Context, s *zk.Session, unserved map[string]int,
 ) (list []metric, complete bool) {
+	if !h.Member.Stats().CaughtUp {
+		return nil, false
+	}
 	ctx, cancel := context.WithTimeout(scrape, readTimeout)
 	defer cancel()
 	kinds := []string{kindQueue, kindSchedule}

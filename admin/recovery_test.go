@@ -3,11 +3,14 @@
 package admin
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/zk/zk"
 	"github.com/zk/zk/zktest"
 )
 
@@ -45,4 +48,49 @@ func TestQuorumIsRecoveredOnConfirmation(t *testing.T) {
 		ask(h, "GET", "/api/v1/znodes/kept?consistency=linearizable", "").wants(t, 200, "")
 		ask(h, "POST", route, `{"lost":["m0","m1"]}`).wants(t, 409, "HasQuorum")
 	})
+}
+
+// The status says when sessions can open again. A known session with a longer
+// timeout overrules the wait that the operator has chosen.
+func TestStatusSaysUntilWhenSessionsWait(t *testing.T) {
+	for _, event := range []string{"recovery", "restore"} {
+		t.Run(event, func(t *testing.T) {
+			three(t, func(t *testing.T, c *zktest.Cluster, leader int) {
+				ctx, m, cutOff := t.Context(), c.Member(leader), (leader+1)%3
+				h := &Handler{Member: m, Auth: Local(Operate)}
+				until := func() time.Time {
+					return as[statusJSON](t, ask(h, "GET", "/api/v1/status", "").wants(t, 200, "")).SessionsWaitUntil
+				}
+				_, err := c.Member(cutOff).NewSession(ctx, zk.SessionConfig{Timeout: 40 * time.Second})
+				must(t, err)
+				var backup bytes.Buffer
+				_, err = m.Backup(ctx, &backup)
+				must(t, err)
+				if got := until(); !got.IsZero() {
+					t.Errorf("sessions wait until %v, want no wait", got)
+				}
+				c.Isolate(cutOff)
+				if event == "restore" {
+					brief, cancel := context.WithTimeout(ctx, time.Second)
+					defer cancel()
+					must(t, m.Restore(brief, &backup))
+				} else {
+					c.Isolate(leader)
+					time.Sleep(5 * time.Second)
+					lost := []string{zktest.Name(cutOff), zktest.Name((leader + 2) % 3)}
+					_, err := m.RecoverQuorum(ctx, zk.QuorumOptions{Lost: lost, MaxTimeout: time.Second})
+					must(t, err)
+				}
+				want := until()
+				_, err = m.NewSession(ctx, zk.SessionConfig{})
+				must(t, err)
+				if late := time.Since(want); late > 2*time.Second || late < -15*time.Second {
+					t.Errorf("a session opened at %v, want about %v", time.Now(), want)
+				}
+				if got := until(); !got.IsZero() {
+					t.Errorf("sessions still wait until %v, want no wait", got)
+				}
+			})
+		})
+	}
 }

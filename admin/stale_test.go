@@ -3,13 +3,18 @@
 package admin
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
 	"github.com/zk/zk/zktest"
 )
 
@@ -78,4 +83,63 @@ func TestLaggingMemberEnqueuesInTheQueuesLayout(t *testing.T) {
 			t.Errorf("the queue has the children %q, want %q", names, want)
 		}
 	})
+}
+
+// A restarted member has an empty copy of the tree, or an old one if its snapshot
+// covers its whole log.
+func TestTotalsAreLeftOutUntilTheMemberHasCaughtUp(t *testing.T) {
+	for _, from := range []string{"log", "snapshot"} {
+		t.Run(from, func(t *testing.T) {
+			three(t, func(t *testing.T, c *zktest.Cluster, _ int) {
+				ctx := t.Context()
+				must(t, recipes.NewQueue[int](c.Member(0), "/q").Put(ctx, 1))
+				znodes := c.Member(0).Stats().Znodes
+				if from == "snapshot" {
+					must(t, c.Member(0).Compact(ctx))
+				}
+				must(t, errors.Join(c.Crash(1), c.Crash(2), c.Crash(0), c.Restart(ctx, 0)))
+				port := &wire.Server{Member: c.Member(0), Logger: slog.New(slog.DiscardHandler)}
+				defer port.Close()
+				h := &Handler{Member: c.Member(0), ZooKeeper: port, Auth: Local(Read)}
+				check := func(caughtUp bool) {
+					t.Helper()
+					status := as[map[string]any](t, ask(h, "GET", "/api/v1/status", "").wants(t, 200, ""))
+					metrics := series(t, ask(h, "GET", "/metrics", "").wants(t, 200, "").body)
+					has := func(name string) bool { return status[name] != nil || metrics[name] != "" }
+					const totals = `znodes ephemerals sessions dataBytes sizeBytes zk_znodes zk_ephemerals zk_sessions
+						zk_data_bytes zk_size_bytes zk_members{role="voter"} zk_queue_jobs{queue="/q"}
+						znode_count ephemerals_count approximate_data_size global_sessions quorum_size`
+					for name := range strings.FieldsSeq(totals) {
+						if has(name) != caughtUp {
+							t.Errorf("%s is reported: %t, want %t", name, has(name), caughtUp)
+						}
+					}
+					for name := range strings.FieldsSeq("zxid ready zk_last_zxid zk_apply_lag_writes zk_up zk_ready") {
+						if !has(name) {
+							t.Errorf("%s is missing", name)
+						}
+					}
+					if caughtUp && fmt.Sprint(status["znodes"]) != fmt.Sprint(znodes) {
+						t.Errorf("%v znodes, want %d", status["znodes"], znodes)
+					}
+				}
+				check(false)
+				must(t, errors.Join(c.Restart(ctx, 1), c.Member(0).Ready(ctx)))
+				check(true)
+				must(t, c.Crash(1))
+				time.Sleep(5 * time.Second)
+				check(true)
+			})
+		})
+	}
+}
+
+func TestBackupIsNamedStaleUnlessTheMemberHasSynced(t *testing.T) {
+	_, m, _ := single(t, zk.Config{})
+	for query, want := range map[string]bool{"": false, "?consistency=local": true} {
+		got := ask(&Handler{Member: m, Auth: Local(Operate)}, "HEAD", "/api/v1/backup"+query, "").wants(t, 200, "")
+		if name := got.Header.Get("Content-Disposition"); strings.HasSuffix(name, `-maybe-stale.backup"`) != want {
+			t.Errorf("backup%s has the header %s, want it marked: %t", query, name, want)
+		}
+	}
 }

@@ -291,7 +291,6 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 	response := fields{"last_buffer_size": sizes.last, "min_buffer_size": sizes.min, "max_buffer_size": sizes.max}
 	all := fields{
 		"version": m.version, "read_only": m.mode() == servingReadOnly, "client_response": response,
-		"node_count": ms.Znodes + 1, // Add 1, because ZooKeeper counts the root twice (DM-16).
 		"server_stats": fields{
 			"packets_sent":                 st.Sent,
 			"packets_received":             st.Received,
@@ -312,6 +311,9 @@ func (m *monitor) reportStats(ctx context.Context) fields {
 			"non_mtlsremote_conn_count":    0,
 			"non_mtlslocal_conn_count":     0,
 		},
+	}
+	if ms.CaughtUp {
+		all["node_count"] = ms.Znodes + 1 // Add 1, because ZooKeeper counts the root twice (DM-16).
 	}
 	if mode == "leader" {
 		last, lowest, highest := proposalSizes(&ms)

@@ -62,11 +62,7 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 	emit("packets_sent", st.Sent)
 	emit("num_alive_connections", st.Connections)
 	emit("outstanding_requests", st.Outstanding)
-	emit("znode_count", ms.Znodes+1) // Add 1, because ZooKeeper counts the root twice (DM-16).
 	emit("watch_count", ms.Watches)
-	emit("ephemerals_count", ms.Ephemerals)
-	emit("approximate_data_size", ms.DataBytes)
-	emit("global_sessions", ms.Sessions)
 	emit("local_sessions", ms.LocalSessions)
 	emit("uptime", st.Uptime.Milliseconds())
 	emit("last_client_response_size", sizes.last)
@@ -79,7 +75,15 @@ func (m *monitor) emitMetrics(ctx context.Context, emit func(key string, value a
 		emit("open_file_descriptor_count", open)
 		emit("max_file_descriptor_count", highest)
 	}
-	m.emitMeasurements(ctx, mode, &st, &ms, emit)
+	m.emitMeasurements(mode, &st, &ms, emit)
+	if !ms.CaughtUp { // The remaining metrics describe the tree, or are read from it.
+		return
+	}
+	emit("znode_count", ms.Znodes+1) // Add 1, because ZooKeeper counts the root twice (DM-16).
+	emit("ephemerals_count", ms.Ephemerals)
+	emit("approximate_data_size", ms.DataBytes)
+	emit("global_sessions", ms.Sessions)
+	m.quotas(ctx, emit)
 	config := configText(ctx, m.member)
 	if config == "" {
 		emit("quorum_size", 1)
@@ -136,7 +140,7 @@ func descriptors() (open, highest int, ok bool) {
 // emitMeasurements emits the counters and summaries that the mntr command
 // reports (OP-20). docs/zookeeper/compatibility.md lists the ZooKeeper metrics
 // that zk does not report, and explains why.
-func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
+func (m *monitor) emitMeasurements(mode string, st *Stats, ms *zk.Stats, emit func(string, any)) {
 	emit("quorum_ack_latency", ms.Commits)
 	emit("fsynctime", ms.LogWrites)
 	emit("snapshottime", ms.Snapshots)
@@ -209,7 +213,6 @@ func (m *monitor) emitMeasurements(ctx context.Context, mode string, st *Stats, 
 	emit("read_per_namespace", read)
 	emit("write_per_namespace", written)
 	emit("quota_exceeded_error_per_namespace", exceeded)
-	m.quotas(ctx, emit)
 }
 
 // once returns a summary of the single value v.

@@ -146,9 +146,12 @@ func (m *monitor) summary(ctx context.Context) string {
 	st, ms := m.stats(), m.member.Stats()
 	mode := m.serverState(ctx)
 	text := fmt.Sprintf("Latency min/avg/max: %d/%s/%d\nReceived: %d\nSent: %d\nConnections: %d\nOutstanding: "+
-		"%d\nZxid: %v\nMode: %s\nNode count: %d\n",
+		"%d\nZxid: %v\nMode: %s\n",
 		st.MinLatency.Milliseconds(), double(millis(st.AvgLatency)), st.MaxLatency.Milliseconds(), st.Received, st.Sent,
-		st.Connections, st.Outstanding, ms.Applied, mode, ms.Znodes+1) // ZooKeeper counts the root twice (DM-16).
+		st.Connections, st.Outstanding, ms.Applied, mode)
+	if ms.CaughtUp {
+		text += fmt.Sprintf("Node count: %d\n", ms.Znodes+1) // ZooKeeper counts the root twice (DM-16).
+	}
 	if mode == "leader" {
 		last, lowest, highest := proposalSizes(&ms)
 		text += fmt.Sprintf("Proposal sizes last/min/max: %d/%d/%d\n", last, lowest, highest)

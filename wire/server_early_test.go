@@ -5,6 +5,7 @@ package wire
 import (
 	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,12 +26,19 @@ func TestRestartedMemberClaimsReadOnlyModeOnlyIfItCanRead(t *testing.T) {
 				s := &Server{Member: e.Member(0), ReadOnly: true, Logger: slog.New(slog.DiscardHandler)}
 				defer s.Close()
 				e.listen(2181, s.Serve)
+				counts := func() bool { return strings.Contains(s.monitor.summary(e.ctx), "Node count: ") }
 				time.Sleep(time.Minute)
 				if got := s.state.now(); got != want {
 					t.Errorf("the mode is %d, want %d", got, want)
 				}
+				if counts() || s.Command(e.ctx, "srvr", nil, false)["node_count"] != nil {
+					t.Error("srvr counts the znodes before the member has caught up")
+				}
 				must(t, e.Restart(e.ctx, 1))
 				must(t, s.Ready(e.ctx))
+				if !counts() {
+					t.Error("srvr does not count the znodes after the member has caught up")
+				}
 			})
 		})
 	}

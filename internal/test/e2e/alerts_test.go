@@ -39,6 +39,14 @@ var alertCases = []struct{ name, series, want string }{
 		a zk_is_leader 1x20; b zk_is_leader 1x20; b zk_has_leader 1x20; b zk_ready 0x20`, "ZkTwoEnsembles ZkMemberNotReady"},
 	{"a change of leader between two scrapes", `a zk_is_leader 1x20; b zk_is_leader 0x19 1`, ""},
 	{"a deploy has moved the leader four times", `a zk_raft_leader_changes_total 0x5 2 4x13`, ""},
+	{"a member is catching up, and reports no totals", `
+		a zk_up 1x20; a zk_has_leader 1x20; a zk_ready 1x16 0x3; a zk_is_leader 0x20; a zk_size_limit_bytes 1e9x20
+		a zk_size_bytes 1e6x16 stale; a zk_wanted_voters 3x20; a zk_members{role="voter"} 3x16 stale`, ""},
+	{"a restart without a quorum, after which no totals are reported", `
+		a zk_up 1x20; a zk_has_leader 1x5 0x14; a zk_ready 1x5 0x14; a zk_is_leader 1x5 0x14; a zk_wanted_voters 3x20
+		a zk_members{role="voter"} 3x5 stale; a zk_size_bytes 1e6x5 stale; a zk_size_limit_bytes 1e9x20
+		a zk_cron_next_run_timestamp_seconds{schedule="/r"} 60+60x5 stale`, "ZkNoLeader"},
+	{"a leader that reports no totals yet", `a zk_is_leader 1x20; a zk_wanted_voters 3x20; a zk_size_limit_bytes 1e9x20`, ""},
 	{"no quorum", `a zk_has_leader 0x20; a zk_ready 0x20`, "ZkNoLeader"},
 	{"a container has restarted", `a zk_member_reachable{peer="b"} 1x17 0 1 1; a zk_member_voter{peer="b"} 1x20`, ""},
 	{"a lost pod was replaced", `a zk_member_reachable{peer="b"} 0x20; a zk_member_voter{peer="b"} 1 0x19`, ""},
@@ -154,6 +162,7 @@ func TestDashboardCountsMembers(t *testing.T) {
 	}{
 		{"one member has exited", "zk_up", `a zk_up 1x5 stale; b zk_up 1x20; c zk_up 1x20`, 2},
 		{"all members have exited", "zk_up", `a zk_up 1x5 stale; b zk_up 1x5 stale`, 0},
+		{"a member reports no totals", "zk_znodes", `a zk_znodes 20000x5 stale; a zk_up 1x20; b zk_znodes 20000x20`, 20000},
 		{"a target without a role", "zk_members", `a zk_members{role="voter"} 3x20; a zk_members{role="observer"} 5x20`, 3},
 		{"a target with a role", "zk_members", `
 			a zk_members{role="web",exported_role="voter"} 3x20; a zk_members{role="web",exported_role="observer"} 5x20`, 3},
@@ -168,4 +177,25 @@ func TestDashboardCountsMembers(t *testing.T) {
 		tests = append(tests, promtoolCase(c.name, c.series, queries[i], want))
 	}
 	runPromtool(t, tests)
+}
+
+// With a query over the dashboard's time range, a panel with a single number would
+// keep showing the last value of a series that has become absent.
+func TestDashboardShowsNoOldNumbers(t *testing.T) {
+	var dashboard struct {
+		Panels []struct {
+			Type, Title string
+			Targets     []struct{ Instant bool }
+		}
+	}
+	if err := json.Unmarshal(must(os.ReadFile("../../../docs/grafana.json"))(t), &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range dashboard.Panels {
+		for _, query := range p.Targets {
+			if query.Instant != (p.Type == "stat") {
+				t.Errorf("the %s %q has an instant query: %t", p.Type, p.Title, query.Instant)
+			}
+		}
+	}
 }

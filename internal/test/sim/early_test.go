@@ -16,6 +16,7 @@ import (
 	"net/http/httptest"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -106,6 +107,27 @@ type earlyCall struct {
 
 var errWrongAnswer = errors.New("wrong answer")
 
+// znodeCount matches the number of znodes in the answers of the routes and words.
+// ZooKeeper's own figures, which are in the first group, count the root twice.
+var znodeCount = regexp.MustCompile(`(?:(node_count|Node count)|znodes)[":\s]+(\d+)`)
+
+// emptyTree is the number of znodes of a member that has loaded nothing.
+const emptyTree = 4
+
+// checkTotals fails if an answer has the size of a tree without lastingPath.
+func checkTotals(answer string) error {
+	for _, match := range znodeCount.FindAllStringSubmatch(answer, -1) {
+		n, _ := strconv.Atoi(match[2])
+		if match[1] != "" {
+			n--
+		}
+		if n <= emptyTree {
+			return fmt.Errorf("%w: %s", errWrongAnswer, match[0])
+		}
+	}
+	return nil
+}
+
 // second returns the error of a call whose result cannot be checked.
 func second[T any](_ T, err error) error { return err }
 
@@ -168,7 +190,11 @@ func (r *run) memberCalls(m *zk.Member) []earlyCall {
 			m.Warnings()
 			m.WriteHistogram()
 			m.LogWriteHistogram()
-			if ahead := m.Stats().TimeAhead; !r.clocks.explain(time.Now().Add(ahead / 2)) { // two clocks differ by that
+			st := m.Stats()
+			if st.CaughtUp && st.Znodes <= emptyTree {
+				return fmt.Errorf("%w: it has caught up with %d znodes", errWrongAnswer, st.Znodes)
+			}
+			if ahead := st.TimeAhead; !r.clocks.explain(time.Now().Add(ahead / 2)) { // two clocks differ by that
 				return fmt.Errorf("%w: the time is ahead by %v", errWrongAnswer, ahead)
 			}
 			return errors.Join(m.Live(), m.Joined())
@@ -213,7 +239,7 @@ func (r *run) routeCalls(m *zk.Member, port *wire.Server) (calls []earlyCall) {
 			if w.Code == http.StatusNotFound && strings.Contains(route, "/znodes/") {
 				return fmt.Errorf("%w: %s", errWrongAnswer, w.Body)
 			}
-			return nil
+			return checkTotals(w.Body.String())
 		}})
 	}
 	return calls
@@ -238,7 +264,8 @@ func wordCalls(from *memnet.Host) (calls []earlyCall) {
 			if _, err := io.WriteString(nc, word); err != nil {
 				return err
 			}
-			return second(io.ReadAll(nc))
+			answer, err := io.ReadAll(nc)
+			return errors.Join(err, checkTotals(string(answer)))
 		}})
 	}
 	return calls

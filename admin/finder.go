@@ -102,14 +102,14 @@ func (f *finder) search(
 		}
 	}
 	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
-		if !zkpath.Within(dir, root) {
+		if !zkpath.Within(dir, root) || f.isInsideRecipe(dir, root) {
 			continue
 		}
 		kind, err := f.classify(dir)
 		if errors.Is(err, zk.ErrViewExpired) {
 			return nil, false, err
 		}
-		if slices.Contains(kinds, kind) && !f.isInternal(dir) {
+		if slices.Contains(kinds, kind) {
 			found = append(found, place{dir, kind})
 		} else if kind == "" && f.isClosed(dir, dirs[dir]) {
 			f.closed = append(f.closed, place{dir, dirs[dir]})
@@ -201,6 +201,18 @@ func (f *finder) isInternal(dir string) bool {
 	kind, _ := f.classify(zkpath.Parent(dir))
 	// internalDirs cannot list ShardLocks, because a semaphore uses the same name.
 	return kind == owner || kind == kindPartitioner && zkpath.Base(dir) == layout.ShardLocks
+}
+
+// isInsideRecipe reports whether dir belongs to another recipe, as the lock of a
+// shard does. It looks no further up than to root, so that a search that begins
+// inside a recipe still lists what is there.
+func (f *finder) isInsideRecipe(dir, root string) bool {
+	for !f.isInternal(dir) {
+		if dir = zkpath.Parent(dir); len(dir) <= len(root) {
+			return false
+		}
+	}
+	return true
 }
 
 // scanResult lists the recipes that one scan of the tree has found.

@@ -83,8 +83,8 @@ func TestShardsOverHTTP(t *testing.T) {
 		if len(list) != 1 || list[0].Path != "/app/p" || !reflect.DeepEqual(list[0].Shards, &counts) {
 			t.Errorf("got %+v, want /app/p with %+v", list, counts)
 		}
-		if n := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/?kind=lock", "")).Total; n != 2 {
-			t.Errorf("%d locks are listed, want those of the two shards that are held", n)
+		if n := as[recipePage](t, ask(h, "GET", "/api/v1/recipes/?kind=lock", "")).Total; n != 0 {
+			t.Errorf("%d locks are listed, want none of those of the shards", n)
 		}
 		for target, status := range map[string]int{
 			"typo": 404, "app": 404, "": 404, "app/p?limit=0": 400, "app/p?limit=10001": 400, "app/p?unserved=perhaps": 400, "app/p?unservd": 400,

@@ -26,13 +26,15 @@ type tenantJSON struct {
 	Paused    bool      `json:"paused,omitempty"`
 	HeldUntil time.Time `json:"heldUntil,omitzero"`
 
+	LimitInherited bool `json:"limitInherited,omitempty"` // Limit is the queue's limit for each tenant
+
 	DeadLetters int `json:"deadLetters,omitempty"` // not counted for a list of tenants
 }
 
-func newTenantJSON(name string, st recipes.TenantStats) tenantJSON {
+func newTenantJSON(ctx context.Context, q *rawQueue, name string, st recipes.TenantStats) tenantJSON {
 	return tenantJSON{
 		Name: name, Items: st.Jobs, Taken: st.Claimed, Limit: st.Limit, Paused: st.Paused,
-		HeldUntil: st.HeldUntil.UTC(),
+		HeldUntil: st.HeldUntil.UTC(), LimitInherited: st.Limit != 0 && jobjson.LacksOwnLimit(ctx, q, name),
 	}
 }
 
@@ -42,7 +44,7 @@ func showTenant(ctx context.Context, q *rawQueue, name string, whole queueJSON) 
 	if err != nil {
 		return nil, err
 	}
-	shown := newTenantJSON(name, st)
+	shown := newTenantJSON(ctx, q, name, st)
 	shown.DeadLetters, err = jobjson.CountDeadLetters(ctx, q.Tenant(name), st.Jobs,
 		recipes.QueueStats{Jobs: whole.Items, DeadLetters: whole.DeadLetters})
 	return &shown, err
@@ -85,7 +87,7 @@ func listTenants(c *call) error {
 		Now     time.Time    `json:"now"`
 	}{Path: q.Path, Tenants: []tenantJSON{}, Now: s.Now().UTC()}
 	for _, tenant := range tenants {
-		page.Tenants = append(page.Tenants, newTenantJSON(tenant.Name, tenant.TenantStats))
+		page.Tenants = append(page.Tenants, newTenantJSON(ctx, q, tenant.Name, tenant.TenantStats))
 	}
 	if more {
 		page.Next = layout.Escape(tenants[limit-1].Name)

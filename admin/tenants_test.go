@@ -4,7 +4,9 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"net/url"
 	"slices"
 	"strings"
@@ -91,7 +93,7 @@ func TestTenantsSettingsOverHTTP(t *testing.T) {
 		if a.Tenant.Limit != 5 || !a.Tenant.Paused || time.Until(a.Tenant.HeldUntil).Round(time.Minute) != 10*time.Minute {
 			t.Errorf("got %+v, want a limit of 5, a pause and a hold of 10m", a.Tenant)
 		}
-		if *b.Tenant != (tenantJSON{Name: "b", Limit: 2}) || b.TenantLimit != 2 || b.Limit != 0 || b.Paused {
+		if *b.Tenant != (tenantJSON{Name: "b", Limit: 2, LimitInherited: true}) || b.TenantLimit != 2 || b.Limit != 0 || b.Paused {
 			t.Errorf("got %+v and %+v, want only the limit for each tenant", b, b.Tenant)
 		}
 		ask(h, "PATCH", "/api/v1/queues/q?tenant=a", `{"paused": false}`).wants(t, 204, "")
@@ -301,4 +303,20 @@ func TestQueueIsFoundByItsTenantsSettings(t *testing.T) {
 			t.Errorf("got %+v, want %q, the second with a tenantLimit of 3", found, want)
 		}
 	})
+}
+
+func TestTenantsSayWhetherTheirLimitIsInherited(t *testing.T) {
+	ctx, m, _ := single(t, zk.Config{})
+	q := recipes.NewQueue[int](m, "/q")
+	_, err := q.Enqueue(ctx, 1, recipes.EnqueueOptions{Tenant: "plain"})
+	must(t, errors.Join(err, q.SetTenantLimit(ctx, 3), q.Tenant("own/3").SetLimit(ctx, 3),
+		q.Tenant("paused").SetPaused(ctx, true), q.Tenant("both").SetPaused(ctx, true), q.Tenant("both").SetLimit(ctx, 3)))
+	got := map[string]bool{}
+	page := ask(&Handler{Member: m, Auth: Local(Read)}, "GET", "/api/v1/tenants/q", "").wants(t, 200, "")
+	for _, tenant := range as[struct{ Tenants []tenantJSON }](t, page).Tenants {
+		got[tenant.Name] = tenant.LimitInherited
+	}
+	if want := map[string]bool{"plain": true, "paused": true, "own/3": false, "both": false}; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
 }

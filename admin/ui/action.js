@@ -1,10 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 // Dialogs and messages. Every action runs through confirmAction or attempt, which show that it is pending, and then its outcome.
-import { h, render } from "./dom.js";
+import { h, keepFocus, render } from "./dom.js";
 import { mayDiscard, protect } from "./place.js";
 
 /** @typedef {import("./dom.js").Child} Child */
 /** What an action tells the user when it has ended. A warning stays until it is dismissed. @typedef {string | {warning: string} | void} Outcome */
+
+// The first click of a double click can move another button under the pointer, or raise a warning that the second click would confirm.
+// Every button therefore ignores a repeated click, unless it has data-repeats because it changes only what is shown. Holding down Enter is treated alike.
+for (const type of /** @type {const} */ (["click", "keydown"])) {
+  document.addEventListener(type, (ev) => {
+    const repeated = ev instanceof KeyboardEvent ? ev.repeat && ev.key === "Enter" : ev.detail > 1;
+    if (!repeated || !/** @type {Element} */ (ev.target).closest(type === "click" ? "button:not([data-repeats])" : "button:not([data-repeats]), input")) return;
+    ev.preventDefault();
+    ev.stopPropagation();
+  }, { capture: true });
+}
 
 /** Returns the outcome of a request that succeeded, with the server's warning if there is one. @param {string} done @param {{warning?: string} | null} answer @returns {Outcome} */
 export const outcomeOf = (done, answer) => (answer?.warning ? { warning: `${done} But ${answer.warning}.` } : done);
@@ -122,13 +133,13 @@ export function confirmAction({ title, body, label, danger, other, run }) {
 
   // Only yes may be a submit button: Enter in a field clicks the first submit button.
   const no = h("button", { type: "button", onclick: cancel }, "Cancel"), yes = h("button", { class: danger ? "danger" : "main" }, label);
-  yes.onclick = (/** @type {MouseEvent} */ ev) => ev.detail < 2; // a double click must not also confirm a warning that its first click has raised
   // A browser may ignore preventDefault for the cancel event, but not for Escape.
   const box = h("dialog", { "aria-label": title, oncancel: cancel, onkeydown: (/** @type {KeyboardEvent} */ ev) => { if (ev.key === "Escape") cancel(ev); } },
     h("form", { onsubmit: submit }, h("h2", null, title), fields, state,
       h("div", { class: "buttons" }, no, other && h("button", { type: "button", "data-other": true, onclick: () => { other.onclick(); box.close(); } }, other.label), yes)));
   protect(changed, closed.signal);
   clearOutcomes();
+  const refocus = keepFocus(); // the button that has opened the dialog may be gone when it closes
   document.body.append(box);
   box.showModal();
   const first = fields.querySelector("input, textarea");
@@ -137,6 +148,7 @@ export function confirmAction({ title, body, label, danger, other, run }) {
   return new Promise((done) => box.addEventListener("close", async () => {
     closed.abort();
     box.remove();
+    refocus();
     const el = pending && !succeeded && toast("pending", `${label}: waiting for the ensemble…`);
     done(await (pending ?? succeeded));
     if (el) el.remove();

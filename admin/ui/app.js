@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The console's entry point. It shows one page at a time, below a header with the member's state.
 import { closeDialogs, say } from "./action.js";
-import { get, leaderless } from "./api.js";
+import { awaited, get } from "./api.js";
 import { Series } from "./charts.js";
 import { count, duration, h, icon, render } from "./dom.js";
 import { every, outdated } from "./live.js";
@@ -84,15 +84,21 @@ async function look() {
   head();
 }
 
+/** Explains why a member is not ready. @param {Status} st */
+function notReady(st) {
+  const plain = awaited(st), advice = st.leader ? "" : " Check on the Members page that a majority of the voters is reachable.";
+  return plain ? [`It ${plain}.${advice}`, h("details", null, h("summary", null, "Details"), st.ready)] : [st.live || st.ready];
+}
+
 /** Shows the header, and a warning below it if the page cannot be trusted. */
 function head() {
-  const old = outdated(), unready = status?.live || status?.ready, bad = old ? "out of date" : unready && "not ready";
+  // If a member answers that it is not ready, that explains why the page's other requests fail or hang. Their errors may even date from before its restart.
+  const old = outdated(), unready = status && !outdated(look) && (status.live || status.ready) && notReady(status), bad = unready ? "not ready" : old && "out of date";
+  const age = old?.why && (old.since ? `This page was last updated at ${new Date(old.since).toLocaleTimeString()}. ` : "This page is not loaded yet. ");
   document.body.classList.toggle("old", !!old);
-  render(/** @type {HTMLElement} */ (document.getElementById("old")), old?.why
-    ? [h("strong", null, old.since ? `This page was last updated at ${new Date(old.since).toLocaleTimeString()}. ` : "This page is not loaded yet. "), old.why]
-    : unready && [h("strong", null, "This member is not ready, so its data may be out of date. "), ...(status && leaderless(status)
-      ? ["It has no leader. Check on the Members page that a majority of the voters is reachable.", h("details", null, h("summary", null, "Details"), unready)]
-      : [unready])]);
+  render(/** @type {HTMLElement} */ (document.getElementById("old")), unready
+    ? [h("strong", null, age, age ? "This member is not ready. " : "This member is not ready, so its data may be out of date. "), ...unready]
+    : age && [h("strong", null, age), old.why]);
   const theme = document.documentElement.dataset.theme;
   render(/** @type {HTMLElement} */ (document.getElementById("head")),
     h("a", { href: "#/", class: "brand" }, h("img", { src: "ui/icon.svg", alt: "", width: 26, height: 26 }), h("b", null, status?.member ?? "zk")),
@@ -100,7 +106,7 @@ function head() {
     h("span", { class: bad ? "state bad" : "state", role: "status" }, h("i", { class: "dot" }), h("span", null, bad || (status ? "ready" : "…"))),
     h("span", { class: "space" }),
     status && h("span", { class: "who", title: status.access === "read" ? "The program that embeds zk decides who may make changes: see Handler.Auth" : "" }, { read: "read only", write: "write access", operate: "operator access" }[status.access]),
-    h("button", { class: "quiet", title: "Light or dark", "aria-label": "Light or dark", onclick: turn }, icon({ dark: "M20 14A8 8 0 0 1 10 4a8 8 0 1 0 10 10z", light: "M12 8a4 4 0 1 0 0 8 4 4 0 0 0 0-8M12 2v2M12 20v2M2 12h2M20 12h2M5 5l1.4 1.4M17.6 17.6 19 19M19 5l-1.4 1.4M6.4 17.6 5 19" }[theme ?? ""] ?? "M12 4a8 8 0 1 0 0 16zM12 4a8 8 0 0 1 0 16")));
+    h("button", { class: "quiet", "data-repeats": true, title: "Light or dark", "aria-label": "Light or dark", onclick: turn }, icon({ dark: "M20 14A8 8 0 0 1 10 4a8 8 0 1 0 10 10z", light: "M12 8a4 4 0 1 0 0 8 4 4 0 0 0 0-8M12 2v2M12 20v2M2 12h2M20 12h2M5 5l1.4 1.4M17.6 17.6 19 19M19 5l-1.4 1.4M6.4 17.6 5 19" }[theme ?? ""] ?? "M12 4a8 8 0 1 0 0 16zM12 4a8 8 0 0 1 0 16")));
 }
 
 function turn() {

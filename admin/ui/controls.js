@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // The settings of a queue and of its tenants: badges that show them, and buttons that change them.
-import { attempt, confirmAction, outcomeOf, prepare } from "./action.js";
-import { call, get } from "./api.js";
+import { attempt, confirmAction, outcomeOf } from "./action.js";
+import { call } from "./api.js";
 import { count, h, many, moment } from "./dom.js";
-import { describe, routeOf } from "./scope.js";
+import { describe, queueLink, routeOf } from "./scope.js";
 
 /** @typedef {import("./api.js").QueueState} QueueState */
 /** @typedef {import("./api.js").Tenant} Tenant */
@@ -22,7 +22,7 @@ export const queueBadges = (q) => [
 export const tenantBadges = (t, prefix = "") => [
   t.paused && h("span", { class: "chip lock" }, `${prefix}paused`),
   t.heldUntil && h("span", { class: "chip lock" }, `${prefix}held until ${moment(t.heldUntil)}`),
-  !!t.limit && h("span", { class: "chip" }, `${prefix}limit ${count(t.limit)}`),
+  !!t.limit && h("span", { class: "chip" }, `${prefix}limit ${count(t.limit)}${t.limitInherited ? ", inherited" : ""}`),
 ];
 
 /** Creates a button that calls refresh when its action has ended. @param {() => void} refresh */
@@ -41,29 +41,84 @@ const pause = (scope) => confirmAction({ title: `Pause ${describe(scope)}?`, lab
 /** @param {Scope} scope */
 const resume = (scope) => attempt(`Resuming ${describe(scope)}…`, () => patch(scope, { paused: false }, scope.tenant ? `Resumed ${describe(scope)}.` : "Resumed."));
 
+/** The highest limit that a queue accepts. */
+const maxLimit = 2 ** 31 - 1;
+
 /** @param {Scope} scope @param {string} setting @param {number | undefined} value @param {string} label @param {string} [title] */
 function setLimit(scope, setting, value, label, title = `Limit ${describe(scope)}`) {
-  const n = h("input", { name: "limit", type: "number", min: 0, required: true, value: value ?? 0 });
-  return confirmAction({ title, label: "Set limit", run: () => patch(scope, { [setting]: Number(n.value) }, "Limit set."), body: [h("label", null, label, n)] });
+  const n = h("input", { name: "limit", type: "number", min: 0, max: maxLimit, required: true, value: value ?? 0 });
+  const run = () => patch(scope, { [setting]: n.valueAsNumber }, n.valueAsNumber ? "Limit set." : scope.tenant ? "The tenant has no limit of its own." : "There is no limit.");
+  return confirmAction({ title, label: "Set limit", run, body: [h("label", null, label, n)] });
 }
 
-/** Returns the buttons that pause a queue and set its limit. @param {Button} button @param {string} path @param {QueueState} q */
-export const queueButtons = (button, path, q) => [
-  button("pause", q.paused ? "Resume queue" : "Pause queue", () => (q.paused ? resume : pause)({ path })),
-  button("limit", "Limit queue", () => setLimit({ path }, "limit", q.limit, "Jobs that may run at a time, on all workers together (0 for no limit)")),
-];
+/** @param {{items?: number, deadLetters?: number} | undefined} counts */
+const allDead = (counts) => !!counts?.items && counts.deadLetters === counts.items;
 
-/** Returns the button that sets a queue's limit for each tenant. @param {Button} button @param {string} path @param {AbortSignal} signal */
-export const eachTenantButton = (button, path, signal) => button("limit-each", "Limit each tenant", () =>
-  prepare("Reading the limit…", () => get(routeOf({ path }, "queues", { limit: "1" }), signal), (/** @type {QueueState} */ q) =>
-    setLimit({ path }, "tenantLimit", q.tenantLimit, "Jobs that may run at a time, for each tenant without a limit of its own (0 for no limit)", `Limit each tenant of ${path}`)));
+/**
+ * Decides which settings the page of one queue offers, and makes their buttons.
+ * No job runs in a dead-letter queue, so a pause or a limit would have no effect there. Its page links to the sources of the dead letters instead, and offers only to undo a setting.
+ */
+export class Controls {
+  #ctx;
+  #button;
+  #path;
+  /** Whether the queue, or the tenant on the screen, has only dead letters, and no worker runs them. */
+  #parked = false;
+  /** @type {Set<string>} */
+  #sources = new Set();
 
-/** Returns the buttons that pause a tenant and set its limit. A held tenant can still be paused, because its hold will end. @param {Button} button @param {string} path @param {Tenant} t */
-export function tenantButtons(button, path, t) {
-  const scope = { path, tenant: t.name };
-  return [
-    (t.paused || t.heldUntil) && button("resume-tenant", t.paused ? "Resume" : "End hold", () => resume(scope)),
-    !t.paused && button("pause-tenant", "Pause", () => pause(scope)),
-    button("limit-tenant", "Set limit", () => setLimit(scope, "limit", t.limit, "Jobs of this tenant that may run at a time (0 to use the queue's limit for each tenant, if it has one)")),
-  ];
+  /** @param {import("./app.js").Context} ctx @param {Button} button @param {string} path */
+  constructor(ctx, button, path) {
+    this.#ctx = ctx;
+    this.#button = button;
+    this.#path = path;
+  }
+
+  /** Takes in the queue's latest state. A dead-letter queue stays one when it has been emptied. @param {import("./api.js").JobPage} q */
+  update(q) {
+    if (q.items) this.#parked = !q.taken && (allDead(q) || allDead(q.tenant));
+    for (const { source } of q.jobs) if (source) this.#sources.add(source);
+  }
+
+  /** Whether the user may change the settings, and a change would have an effect. */
+  get offered() {
+    return this.#ctx.may("write") && !this.#parked;
+  }
+
+  /** Returns a note that says where to control a tenant, if that is not in this queue. @param {string} [tenant] */
+  elsewhere(tenant) {
+    const links = [...this.#sources].sort().flatMap((path, i) => [i ? ", " : ": ", queueLink({ path, tenant })]);
+    return this.#parked && h("p", { class: "note", "data-sources": true }, `Dead letters do not run here. To pause, limit or delete ${tenant ? "this" : "a"} tenant, open the queue that they came from`, links);
+  }
+
+  /** Returns the buttons that pause the queue and set its limit. @param {QueueState} q */
+  queueButtons(q) {
+    const scope = { path: this.#path };
+    return [
+      this.#offers(q.paused) && this.#button("pause", q.paused ? "Resume queue" : "Pause queue", () => (q.paused ? resume : pause)(scope)),
+      this.#offers(q.limit) && this.#button("limit", "Limit queue", () => setLimit(scope, "limit", q.limit, "Jobs that may run at a time, on all workers together (0 for no limit)")),
+    ];
+  }
+
+  /** Returns the button that sets the queue's limit for each tenant. @param {QueueState} q */
+  eachTenantButton(q) {
+    const path = this.#path, label = "Jobs that may run at a time, for each tenant without a limit of its own (0 for no limit)";
+    return this.#offers(q.tenantLimit) && this.#button("limit-each", "Limit each tenant", () => setLimit({ path }, "tenantLimit", q.tenantLimit, label, `Limit each tenant of ${path}`));
+  }
+
+  /** Returns the buttons that pause a tenant and set its limit. A held tenant can still be paused, because its hold will end. @param {Tenant} t @param {QueueState} q */
+  tenantButtons(t, q) {
+    const scope = { path: this.#path, tenant: t.name }, own = t.limitInherited ? 0 : t.limit;
+    const label = `Jobs of this tenant that may run at a time (0 ${q.tenantLimit ? `to use the queue's limit for each tenant, which is now ${count(q.tenantLimit)}` : "for no limit of its own"})`;
+    return [
+      this.#ctx.may("write") && (t.paused || t.heldUntil) && this.#button("resume-tenant", t.paused ? "Resume" : "End hold", () => resume(scope)),
+      this.offered && !t.paused && this.#button("pause-tenant", "Pause", () => pause(scope)),
+      this.#offers(own) && this.#button("limit-tenant", "Set limit", () => setLimit(scope, "limit", own, label)),
+    ];
+  }
+
+  /** Reports whether to offer the button for a setting. @param {boolean | number | undefined} value is the setting's current value */
+  #offers(value) {
+    return value ? this.#ctx.may("write") : this.offered;
+  }
 }

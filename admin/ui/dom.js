@@ -34,14 +34,31 @@ export function h(tag, props, ...children) {
 }
 
 /**
+ * Notes where the focus is, and returns a function that puts it back if it has been lost.
+ * If its element is gone by then, the nearest ancestor gets the focus, so that Tab continues from there, and Enter does nothing.
+ */
+export function keepFocus() {
+  /** @type {HTMLElement[]} */
+  const around = [];
+  for (let el = document.activeElement; el instanceof HTMLElement && el !== document.body; el = el.parentElement) around.push(el);
+  return () => {
+    for (const el of around) {
+      if (document.activeElement !== document.body) return;
+      if (el.tabIndex < 0) el.tabIndex = -1;
+      el.focus({ preventScroll: true });
+    }
+  };
+}
+
+/**
  * Updates the children of an element to match nodes. It changes only what differs, so that focus, selection and scroll positions are preserved.
  * @param {Element} into
  * @param {...(Child | Child[])} nodes
  */
 export function render(into, ...nodes) {
-  const focused = document.activeElement;
+  const refocus = keepFocus(); // moving an element blurs it
   morph(into, h("div", null, ...nodes));
-  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true }); // moving an element blurs it
+  refocus();
 }
 
 /**
@@ -79,6 +96,7 @@ function update(old, want) {
     return;
   }
   if (old.nodeName === "DETAILS") want.open = old.open; // the user's choice
+  if (old === document.activeElement && old.tabIndex < 0) want.tabIndex = -1; // see keepFocus
   for (const { name } of [...old.attributes]) if (name !== "style" && !want.hasAttribute(name)) old.removeAttribute(name);
   for (const { name, value } of want.attributes) if (name !== "style" && old.getAttribute(name) !== value) old.setAttribute(name, value);
   if (old.style.cssText !== want.style.cssText) old.style.cssText = want.style.cssText;

@@ -2,7 +2,7 @@
 // The actions on existing jobs. Each one gets a list of jobs, shows it in a dialog, and sends the names of exactly those jobs.
 import { confirmAction, outcomeOf, prepare, say } from "./action.js";
 import { at, call, get, orNull, Problem } from "./api.js";
-import { count, h, many, render } from "./dom.js";
+import { count, h, many } from "./dom.js";
 import { pathInput } from "./enqueue.js";
 import { jobRoute, keyOf, shorten, shownArgs } from "./jobs.js";
 import { describe, nameOf, routeOf } from "./scope.js";
@@ -19,27 +19,34 @@ const listed = 5, batchSize = 500;
 export const isQueue = (path, signal) => get(`${at(path, "recipes")}?here&kind=queue`, signal)
   .then((found) => found.total > 0, (e) => e.code !== "NoNode" && orNull()(e) === null);
 
-/** Counts the jobs of each tenant, largest first. The jobs without a tenant count as the tenant "". @param {Job[]} jobs */
-function byTenant(jobs) {
+/** Counts the jobs for each value of a field, largest first. The jobs without that field count as "". @param {Job[]} jobs @param {"tenant" | "source"} field */
+function countBy(jobs, field) {
   /** @type {Map<string, number>} */
   const counts = new Map();
-  for (const { tenant = "" } of jobs) counts.set(tenant, (counts.get(tenant) ?? 0) + 1);
+  for (const { [field]: value = "" } of jobs) counts.set(value, (counts.get(value) ?? 0) + 1);
   return [...counts].sort((a, b) => b[1] - a[1]);
 }
 
 /** Says whose jobs these are, unless none of them has a tenant. @param {Job[]} jobs */
 function owners(jobs) {
-  const all = byTenant(jobs), tenants = all.filter(([name]) => name), without = all.find(([name]) => !name)?.[1];
+  const all = countBy(jobs, "tenant"), tenants = all.filter(([name]) => name), without = all.find(([name]) => !name)?.[1];
   const parts = tenants.slice(0, listed).map(([name, n]) => [h("strong", null, h("bdi", null, nameOf(name))), all.length > 1 && ` (${count(n)})`]);
   if (tenants.length > listed) parts.push([`and ${count(tenants.length - listed)} more`]);
   return tenants.length > 0 && h("p", { "data-tenants": true }, tenants.length > 1 ? `${count(tenants.length)} tenants: ` : "Tenant: ",
     parts.flatMap((part, i) => [i > 0 && ", ", ...part]), !!without && `, and ${many(without, "job")} without a tenant`);
 }
 
-/** Shows the first few jobs, and the tenants of all of them. @param {Job[]} jobs */
+/** Says which queues the dead letters among the jobs came from. Several queues can share a dead-letter queue, so that is a warning. @param {Job[]} jobs */
+function sources(jobs) {
+  const all = countBy(jobs, "source").filter(([path]) => path);
+  return all.length > 0 && h("p", { "data-sources": true, class: all.length > 1 ? "note" : undefined }, all.length > 1 ? `Dead letters of ${count(all.length)} queues: ` : "Source: ",
+    all.flatMap(([path, n], i) => [i > 0 && ", ", h("strong", null, path), n < jobs.length && ` (${count(n)})`]));
+}
+
+/** Shows the first few jobs, and the tenants and sources of all of them. @param {Job[]} jobs */
 const list = (jobs) => [h("ul", { class: "plain" },
   jobs.slice(0, listed).map((job) => h("li", null, [job.id, job.kind].map((text) => text && h("strong", null, `${text} `)), h("code", null, shorten(shownArgs(job), 100)))),
-  jobs.length > listed && h("li", { class: "fine" }, `and ${count(jobs.length - listed)} more`)), owners(jobs)];
+  jobs.length > listed && h("li", { class: "fine" }, `and ${count(jobs.length - listed)} more`)), owners(jobs), sources(jobs)];
 
 const these = (/** @type {Job[]} */ jobs, noun = "job") => (jobs.length === 1 ? `this ${noun}` : many(jobs.length, noun));
 
@@ -72,11 +79,9 @@ function inBatches(scope, what, jobs, done) {
 
 /** @type {Action} */
 export function runNow(scope, jobs, which = these(jobs)) {
-  const change = inBatches(scope, "run-now", jobs, "made due"), notes = h("div", { class: "notes" });
-  obstacles(scope.path, byTenant(jobs).map(([name]) => name).filter((name) => name))
-    .then((found) => render(notes, found), () => render(notes, h("p", { class: "fine" }, "Could not check whether a pause or a hold applies.")));
+  const change = inBatches(scope, "run-now", jobs, "made due");
   return confirmAction({ title: `Run ${which} now?`, label: "Run now", run: (progress) => change(progress, { follow: true }),
-    body: [...list(jobs), h("p", null, "The delay ends. Attempts, id and order key stay, and pauses, holds and limits still apply."), notes] });
+    body: [...list(jobs), h("p", null, "The delay ends. Attempts, id and order key stay, and pauses, holds and limits still apply."), obstacles(jobs, () => scope.path)] });
 }
 
 /** @type {Action} */
@@ -88,7 +93,9 @@ export function purge(scope, jobs, which = these(jobs)) {
 
 /** @type {Action} */
 export function redrive(scope, jobs, which = these(jobs, "dead letter")) {
-  const change = inBatches(scope, "redrive", jobs, "redriven"), to = pathInput({ name: "to" }), sources = new Set(jobs.map((job) => job.source));
+  const change = inBatches(scope, "redrive", jobs, "redriven"), to = pathInput({ name: "to" });
+  const notes = obstacles(jobs, (job) => job.source ?? "");
+  to.oninput = () => { notes.style.display = to.value && "none"; }; // they are about the sources
   let warned = "";
   const run = async (/** @type {(text: string) => void} */ progress) => {
     if (to.value && to.value !== warned && !await isQueue(to.value)) {
@@ -98,8 +105,8 @@ export function redrive(scope, jobs, which = these(jobs, "dead letter")) {
     return change(progress, { to: to.value || undefined });
   };
   return confirmAction({ title: `Redrive ${which}?`, label: "Redrive", run, body: [
-    ...list(jobs), h("p", null, `${jobs.length > 1 ? "Each" : "It"} returns to ${sources.size === 1 && jobs[0].source || "the queue that it came from"} with no attempts.`),
-    h("label", null, "Send to another queue instead (optional)", to),
+    ...list(jobs), h("p", null, `${jobs.length > 1 ? "Each" : "It"} returns to ${countBy(jobs, "source").length === 1 && jobs[0].source || "the queue that it came from"} with no attempts.`),
+    h("label", null, "Send to another queue instead (optional)", to), notes,
   ] });
 }
 

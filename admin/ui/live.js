@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Polling. All pages get their data through every(), so this module knows whether anything on the screen is out of date.
 
-/** @typedef {{ms: number, since: number, loaded: boolean, error: string}} Poll */
+/** @typedef {{fn: Function, ms: number, since: number, loaded: boolean, error: string}} Poll */
 
 /** How many milliseconds a refresh may be late before its data counts as old. */
 const patience = 4000;
@@ -25,7 +25,7 @@ const polls = new Set();
  * @returns {() => void} triggers an immediate run
  */
 export function every(ms, fn, signal) {
-  const poll = { ms, since: Date.now(), loaded: false, error: "" };
+  const poll = { fn, ms, since: Date.now(), loaded: false, error: "" };
   let timer = 0, running = false, again = false;
   const run = async () => {
     clearTimeout(timer);
@@ -51,9 +51,10 @@ export function every(ms, fn, signal) {
 /**
  * Returns why the page is out of date, and when its oldest part was loaded (0 for never). Returns null if the page is current.
  * The reason is "" if the page is old only because its tab was hidden.
+ * @param {Function} [fn] limits the check to the poll that runs this function
  */
-export function outdated() {
-  const late = [...polls].filter((p) => p.error || Date.now() - p.since > p.ms + patience);
+export function outdated(fn) {
+  const late = [...polls].filter((p) => (!fn || p.fn === fn) && (p.error || Date.now() - p.since > p.ms + patience));
   if (!late.length) return null;
   const times = late.filter((p) => p.loaded).map((p) => p.since);
   const paused = document.hidden || Date.now() - visibleSince < catchUp;

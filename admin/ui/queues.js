@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The page that lists all queues, and the page that lists the jobs or dead letters of one queue.
 import { at, orNull } from "./api.js";
-import { buttonMaker, eachTenantButton, queueBadges, queueButtons, tenantBadges, tenantButtons } from "./controls.js";
+import { buttonMaker, Controls, queueBadges, tenantBadges } from "./controls.js";
 import { count, duration, errorText, h, href, many, moment, render, since, znodeLink } from "./dom.js";
 import { enqueue } from "./enqueue.js";
 import { Filter } from "./filter.js";
@@ -81,6 +81,7 @@ function jobCounts(q, { values, after }) {
 /** Shows the jobs of one queue. @param {HTMLElement} page @param {Context} ctx @param {string} path */
 function queue(page, ctx, path) {
   const filter = new Filter(ctx), refresh = () => [table, finder, notes].forEach((part) => part.refresh()), button = buttonMaker(refresh);
+  const controls = new Controls(ctx, button, path);
   const scopeOf = (/** @type {import("./filter.js").Applied} */ { values }) => ({ path, tenant: values.tenant });
   /** The jobs whose boxes are ticked, by key, each with the cursor of the page that it is on. Curator can store several jobs under one key. @type {Map<string, {jobs: Job[], after: string}>} */
   const selected = new Map();
@@ -96,18 +97,24 @@ function queue(page, ctx, path) {
     }
   };
 
-  /** Returns the buttons that act on the selected jobs, and those that act on all jobs that match the filter. @param {JobPage} q @param {Asked} asked */
-  const bulkButtons = (q, asked) => {
-    const scope = scopeOf(asked), status = q.jobs.length ? asked.values.status : "", jobs = [...selected.values()].flatMap((s) => s.jobs);
-    const delayed = jobs.filter((job) => job.status === "delayed"), dead = jobs.filter((job) => job.source);
-    const anyDead = !!(q.tenant ?? q).deadLetters && (asked.values.status ?? "failed") === "failed";
-    const all = (/** @type {typeof purge} */ action, /** @type {string} */ of) => () => forAll(action, scope, of, asked.signal);
-    const some = (/** @type {typeof purge} */ action, /** @type {Job[]} */ which) => async () => await action(scope, which) && which.forEach((job) => selected.delete(keyOf(job)));
-    return [
+  /** Returns the buttons that act on all jobs that match the filter. @param {JobPage} q @param {Asked} asked */
+  const buttonsForAll = (q, asked) => {
+    const status = q.jobs.length ? asked.values.status : "", dead = (asked.values.status ?? "failed") === "failed" && (q.tenant ?? q).deadLetters;
+    const all = (/** @type {typeof purge} */ action, /** @type {string} */ of) => () => forAll(action, scopeOf(asked), of, asked.signal);
+    const its = q.tenant && dead && `its ${many(dead, "dead letter")}`;
+    return !ctx.may("write") ? [] : [
       ["retrying", "scheduled"].includes(status) && button("run-all", "Run all now", all(runNow, status)),
       ["retrying", "scheduled", "waiting"].includes(status) && button("delete-all", `Delete all ${status}`, all(purge, status), "danger"),
-      anyDead && button("redrive-all", "Redrive all", all(redrive, "failed")),
-      anyDead && button("purge", "Purge dead letters", all(purge, "failed"), "danger"),
+      !!dead && button("redrive-all", `Redrive ${its || "all"}`, all(redrive, "failed")),
+      !!dead && button("purge", `Purge ${its || "dead letters"}`, all(purge, "failed"), "danger"),
+    ];
+  };
+
+  /** Returns the buttons that act on the selected jobs. @param {Scope} scope */
+  const buttonsForSelected = (scope) => {
+    const jobs = [...selected.values()].flatMap((s) => s.jobs), delayed = jobs.filter((job) => job.status === "delayed"), dead = jobs.filter((job) => job.source);
+    const some = (/** @type {typeof purge} */ action, /** @type {Job[]} */ which) => async () => await action(scope, which) && which.forEach((job) => selected.delete(keyOf(job)));
+    return [
       delayed.length > 0 && button("run-selected", `Run ${count(delayed.length)} selected`, some(runNow, delayed)),
       dead.length > 0 && button("redrive-selected", `Redrive ${count(dead.length)} selected`, some(redrive, dead)),
       jobs.length > 0 && button("delete-selected", `Delete ${count(jobs.length)} selected`, some(purge, jobs), "danger"),
@@ -126,14 +133,16 @@ function queue(page, ctx, path) {
     ];
   };
 
-  /** Shows the tenant that the filter names. @param {import("./api.js").Tenant} t @param {Asked} asked */
-  const tenantCard = (t, { values: { tenant, status }, signal }) => h("article", { class: "card tenant" },
-    h("header", null, h("h2", null, "Tenant ", h("bdi", null, nameOf(tenant))), h("span", { class: "space" }), h("a", { href: hrefOf({ path }, { status }) }, "Clear filter")),
-    h("p", { class: "buttons" }, h("span", { "data-counts": true }, tenantCounts(t)), tenantBadges(t, "tenant ")),
-    h("p", { class: "buttons" }, ctx.may("write") && [
-      ...tenantButtons(button, path, t),
-      !status && button("delete-tenant", "Delete tenant", () => deleteTenant({ path, tenant }, signal), "danger"), // it acts on jobs in every state
-    ]));
+  /** Shows the tenant that the filter names, with all buttons that act on it. @param {import("./api.js").Tenant} t @param {JobPage} q @param {Asked} asked */
+  const tenantCard = (t, q, asked) => {
+    const { tenant, status } = asked.values;
+    return h("article", { class: "card tenant" },
+      h("header", null, h("h2", null, "Tenant ", h("bdi", null, nameOf(tenant))), h("span", { class: "space" }), h("a", { href: hrefOf({ path }, { status }) }, "Clear filter")),
+      h("p", { class: "buttons" }, h("span", { "data-counts": true }, tenantCounts(t)), tenantBadges(t, "tenant ")),
+      controls.elsewhere(tenant),
+      h("p", { class: "buttons" }, controls.tenantButtons(t, q), buttonsForAll(q, asked),
+        controls.offered && !status && button("delete-tenant", "Delete tenant", () => deleteTenant({ path, tenant }, asked.signal), "danger"))); // it acts on jobs in every state
+  };
 
   const row = (/** @type {Job} */ job, /** @type {JobPage} */ q, /** @type {Asked} */ asked) => {
     const now = Date.parse(q.now), enqueued = job.enqueued ?? job.created, znode = `${path}${q.layout === "kazoo" ? "/entries" : ""}/${job.name.replace(/\.[0-9a-f]+$/, "")}`;
@@ -159,17 +168,18 @@ function queue(page, ctx, path) {
     filter,
     columns: (/** @type {JobPage} */ q) => ["Job", ...(hasTenants(q) ? ["Tenant"] : []), "State", "Age", "Attempts", "Error", ""],
     summary: (/** @type {JobPage} */ q, asked) => [
-      q.tenant && tenantCard(q.tenant, asked),
+      q.tenant && tenantCard(q.tenant, q, asked),
       h("p", { class: "fine" }, jobCounts(q, asked)),
       h("span", { class: "buttons" }, queueBadges(q)),
-      h("span", { class: "buttons" }, ctx.may("write") && q.layout === "kazoo" && !q.tenant && // these buttons affect all tenants
-        [...queueButtons(button, path, q), (hasTenants(q) || !!q.tenantLimit) && eachTenantButton(button, path, asked.signal)]),
-      h("span", { class: "buttons" }, ctx.may("write") && bulkButtons(q, asked)),
+      h("span", { class: "buttons" }, q.layout === "kazoo" && !q.tenant && // these buttons affect all tenants
+        [...controls.queueButtons(q), (hasTenants(q) || !!q.tenantLimit) && controls.eachTenantButton(q)]),
+      h("span", { class: "buttons" }, !q.tenant && buttonsForAll(q, asked), buttonsForSelected(scopeOf(asked))),
     ],
     empty: "There are no jobs.",
-    unmatched: (q) => q.tenant?.items === 0 && "This queue has no jobs of this tenant. The name must match exactly.",
+    unmatched: (q) => q.tenant?.items === 0 && ["No job of this tenant is waiting, scheduled or running. ", h("span", { class: "spelling" }, "The name must match exactly.")],
     rows: (q, asked) => {
       reselect(q, asked);
+      controls.update(q);
       return q.jobs.map((job) => row(job, q, asked));
     },
   });

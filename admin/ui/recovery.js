@@ -21,7 +21,7 @@ function confirmRecovery(plan) {
   const body = [
     h("p", null, `${many(plan.survivors.length, "survivor")} will continue from the log of ${plan.source}. The voters will be ${plan.voters.join(", ")}.`),
     h("p", null, `Writes after zxid ${plan.zxid} (${moment(plan.time)}) may be lost, although they were acknowledged.`),
-    h("p", null, `All sessions end. New ones wait for the longest session timeout, which is at most ${duration(plan.waitMs / 1000)}. If you enter too little, a lock may get a second holder.`),
+    h("p", null, `All sessions end. New ones wait for the longest session timeout, which is at most ${duration(plan.waitMs / 1000)}. If you enter too little, a lock may get a second holder. If the survivors know of a session with a longer timeout than you enter, new sessions wait for that long instead.`),
     h("label", null, "Longest session timeout, in seconds", wait),
     h("label", { class: "check" }, h("input", { name: "stopped", type: "checkbox", required: true }), `These members have stopped, and are not just partitioned: ${plan.lost.join(", ") || "none"}`),
   ];

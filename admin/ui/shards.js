@@ -13,7 +13,7 @@ import { pagedTable, total } from "./table.js";
 /** The class of each state's badge. @type {{[state: string]: string}} */
 const badges = { serving: "chip leader", loading: "chip lock", unowned: "chip bad" };
 
-const unservedHref = (/** @type {string} */ path) => `${href("shards", path)}?unserved`;
+export const unservedHref = (/** @type {string} */ path) => `${href("shards", path)}?unserved`;
 
 /** Sums up a Partitioner's shards, with a link to the unserved ones. @param {string} path @param {ShardCounts} [c] */
 export const shardCounts = (path, c) => (!c ? ["No shards can be read"] : [

@@ -33,14 +33,15 @@ export const total = (page, noun, nouns) => h("p", { class: "fine" }, many(page.
  * @param {string} of.route
  * @param {Filter} [of.filter] is needed only if other parts of the page depend on the filter too
  * @param {Values | ((values: Values) => Values)} [of.query] are further query parameters, or a function that returns all of them for a filter, including the page's size
+ * @param {(signal: AbortSignal) => Promise<Partial<Answer>>} [of.also] reads further fields for the answer
  * @param {string[] | ((answer: Answer, asked: Asked) => string[])} of.columns
  * @param {(answer: Answer, asked: Asked) => HTMLElement[]} of.rows
  * @param {(answer: Answer, asked: Asked) => Child | Child[]} of.summary is shown above the table
  * @param {string} of.empty is shown instead of the table if there are no rows
- * @param {(answer: Answer, asked: Asked) => string | false} [of.unmatched] explains why nothing matches the filter
+ * @param {(answer: Answer, asked: Asked) => Child | Child[]} [of.unmatched] explains why nothing matches the filter
  * @returns {{refresh: () => void, filter: (label: string) => HTMLElement}} filter creates a search box for the parameter match
  */
-export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, columns, rows, summary, empty, unmatched }) {
+export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, also, columns, rows, summary, empty, unmatched }) {
   /** The cursor at which each page starts, from the first page to the current one. @type {string[]} */
   let cursors = history.state?.cursors ?? [""];
   const turn = (/** @type {string[]} */ to) => {
@@ -48,7 +49,7 @@ export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, 
     remember({}, { cursors });
   };
   const turnButton = (/** @type {string} */ label, /** @type {string[] | false} */ to) =>
-    h("button", { "data-turn": label.toLowerCase(), disabled: !to, onclick: () => { if (to) turn(to); refresh(); } }, label);
+    h("button", { "data-turn": label.toLowerCase(), "data-repeats": true, disabled: !to, onclick: () => { if (to) turn(to); refresh(); } }, label);
 
   const view = (/** @type {Answer} */ answer, /** @type {Asked} */ asked, /** @type {string[]} */ shown) => {
     const body = rows(answer, asked), { next } = answer, later = shown.length > 1, titles = Array.isArray(columns) ? columns : columns(answer, asked);
@@ -67,7 +68,7 @@ export function pagedTable(into, ctx, { route, filter = new Filter(ctx), query, 
   const refresh = filter.follow(2000, into, ({ values, signal }) => {
     const shown = cursors, after = shown.at(-1) ?? "";
     const params = new URLSearchParams({ ...(typeof query === "function" ? query(values) : { ...query, ...values, limit: String(pageSize) }), ...(after && { after }) });
-    return get(`${route}?${params}`, signal).then((answer) => view(answer, { values, signal, after }, shown), failed);
+    return Promise.all([get(`${route}?${params}`, signal), also?.(signal)]).then(([answer, more]) => view({ ...answer, ...more }, { values, signal, after }, shown), failed);
   }, () => h("p", { class: "empty", role: "status" }, "Loading…"));
   return { refresh, filter: (label) => filter.search("match", label) };
 }

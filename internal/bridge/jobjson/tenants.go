@@ -7,6 +7,8 @@ import (
 	"errors"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/layout"
+	"github.com/zk/zk/internal/util/zkpath"
 	"github.com/zk/zk/recipes"
 )
 
@@ -40,6 +42,18 @@ func HasStoppedTenants(ctx context.Context, q *recipes.Queue[[]byte]) (bool, err
 		return false, nil
 	}
 	return len(page) > 0, err
+}
+
+// LacksOwnLimit reports whether a tenant of q is known to have no limit of its
+// own. recipes.TenantStats does not tell such a limit from the queue's.
+func LacksOwnLimit(ctx context.Context, q *recipes.Queue[[]byte], tenant string) bool {
+	s, err := q.Session.Session(ctx)
+	if err != nil {
+		return false
+	}
+	dir := zkpath.Join(q.Path, layout.QueueTenants)
+	data, _, err := s.GetString(ctx, zkpath.Join(dir, layout.TenantLimit+layout.EscapeField(tenant)))
+	return errors.Is(err, zk.ErrNoNode) || data == "0 0" // a pause without a limit
 }
 
 // DeleteTenant calls recipes.Tenant.Delete with the dead-letter queues at the

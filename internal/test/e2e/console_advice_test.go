@@ -76,7 +76,12 @@ func TestConsoleAdvisesOnFailingMembers(t *testing.T) {
 	}
 	b.fits("transfer-given-up")
 
+	b.click(card(leader) + "button.danger")
+	b.shows("dialog .note", "serves this console")
+	b.fits("remove-this-member")
+	b.dismiss()
 	b.click(card(other) + "button.danger")
+	b.lacks("dialog", "this console")
 	b.submit()
 	b.shows("dialog .bad", "restart or remove the unreachable ones first")
 	b.lacks("dialog", "force")
@@ -98,7 +103,8 @@ func TestConsoleAdvisesOnFailingMembers(t *testing.T) {
 	b.shows("dialog", "may lack recent writes")
 	b.fits("backup-own-copy")
 	b.confirm()
-	waitFor(t, "a backup file", func() bool { return len(must(filepath.Glob(downloads+"/zk-*.backup"))(t)) == 1 })
+	waitFor(t, "a backup file", func() bool { return len(must(filepath.Glob(downloads+"/zk-*-maybe-stale.backup"))(t)) == 1 })
+	b.shows(".toast.bad", "may lack recent writes")
 }
 
 // A save or an enqueue that cannot succeed says what to do, and a path that the
@@ -211,5 +217,10 @@ func TestConsoleNavigationFits320Pixels(t *testing.T) {
 	b.open("/read/#/schedules")
 	b.shows("#nav [aria-current]", "Schedules")
 	b.screenshot("navigation-320")
+	b.until(`[...document.querySelectorAll("#nav a")].every((a) => a.lastChild.offsetWidth < a.offsetWidth && a.offsetTop === a.parentNode.firstChild.offsetTop)`)
+
+	// A browser's setting for large text overrules the size of the font.
+	b.do(chromedp.Evaluate(`document.querySelectorAll("#nav a").forEach((a) => a.style.fontSize = "18px")`, nil))
+	b.screenshot("navigation-320-large")
 	b.until(`[...document.querySelectorAll("#nav a")].every((a) => a.lastChild.offsetWidth < a.offsetWidth)`)
 }

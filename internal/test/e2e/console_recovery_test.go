@@ -42,13 +42,18 @@ func TestConsoleRecoversQuorum(t *testing.T) {
 	b.do(chromedp.Click(".bar button.danger", chromedp.ByQuery))
 	b.shows("dialog", "Writes after zxid 0x")
 	b.shows("dialog", "not just partitioned: m0, m1")
+	b.shows("dialog", "a longer timeout than you enter")
 	b.screenshot("recovery")
 	b.do(chromedp.Click("dialog button.danger", chromedp.ByQuery))
 	if !eval[bool](b, `!!document.querySelector("dialog[open]")`) {
 		t.Fatal("the dialog does not wait for the confirmation")
 	}
 	b.do(chromedp.Click("dialog [name=stopped]", chromedp.ByQuery), chromedp.Click("dialog button.danger", chromedp.ByQuery))
-	b.shows(".members", "One voter")
+	b.shows(".members .note", "no session can open for about 1 min")
+	b.until(`document.querySelectorAll(".member").length === 1`)
+	b.open("#/")
+	b.shows(".hero.bad", "no session can open for about 1 min")
+	b.fits("recovered")
 	if err := m.Ready(t.Context()); err != nil {
 		t.Error(err)
 	}

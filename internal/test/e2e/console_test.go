@@ -173,6 +173,13 @@ func (b *browser) confirm() {
 	b.gone("dialog")
 }
 
+// dismiss closes the open dialog without confirming it.
+func (b *browser) dismiss() {
+	b.Helper()
+	b.do(chromedp.KeyEvent(kb.Escape))
+	b.gone("dialog")
+}
+
 // fill replaces the value of a field, as typing would.
 func (b *browser) fill(selector, value string) {
 	b.Helper()

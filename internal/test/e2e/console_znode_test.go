@@ -301,3 +301,14 @@ func TestConsoleDeletesUnreadableZnodes(t *testing.T) {
 		}
 	}
 }
+
+func TestConsoleDoesNotWrapHex(t *testing.T) {
+	t.Parallel()
+	m, b := consoleOf(t)
+	put(t, m, "/binary", "\xff123456789abcdef")
+	b.do(chromedp.EmulateViewport(390, 800))
+	b.open("/read/#/tree/binary")
+	b.shows(".data pre", "ff 31")
+	b.until(`document.querySelector(".data pre").clientHeight < 30`)
+	b.fits("hex")
+}

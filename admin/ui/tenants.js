@@ -114,7 +114,7 @@ export function deleteTenant(scope, signal) {
   const tenantIn = async (/** @type {string} */ path) => (await get(routeOf({ ...scope, path }, "queues", { limit: "1" }), signal)).tenant;
   const load = async () => {
     const [tenant, found] = await Promise.all([tenantIn(scope.path), deadLetters(scope, signal)]);
-    return { ...found, tenant, there: await Promise.all(found.queues.map((q) => tenantIn(q.path))) };
+    return { tenant, ...found, there: await Promise.all(found.queues.map((q) => tenantIn(q.path))) };
   };
   return prepare("Looking for the tenant's jobs and dead letters…", load, ({ tenant, queues, complete, there }) => {
     const settings = tenant.paused || tenant.heldUntil || (tenant.limit && !tenant.limitInherited);

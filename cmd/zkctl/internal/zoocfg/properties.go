@@ -78,14 +78,9 @@ func parseSettings(f textfile.File) (list []Setting, err error) {
 	if valid := strings.ToValidUTF8(f.Text, ""); utf8.RuneCountInString(valid) == len(valid) {
 		loader.Encoding = properties.ISO_8859_1
 	}
-	// Java allows a backslash at the very end, but the loader needs a newline
-	// after it.
-	all, err := loader.LoadBytes([]byte(f.Text + "\n"))
+	all, err := load(&loader, f)
 	if err != nil {
-		// The loader's own message may quote a password. These are the only two
-		// things that it rejects.
-		return nil, exit.Usagef(`%s: a \u lacks its four hex digits (write / or \\ in a path), `+
-			"or a line has no key (a comment begins with #)", f.Name)
+		return nil, err
 	}
 	for _, key := range all.Keys() {
 		s := Setting{Key: trim(key), Value: trim(all.GetString(key, "")), File: f.Name}
@@ -98,6 +93,33 @@ func parseSettings(f textfile.File) (list []Setting, err error) {
 		list = append(list, s)
 	}
 	return list, nil
+}
+
+// load parses f. If it fails, the error has the number of the line, but not the
+// loader's own message, which may quote a password.
+func load(loader *properties.Loader, f textfile.File) (*properties.Properties, error) {
+	// Java allows a backslash at the very end, but the loader needs a newline
+	// after it.
+	lines := strings.Split(f.Text+"\n", "\n")
+	for {
+		all, err := loader.LoadBytes([]byte(strings.Join(lines, "\n")))
+		if err == nil {
+			return all, nil
+		}
+		var n int
+		if _, err := fmt.Sscanf(err.Error(), "properties: Line %d:", &n); err != nil || n < 1 || n > len(lines) {
+			return nil, exit.Usagef("%s is not in Java's properties format", f.Name)
+		}
+		// The loader rejects only a missing key and a bad \u.
+		switch line := trim(lines[n-1]); {
+		case strings.HasPrefix(line, "=="): // part of a heading, which ZooKeeper ignores
+			lines[n-1] = ""
+		case strings.HasPrefix(line, "=") || strings.HasPrefix(line, ":"):
+			return nil, exit.Usagef("%s, line %d: it has no key (a comment begins with #)", f.Name, n)
+		default:
+			return nil, exit.Usagef(`%s, line %d: a \u lacks its four hex digits (write / or \\ in a path)`, f.Name, n)
+		}
+	}
 }
 
 // trim removes white space and control characters, as ZooKeeper does.

@@ -28,9 +28,11 @@ func TestPropertiesSyntax(t *testing.T) {
 		"a=1\n\ufeffb=2":                          "a=1|b=2|",
 		"\xff\xfea\x00=\x001\x00":                 "a=1|",
 
-		"a=1\n# b\n\n  dataDir = C:\\users\nc=2": `zoo.cfg: a \u lacks`,
-		"a=1\\\n2\nb:3\\\n  \\u12":               `zoo.cfg: a \u lacks`,
-		"password\n  =hunter2":                   "a line has no key",
+		"a=1\n# b\n\n  dataDir = C:\\users\nc=2": `zoo.cfg, line 4: a \u lacks`,
+		"a=1\\\n2\nb:3\\\n  \\u12":               `zoo.cfg, line 3: a \u lacks`,
+		"password\n  =hunter2":                   "zoo.cfg, line 2: it has no key",
+		"# a\n====\nb=1\\\n==\n == c ==\nd=2":    "b=1==|d=2|",
+		"====\n# Z\xfcrich\n:":                   "zoo.cfg, line 3: it has no key",
 		"a=Z\xfcrich\nb=Zürich":                  "zoo.cfg: a: a character cannot be decoded: save the file as UTF-8",
 		`a=\ud83d\ude00`:                         "zoo.cfg: a: a character cannot be decoded",
 	} {

@@ -16,28 +16,45 @@ type Codec[T any] interface {
 	Decode([]byte) (T, error)
 }
 
-// Copy returns a copy of x that the caller may modify. If DeepCopy would leave
-// stored data shared, Copy encodes and decodes x instead. It keeps the result of
-// DeepCopy if the codec fails or changes the value, for example by hiding a
-// password.
-func Copy[T any](x T, codec Codec[T]) T {
-	own, whole := DeepCopy(x)
-	if whole {
+// Copier returns a function that makes copies of x, which its callers may modify.
+// If DeepCopy would leave stored data shared, the function decodes the encoding
+// of x instead, unless the codec fails or changes the value, for example by
+// hiding a password.
+func Copier[T any](x T, codec Codec[T]) func() T {
+	var data []byte
+	byFields := func() T {
+		own, _ := DeepCopy(x)
 		return own
 	}
-	var decoded T
-	err := fault.CatchPanic(func() error { // a program that only reads may never have called Encode
-		data, err := codec.Encode(x)
-		if err == nil {
-			decoded, err = codec.Decode(bytes.Clone(data))
+	byCodec := func() T {
+		if decoded, err := codec.Decode(bytes.Clone(data)); err == nil {
+			return decoded
+		}
+		return byFields()
+	}
+	if _, whole := DeepCopy(x); whole {
+		return byFields
+	}
+	faithful := false
+	fault.CatchPanic(func() (err error) { // a program that only reads may never have called Encode
+		if data, err = codec.Encode(x); err == nil {
+			// Equal protobuf messages can differ in their bookkeeping.
+			faithful = reflect.DeepEqual(byCodec(), x) || payload.HoldsMessage(reflect.TypeOf(x))
 		}
 		return err
 	})
-	// Equal protobuf messages can differ in their bookkeeping.
-	if err == nil && (reflect.DeepEqual(decoded, x) || payload.HoldsMessage(reflect.TypeOf(x))) {
-		return decoded
+	if faithful {
+		return byCodec
 	}
-	return own
+	return byFields
+}
+
+// Copy returns one copy of x, as the result of Copier does.
+func Copy[T any](x T, codec Codec[T]) T {
+	if own, whole := DeepCopy(x); whole {
+		return own
+	}
+	return Copier(x, codec)()
 }
 
 // DeepCopy returns a copy of x that has its own maps, slices and pointers. Data
@@ -109,7 +126,7 @@ func (c *copier) unshareStruct(v reflect.Value) {
 			c.unshare(f)
 		case mustEnter(v, i):
 			c.unshare(reflect.NewAt(f.Type(), f.Addr().UnsafePointer()).Elem())
-		case !f.IsZero():
+		case !skipped && !f.IsZero():
 			skipped = true
 		}
 	}

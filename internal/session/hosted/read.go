@@ -33,6 +33,7 @@ func (s *Session) Sync(ctx context.Context, at session.Target, opt session.ReadO
 				return at.Reject(state.ErrClusterMismatch, why)
 			}
 		}
+		return s.abandoned.Await(ctx, at)
 	}
 	return nil
 }

@@ -30,6 +30,7 @@ type Session struct {
 	watcher    watch.Watcher
 	events     *watch.Receiver // receives a listener's watch events; nil without Config.Events
 	closedAt   atomic.Int64    // zxid of the request that closed the session
+	abandoned  session.Abandoned
 
 	revival revival // used only by the heartbeater
 

@@ -56,7 +56,11 @@ func (s *Session) Submit(ctx context.Context, t session.Txn, late func(state.Out
 	if late != nil {
 		explained = func(out state.Outcome, err error) { late(s.Explain(steps, guards, out), err) }
 	}
-	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, s.newCall(raw), explained)
+	c := s.newCall(raw)
+	out, err := s.m.Ensemble.Writes.Submit(ctx, t.Op, t.Path, c, explained)
+	if err != nil && zkerr.MaybeApplied(err) {
+		s.abandoned.Add(c.Done)
+	}
 	return s.Explain(steps, guards, out), err
 }
 

@@ -348,6 +348,7 @@ func (l *Link) leaveWrite(ctx context.Context, c *call, late func(state.Outcome,
 	case l.calls[c.ID] == nil:
 	case c.sent:
 		c.late = late
+		l.abandoned.Add(c.done)
 		return state.Outcome{}, gone
 	default:
 		l.completeLocked(c, nil, gone)

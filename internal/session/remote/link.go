@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/session"
 	"github.com/zk/zk/internal/session/watch"
 	"github.com/zk/zk/internal/state"
 	"github.com/zk/zk/internal/zkerr"
@@ -82,6 +83,8 @@ type Link struct {
 	maxRequest  int // the request size limit of the most recent member
 
 	viewsTaken, syncsTaken, pagesTaken atomic.Uint64 // count requests that were not throttled; see callWhenRoom
+
+	abandoned session.Abandoned // locks itself
 }
 
 // connection holds the Link's state for one connection to a member.

@@ -166,3 +166,33 @@ func TestAClientsFeedStaysStaleWithoutALease(t *testing.T) {
 		}
 	})
 }
+
+// A caller that undoes a write that has timed out must not read that there is
+// nothing to undo (P6).
+func TestLinearizableReadWaitsForAnAbandonedWrite(t *testing.T) {
+	rig.Bubble(t, 3, zktest.Config{}, func(t *testing.T, ctx context.Context, c *zktest.Cluster) {
+		m := c.Member(rig.Settled(t, ctx, c))
+		other := rig.Session(t, ctx, m)
+		for path, s := range map[string]*zk.Session{"/member": rig.Session(t, ctx, m), "/client": rig.RemoteSession(t, ctx, c, "client")} {
+			within := func(d time.Duration) context.Context {
+				ctx, cancel := context.WithTimeout(ctx, d)
+				t.Cleanup(cancel)
+				return ctx
+			}
+			rig.Quiesce(t, ctx, c)
+			for i := range c.Len() {
+				c.StallDisk(i, 900*time.Millisecond)
+			}
+			if _, err := s.Create(within(300*time.Millisecond), path, nil, zk.Persistent); !zk.MaybeApplied(err) {
+				t.Fatalf("%s: got %v, want an unknown outcome", path, err)
+			}
+			must(t, other.Sync(within(100*time.Millisecond)))
+			_, _, err := s.Exists(within(100*time.Millisecond), path)
+			must(t, err)
+			rig.Wants(t, s.Sync(within(100*time.Millisecond)), zk.ErrUnavailable, context.DeadlineExceeded)
+			if _, found, err := s.Sub("/").Exists(ctx, path, zk.Linearizable); !found {
+				t.Errorf("%s: the read misses the write: %v", path, err)
+			}
+		}
+	})
+}

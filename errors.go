@@ -128,7 +128,8 @@ const (
 	// discovered a second, larger one (see Member.Health) and rejects writes.
 	// Such a rejection also matches ErrSuspended, so recipes.Again retries it.
 	// In addition, if Member.RecoverQuorum has rebuilt the ensemble without a
-	// member, writes on that member fail with this code.
+	// member, writes on that member fail with this code. In both cases,
+	// Member.Backup returns it too.
 	ErrClusterMismatch Code = -1002
 	// ErrTooLarge means that a value, ACL or transaction exceeds its limit.
 	ErrTooLarge Code = -1003

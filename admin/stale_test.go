@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -41,14 +43,31 @@ func TestYieldingEnsembleDoesNotAnswerForTheOther(t *testing.T) {
 			{"POST", "purge/q", `{"status": "waiting"}`},
 			{"PATCH", "queues/q", `{"paused": false}`},
 			{"GET", "znodes/q?consistency=linearizable", ""},
+			{"GET", "backup", ""},
 		} {
 			if got := ask(h, r[0], "/api/v1/"+r[1], r[2]); as[problem](t, got).Code != "ClusterMismatch" {
 				t.Errorf("%s %s: status %d, want ClusterMismatch: %s", r[0], r[1], got.StatusCode, got.body)
 			}
 		}
 		ask(h, "GET", "/api/v1/znodes/", "").wants(t, 200, "")
-		ask(h, "GET", "/api/v1/backup", "").wants(t, 200, "")
+		w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
+		local := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { h.ServeHTTP(w, r) })
+		ask(local, "GET", "/api/v1/backup?consistency=local", "")
+		if w.Code != 200 || w.Body.Len() == 0 || !w.deadline.IsZero() {
+			t.Errorf("the local copy has status %d and %d bytes, and the deadline %v, want it whole", w.Code, w.Body.Len(), w.deadline)
+		}
 	})
+}
+
+// deadlineRecorder also records the write deadline, by which a response is aborted.
+type deadlineRecorder struct {
+	*httptest.ResponseRecorder
+	deadline time.Time
+}
+
+func (w *deadlineRecorder) SetWriteDeadline(t time.Time) error {
+	w.deadline = t
+	return nil
 }
 
 func TestBackupFailsIfLaggingMemberStops(t *testing.T) {

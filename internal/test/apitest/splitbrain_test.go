@@ -124,8 +124,8 @@ func TestSmallerEnsembleAcknowledgesNoWrite(t *testing.T) {
 
 			var backup bytes.Buffer
 			_, err = m.Backup(ctx, &backup)
-			must(t, err)
-			wantYielded(t, "a restore", m.Restore(ctx, &backup))
+			wantYielded(t, "a backup", err)
+			wantYielded(t, "the restore of that backup, which is whole", m.Restore(ctx, &backup))
 			wantYielded(t, "Sync", local.Sync(ctx))
 			_, _, err = local.Get(ctx, "/lost")
 			rig.Wants(t, err, zk.ErrNoNode)

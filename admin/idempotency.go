@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
-	"github.com/zk/zk/internal/util/zkpath"
+	"github.com/zk/zk/internal/bridge/quota"
 	"github.com/zk/zk/recipes"
 )
 
@@ -227,17 +227,17 @@ func serveFirst(c *call, a *response, data []byte) error {
 // it gets one that stands for the request's Idempotency-Key.
 //
 // The header must not make an enqueue fail, so the job gets no such key if the
-// key would use up a quota, or if the ensemble or an ACL rejects it.
+// key would use up an enforced quota, or if the ensemble or an ACL rejects it.
 func enqueueOnce(c *call, q *rawQueue, data []byte, opt recipes.EnqueueOptions) (added bool, err error) {
 	ctx := c.r.Context()
 	if c.r.Header.Get("Idempotency-Key") == "" || opt.Key != "" || opt.Window != 0 {
 		return q.Enqueue(ctx, data, opt)
 	}
-	limited, err := hasQuota(ctx, q)
+	s, err := q.Session.Session(ctx)
 	if err != nil {
 		return false, err
 	}
-	if !limited {
+	if !quota.Enforced(s.Context(), q.Path) {
 		keyed := opt
 		keyed.Key, keyed.Window = jobKey(c, q.Path, data), responseTTL
 		added, err = q.Enqueue(ctx, data, keyed)
@@ -274,21 +274,4 @@ func jobKey(c *call, queue string, data []byte) string {
 		add(a.Scheme, string(id))
 	}
 	return hex.EncodeToString(sum.Sum(nil)[:16])
-}
-
-// hasQuota reports whether a quota covers the queue (DM-73).
-func hasQuota(ctx context.Context, q *rawQueue) (bool, error) {
-	s, err := q.Session.Session(ctx)
-	if err != nil {
-		return false, err
-	}
-	for path := q.Path; path != "/"; path = zkpath.Parent(path) {
-		switch _, found, err := s.Exists(ctx, reservedPath+"/quota"+path+"/zookeeper_limits"); {
-		case found || errors.Is(err, zk.ErrNoAuth): // only a znode that exists has an ACL
-			return true, nil
-		case err != nil:
-			return false, err
-		}
-	}
-	return false, nil
 }

@@ -56,7 +56,7 @@ func TestIdempotencyKeyReplaysResponse(t *testing.T) {
 		same(refused, ask(h, "DELETE", at+"none", "", "Idempotency-Key", "2"))
 		same(ask(h, "POST", "/api/v1/txn", `{"ops":[{"op":"create","path":"/t-","sequential":true}]}`, "Idempotency-Key", "3").wants(t, 200, ""),
 			ask(h, "POST", "/api/v1/txn", `{"ops":[{"op":"create","path":"/t-","sequential":true}]}`, "Idempotency-Key", "3"))
-		same(ask(h, "POST", "/api/v1/locks/l?ttl=1h", "", "Idempotency-Key", "4").wants(t, 200, ""), ask(h, "POST", "/api/v1/locks/l?ttl=1h", "", "Idempotency-Key", "4"))
+		same(ask(h, "POST", "/api/v1/locks/l?ttl=2m", "", "Idempotency-Key", "4").wants(t, 200, ""), ask(h, "POST", "/api/v1/locks/l?ttl=2m", "", "Idempotency-Key", "4"))
 		ask(h, "PUT", at+"q", "", "Idempotency-Key", strings.Repeat("x", maxKey+1)).wants(t, 400, "BadRequest")
 
 		time.Sleep(responseTTL - time.Second)
@@ -176,5 +176,26 @@ func TestIdempotencyKeyMakesNoEnqueueFail(t *testing.T) {
 				ask(h, "POST", "/api/v1/queues/shop/mail"+row.query, "7", "Idempotency-Key", strconv.Itoa(i)).wants(t, 201, "")
 			}
 		})
+	}
+}
+
+func TestOnlyAnEnforcedQuotaKeepsTheKeyFromBeingStored(t *testing.T) {
+	const soft, hard = "count=1000,bytes=-1", "count=-1,bytes=-1=;countHardLimit=1000"
+	for _, row := range []struct {
+		limits  string
+		enforce bool
+		jobs    int
+	}{{soft, true, 1}, {hard, false, 1}, {hard, true, 2}} {
+		ctx, m, s := single(t, zk.Config{EnforceQuota: row.enforce})
+		_, err := s.Txn(ctx, zk.OpCreate("/shop", nil, zk.Persistent), zk.OpCreate("/zookeeper/quota/shop", nil, zk.Persistent),
+			zk.OpCreate("/zookeeper/quota/shop/zookeeper_limits", []byte(row.limits), zk.Persistent),
+			zk.OpCreate("/zookeeper/quota/shop/zookeeper_stats", []byte("count=0,bytes=0"), zk.Persistent))
+		must(t, err)
+		for range 2 { // a new handler remembers no response, like that of another member
+			ask(&Handler{Member: m, Auth: Local(Write)}, "POST", "/api/v1/queues/shop/mail", "1", "Idempotency-Key", "k")
+		}
+		if n, err := recipes.NewQueue[int](m, "/shop/mail").Len(ctx); n != row.jobs {
+			t.Errorf("%+v: got %d jobs, %v", row, n, err)
+		}
 	}
 }

@@ -12,8 +12,9 @@
 //   - shardjson is the JSON in which they show shards.
 //   - backdate tells a queue when a job entered the SQL outbox.
 //   - nocopy saves the ZooKeeper port a copy of the data that it reads.
+//   - quota tells the REST API whether its member enforces a quota.
 //
 // Of the other internal packages, they may import only those in util and
-// platform. The engine imports layout, shutdown, watchqueue and nocopy, so
-// these four must not import the public packages either.
+// platform. The engine imports layout, shutdown, watchqueue, nocopy and quota,
+// so these five must not import the public packages either.
 package bridge

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/zk/zk/internal/bridge/quota"
 	"github.com/zk/zk/internal/bridge/shutdown"
 	"github.com/zk/zk/internal/ensemble"
 	"github.com/zk/zk/internal/platform/hostclock"
@@ -59,7 +60,7 @@ type Manager struct {
 	cfg         Config
 	clock       hostclock.Clock
 	heartbeater heartbeater
-	leaseParent context.Context // parent of the leases' contexts; links recipes to graceful shutdown
+	leaseParent context.Context // parent of the leases' contexts; has the values of package bridge
 	leaving     atomic.Bool     // Shutdown or Leave is under way, so no session may be opened
 
 	suspended, tooShort, tooLong logging.Limit // rate limits for warnings
@@ -70,7 +71,7 @@ type Manager struct {
 func NewManager(cfg Config, parts Parts) *Manager {
 	m := &Manager{Parts: parts, cfg: cfg}
 	m.clock.Start(cfg.Now)
-	m.leaseParent = shutdown.NewContext(context.Background(), parts.Ensemble.Needs)
+	m.leaseParent = shutdown.NewContext(quota.NewContext(context.Background(), m.enforcesQuota), parts.Ensemble.Needs)
 	m.heartbeater = heartbeater{
 		ensemble: parts.Ensemble, replica: parts.Replica, clock: &m.clock, log: parts.Log,
 		interval: cfg.SessionTimeout / 3, wake: make(chan struct{}, 1),

@@ -97,9 +97,13 @@ func (s *Session) fillInACLs(steps []state.Op) {
 // hasSpare reports whether there is space to spare at path, as
 // layout.ACLIfSpare defines it.
 func (s *Session) hasSpare(path string) bool {
-	var limited bool
-	s.m.Replica.ReadAny(func(t *state.State) { limited = s.m.cfg.EnforceQuota && t.HasHardQuota(path) })
-	return !limited && s.m.Ensemble.Space.HasSpare()
+	return !s.m.enforcesQuota(path) && s.m.Ensemble.Space.HasSpare()
+}
+
+// enforcesQuota reports whether a quota can reject writes at path.
+func (m *Manager) enforcesQuota(path string) (enforced bool) {
+	m.Replica.ReadAny(func(t *state.State) { enforced = m.cfg.EnforceQuota && t.HasHardQuota(path) })
+	return enforced
 }
 
 func (s *Session) copyParentACL(to *state.Op, derive func(parent []state.ACL) []state.ACL) {

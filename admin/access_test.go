@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"context"
 	"errors"
 	"net/http"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/recipes"
+	"github.com/zk/zk/wire"
 )
 
 // The handler works under the pattern of a ServeMux, and under any prefix that the caller strips.
@@ -165,6 +168,33 @@ func TestMetricsNeedALoginFromAPublicAddress(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestForwardedScrapeNeedsALoginForPaths(t *testing.T) {
+	ctx, m, s := single(t, zk.Config{})
+	server := &wire.Server{Member: m}
+	defer server.Close()
+	must(t, server.Ready(ctx))
+	must(t, recipes.NewQueue[int](m, "/acme/mail").Put(ctx, 1))
+	must(t, recipes.NewLock(m, "/acme/lock").Do(ctx, func(context.Context, *recipes.Held) error { return nil }))
+	_, err := s.Create(ctx, "/zookeeper/quota/acme/zookeeper_limits", []byte("count=50"), zk.Parents)
+	must(t, err)
+	h := &Handler{Member: m, ZooKeeper: server, Auth: Password("scraper", "password", Caller{})}
+	check := func(hidden bool, headers ...string) {
+		t.Helper()
+		body := ask(h, "GET", "/metrics", "", headers...).wants(t, 200, "").body
+		got := series(t, body)
+		if strings.Contains(body, "acme") == hidden || (got[`zk_warning{about="proxy"}`] == "1") != hidden ||
+			got["zk_znodes"] == "" || got["znode_count"] == "" {
+			t.Errorf("%q: want a warning instead of the paths: %v, got:\n%s", headers, hidden, body)
+		}
+	}
+	check(false, "From", "10.0.0.9:4000")
+	for _, name := range []string{"X-Forwarded-For", "X-Real-IP", "Forwarded"} {
+		check(true, name, "10.0.0.9")
+		check(true, name, "unknown", "Authorization", "Basic c2NyYXBlcjp3cm9uZw==")
+		check(false, name, "10.0.0.9", "Authorization", "Basic c2NyYXBlcjpwYXNzd29yZA==")
 	}
 }
 

@@ -18,12 +18,12 @@ import (
 // serveMetrics responds with the metrics in version 0.0.4 of Prometheus' text
 // format.
 func serveMetrics(c *call) error {
-	var b bytes.Buffer
-	if err := c.h.WriteMetrics(c.r.Context(), &b); err != nil {
+	list, err := c.h.metrics(c.r.Context(), c.hidePaths)
+	if err != nil {
 		return err
 	}
 	c.w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	return c.writeBody(b.Bytes())
+	return c.writeBody(exposition(list))
 }
 
 // WriteMetrics writes the member's metrics to w in Prometheus' text format. The
@@ -31,20 +31,34 @@ func serveMetrics(c *call) error {
 // to your own Prometheus registry, use the separate module zkprom, which wraps
 // this method in a prometheus.Collector.
 func (h *Handler) WriteMetrics(ctx context.Context, w io.Writer) error {
-	if h.Member == nil {
-		return errNotStarted
-	}
-	list := collectMetrics(ctx, h.Member)
-	ofRecipes, err := h.recipeMetrics(ctx)
+	list, err := h.metrics(ctx, false)
 	if err != nil {
 		return err
 	}
-	list = append(list, ofRecipes...)
-	if h.ZooKeeper != nil {
-		list = append(list, zooKeeperMetrics(ctx, h.ZooKeeper)...)
-	}
 	_, err = w.Write(exposition(list))
 	return err
+}
+
+// metrics returns all metrics. If hidePaths is set, a warning takes the place of
+// those of the recipes and of ZooKeeper's namespaces, whose labels contain paths.
+func (h *Handler) metrics(ctx context.Context, hidePaths bool) ([]metric, error) {
+	if h.Member == nil {
+		return nil, errNotStarted
+	}
+	list := collectMetrics(ctx, h.Member)
+	var ofZooKeeper []metric
+	if h.ZooKeeper != nil {
+		ofZooKeeper = zooKeeperMetrics(ctx, h.ZooKeeper)
+	}
+	if hidePaths {
+		i := slices.IndexFunc(list, func(m metric) bool { return m.name == "zk_warning" })
+		warning := list[i]
+		warning.labels, warning.value = []label{{"about", "proxy"}}, 1
+		ofZooKeeper = slices.DeleteFunc(ofZooKeeper, func(m metric) bool { return m.labels != nil })
+		return slices.Concat(slices.Insert(list, i, warning), ofZooKeeper), nil
+	}
+	ofRecipes, err := h.recipeMetrics(ctx)
+	return slices.Concat(list, ofRecipes, ofZooKeeper), err
 }
 
 // exposition encodes metrics in Prometheus' text format. Metrics with the same

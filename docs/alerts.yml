@@ -119,6 +119,10 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "Goroutines on {{ $labels.instance }} wait for a processor, so writes are slow and locks may be lost: see Share a process in deploy.md."}
+      - alert: ZkMetricsHidden
+        expr: zk_warning{about="proxy"} > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} is scraped through a proxy without a login, so the metrics of queues, locks, schedules and shards are missing: give the scraper a login that Handler.Auth accepts, or scrape the instance directly."}
       - alert: ZkSequenceRunsOut
         expr: zk_warning{about="sequence"} > 0
         labels: {severity: warning}

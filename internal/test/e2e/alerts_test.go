@@ -95,8 +95,9 @@ var alertCases = []struct{ name, series, want string }{
 		"ZkSpaceLow ZkNoSpace ZkMuchData"},
 	{"all warnings", `
 		a zk_warning{about="address"} 1x20; a zk_warning{about="certificate"} 1x20; a zk_warning{about="clock"} 1x20
-		a zk_warning{about="expiry"} 1x20; a zk_warning{about="sequence"} 1x20; a zk_warning{about="load"} 1x20`,
-		"ZkWrongAddress ZkCertificateExpires ZkTimeAhead ZkExpiryBacklog ZkBusyHost ZkSequenceRunsOut"},
+		a zk_warning{about="expiry"} 1x20; a zk_warning{about="sequence"} 1x20; a zk_warning{about="load"} 1x20
+		a zk_warning{about="proxy"} 1x20`,
+		"ZkWrongAddress ZkCertificateExpires ZkTimeAhead ZkExpiryBacklog ZkBusyHost ZkMetricsHidden ZkSequenceRunsOut"},
 }
 
 type object = map[string]any

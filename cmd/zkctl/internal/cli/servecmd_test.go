@@ -195,6 +195,16 @@ func TestServeFlagsTakeEffect(t *testing.T) {
 }
 
 // zkctl digest turns a typed or piped password into a value for --super-digest.
+func TestDigestWarnsOfSpaceAtTheEnd(t *testing.T) {
+	t.Parallel()
+	for text, warns := range map[string]bool{"ann:1 ": true, "ann:1\t": true, "ann:1 2": false} {
+		r := zkctl(t, text+"\r\n", "digest")
+		if r.out != "ann:"+digestOf(text)+"\n" || strings.Contains(r.err, "white space") != warns {
+			t.Errorf("%q: got %+v, want the digest of the whole text, and a warning: %v", text, r, warns)
+		}
+	}
+}
+
 func TestDigestWorksAsSuperDigest(t *testing.T) {
 	t.Parallel()
 	want := "super:" + digestOf("super:secret:1") + "\n"

@@ -3,6 +3,7 @@
 package admin
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"sort"
@@ -152,8 +153,32 @@ func canSee(c *call, s *zk.Session, path string) bool {
 	return true
 }
 
+// sessionTimeout returns the timeout for the session of a request that takes
+// ?ttl=. The member shortens the default if necessary.
+func (c *call) sessionTimeout() (time.Duration, error) {
+	if c.query.Get("ttl") == "" {
+		return 30 * time.Second, nil
+	}
+	ttl, err := c.duration("ttl", 0)
+	if err != nil {
+		return 0, err
+	}
+	return ttl, c.checkTimeout("ttl", ttl)
+}
+
+// checkTimeout rejects a session timeout, from the named parameter, that the
+// member would shorten. The caller would otherwise rely on a lock or an
+// ephemeral znode for longer than it lasts.
+func (c *call) checkTimeout(name string, timeout time.Duration) error {
+	if _, most := c.h.Member.SessionTimeouts(); timeout > most {
+		return badRequest(fmt.Sprintf("%s is at most %gs: ask for less and renew in time, or raise "+
+			"zk.Config.MaxTimeout (--max-session-timeout of zkctl serve)", name, most.Seconds()))
+	}
+	return nil
+}
+
 func openSession(c *call) error {
-	timeout, err := c.duration("ttl", 30*time.Second)
+	timeout, err := c.sessionTimeout()
 	if err != nil {
 		return err
 	}

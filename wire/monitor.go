@@ -20,6 +20,7 @@ type monitor struct {
 	version    string
 	tick       time.Duration
 	perAddress int             // the limit on connections per IP address; 0 means no limit
+	maxTimeout time.Duration   // Limits.SessionTimeout
 	allowed    map[string]bool // the four-letter words that are enabled
 	began      time.Time       // when the server started
 

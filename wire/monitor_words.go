@@ -241,6 +241,7 @@ func (m *monitor) watches(ctx context.Context, w string) string {
 // directory.
 func (m *monitor) configuration(ctx context.Context) string {
 	lowest, highest := m.member.SessionTimeouts()
+	highest = max(lowest, min(highest, m.maxTimeout))
 	st := m.member.Stats()
 	config, self := configText(ctx, m.member), m.member.ID()
 	list, _ := parseConfig(config)

@@ -87,7 +87,7 @@ func (c *conn) connect(q *zkproto.ConnectRequest) bool {
 		// If the client requests a timeout of 0 or less, it must get the
 		// member's minimum timeout (WP-12). Pass at least 1 ms, because the
 		// member would interpret 0 as its default timeout.
-		Timeout: max(time.Duration(q.Timeout)*time.Millisecond, time.Millisecond),
+		Timeout: max(min(time.Duration(q.Timeout)*time.Millisecond, s.limits.SessionTimeout), time.Millisecond),
 		Name:    "zookeeper " + c.addr.String(), Auth: c.identities(), External: true, Events: c.receiveEvent,
 		MaxWatches: s.limits.Watches,
 	}

@@ -13,8 +13,8 @@ import (
 // Limits bounds the resources that clients can use on a [Server]. In each
 // field, 0 selects the default, and a negative value disables the limit.
 //
-// Frame, Requests, InFlight and Queued apply to ZooKeeper clients, including
-// those from [Dial], but not to the requests of clients from [Open].
+// Frame, Requests, InFlight, Queued and SessionTimeout apply to ZooKeeper
+// clients, including those from [Dial], but not to clients from [Open].
 type Limits struct {
 	// Frame is the maximum size of a request, in bytes. The default is
 	// 1,048,575, as in ZooKeeper. If the member's zk.Config.MaxValueSize is
@@ -74,6 +74,11 @@ type Limits struct {
 	// its path. A request that would exceed the limit is rejected with
 	// zk.ErrLimitReached.
 	Watches int
+
+	// SessionTimeout is the longest session timeout that a client is granted. It
+	// can only narrow the range from the member's zk.Config.MinTimeout to its
+	// MaxTimeout. The default is MaxTimeout.
+	SessionTimeout time.Duration
 }
 
 // withDefaults returns a copy of l in which each zero field has its default,
@@ -101,6 +106,9 @@ func (l Limits) withDefaults(m *zk.Member) Limits {
 		l.Handshake = 10 * time.Second
 	case l.Handshake < 0:
 		l.Handshake = 100 * 365 * 24 * time.Hour
+	}
+	if l.SessionTimeout <= 0 {
+		l.SessionTimeout = math.MaxInt64
 	}
 	return l
 }

@@ -195,6 +195,20 @@ func TestOldAndUnusualConnectRequestsWork(t *testing.T) {
 	}
 }
 
+func TestLimitShortensTheSessionTimeout(t *testing.T) {
+	s := &Server{Member: member(t, zk.Config{}), Limits: Limits{SessionTimeout: 40 * time.Second}}
+	c := dial(t, serve(t, s))
+	c.send((&zkproto.ConnectRequest{Timeout: 60_000}).Append(nil))
+	var res zkproto.ConnectResponse
+	must(t, res.Decode(zkproto.NewFrameDecoder(c.receive())))
+	if res.Timeout != 40_000 {
+		t.Errorf("got a timeout of %d ms, want 40000", res.Timeout)
+	}
+	if conf := s.monitor.configuration(t.Context()); !strings.Contains(conf, "maxSessionTimeout=40000\n") {
+		t.Errorf("conf has another limit:\n%s", conf)
+	}
+}
+
 // A client that has seen a later zxid than the member is refused, with a new or
 // an existing session (WP-13, SS-17).
 func TestClientAheadOfMemberIsRefused(t *testing.T) {

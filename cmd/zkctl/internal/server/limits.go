@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"time"
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/cmd/zkctl/internal/bytesize"
@@ -20,6 +21,8 @@ type Limits struct {
 	RequestBytes, QueuedBytes bytesize.Size // 0 selects the default of package wire
 	Ephemerals, Watches       int
 	Connections, PerAddress   int
+
+	sessionTimeout time.Duration // for ZooKeeper's clients; with 0, they have the limit of the member
 }
 
 const (
@@ -34,6 +37,10 @@ const (
 	// queuedWrites is the value for zk.Config.MaxQueuedBytes. It matches what
 	// ZooKeeper can queue, which is 1,000 requests of the largest size.
 	queuedWrites = 1000 << 20
+
+	// restTimeout is the least default of zk.Config.MaxTimeout. ZooKeeper's 20
+	// ticks are too short for a script that holds a lock over REST.
+	restTimeout = time.Minute
 )
 
 func (f *Config) checkLimits() error {
@@ -75,7 +82,7 @@ func (l *Limits) limitMember(cfg *zk.Config) {
 func (l *Limits) forPort() wire.Limits {
 	return wire.Limits{
 		Frame: int(l.RequestBytes), Queued: int(l.QueuedBytes), Watches: cmp.Or(l.Watches, anyNumber),
-		Connections: cmp.Or(l.Connections, -1), PerAddress: cmp.Or(l.PerAddress, -1),
+		Connections: cmp.Or(l.Connections, -1), PerAddress: cmp.Or(l.PerAddress, -1), SessionTimeout: l.sessionTimeout,
 	}
 }
 

@@ -223,3 +223,17 @@ func TestMissingDataDirNamesTheFlag(t *testing.T) {
 		t.Errorf("got %v, want a usage error about dataDir", err)
 	}
 }
+
+func TestDefaultTimeoutsAllowAMinuteOverREST(t *testing.T) {
+	for _, row := range []struct{ tick, set, member, port time.Duration }{
+		{2 * time.Second, 0, time.Minute, 40 * time.Second},
+		{5 * time.Second, 0, 100 * time.Second, 100 * time.Second},
+		{2 * time.Second, 20 * time.Second, 20 * time.Second, 0},
+	} {
+		f := &Config{Dir: t.TempDir(), Tick: row.tick, MaxTimeout: row.set}
+		_, err := check(f)
+		if port := f.Limits.forPort().SessionTimeout; err != nil || f.MaxTimeout != row.member || port != row.port {
+			t.Errorf("%+v: got %v for the member, %v for the port, and %v", row, f.MaxTimeout, port, err)
+		}
+	}
+}

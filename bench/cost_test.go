@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/zookeeper"
 	"github.com/zk/zk/recipes"
 )
@@ -73,7 +74,7 @@ func TestCost(t *testing.T) {
 	})
 	t.Run("kazoo", func(t *testing.T) {
 		if err := exec.Command("/usr/bin/python3", "-c", "import kazoo").Run(); err != nil {
-			t.Skip("SKIPPED: Debian's package python3-kazoo is not installed: ", err)
+			testkit.Need(t, fmt.Errorf("the Debian package python3-kazoo is not installed: %w", err))
 		}
 		for _, what := range []string{"lock", "semaphore", "items"} {
 			zooKeeperCost(t, "kazoo", what, func(s *zookeeper.Server, n int) {

@@ -14,6 +14,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/internal/test/zookeeper"
 )
@@ -47,9 +48,7 @@ func openEtcd(tb testing.TB) (clients []*clientv3.Client) {
 // their zoo.cfg.
 func openZooKeeper(tb testing.TB, n int, config ...string) []*zookeeper.Server {
 	tb.Helper()
-	if err := zookeeper.Installed(); err != nil {
-		tb.Skip("SKIPPED: ", err)
-	}
+	testkit.Need(tb, zookeeper.Installed())
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
 	defer cancel()
 	_, timed := tb.(*testing.B)
@@ -77,14 +76,12 @@ func curator(tb testing.TB, class string) []string {
 	for _, jar := range []string{"curator-client", "curator-framework", "curator-recipes", "curator-x-discovery", "guava",
 		"jackson-core", "jackson-databind", "jackson-annotations", "zookeeper", "zookeeper-jute", "slf4j-api", "slf4j-simple"} {
 		file := filepath.Join("/usr/share/java", jar+".jar")
-		if _, err := os.Stat(file); err != nil {
-			tb.Skip("SKIPPED: ", err)
-		}
+		_, err := os.Stat(file)
+		testkit.Need(tb, err)
 		path = append(path, file)
 	}
-	if _, err := exec.LookPath("javac"); err != nil {
-		tb.Skip("SKIPPED: ", err)
-	}
+	_, err := exec.LookPath("javac")
+	testkit.Need(tb, err)
 	dir, classes := tb.TempDir(), strings.Join(path, ":")
 	const quickJIT = "-XX:TieredStopAtLevel=1" // no time is measured, and the runs are short
 	run(tb, []string{"javac", "-J" + quickJIT, "-proc:none", "-d", dir, "-cp", classes, "java/Recipes.java", "java/Programs.java"})

@@ -17,6 +17,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/admin"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/recipes"
 	"github.com/zk/zk/wire"
@@ -78,9 +79,8 @@ func TestAdminGuideRuns(t *testing.T) {
 func TestCurlCommandsSucceed(t *testing.T) {
 	testsize.LongOnly(t, "it starts many processes")
 	for _, tool := range []string{"sh", "curl", "jq"} {
-		if _, err := exec.LookPath(tool); err != nil && os.Getenv("CI") == "" {
-			t.Skip(err)
-		}
+		_, err := exec.LookPath(tool)
+		testkit.Need(t, err)
 	}
 	m, err := zk.Open(t.Context(), zk.Config{})
 	must(t, err)

@@ -7,10 +7,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/zk/zk/internal/test/testkit"
+	"github.com/zk/zk/internal/test/testsize"
 )
 
 // deployBlock returns the first code block of docs/deploy.md in a language.
@@ -34,9 +38,10 @@ func unitSetting(unit, key string) string {
 
 func TestSystemdAcceptsUnit(t *testing.T) {
 	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
+	if err != nil && (runtime.GOOS != "linux" || !testsize.Long()) {
 		t.Skip(err)
 	}
+	testkit.Need(t, err)
 	unit := deployBlock(t, "ini")
 	unit = strings.Replace(unit, unitSetting(unit, "ExecStart"), analyze, 1) // the program must exist
 	file := filepath.Join(t.TempDir(), "app.service")

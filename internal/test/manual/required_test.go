@@ -5,6 +5,7 @@ package manual
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -32,7 +33,7 @@ func isAncestor(root, commit, of string) bool {
 func needHistory(t *testing.T, root string) {
 	t.Helper()
 	if !isAncestor(root, oldestRequired, "HEAD") {
-		t.Skip("it needs git and the checkout's history, because modules require a commit of zk")
+		testkit.Need(t, errors.New("it needs git and the checkout's history, because modules require a commit of zk"))
 	}
 }
 

@@ -81,9 +81,8 @@ func TestTutorialCommandsWork(t *testing.T) {
 		t.Skip("only Linux routes all of 127.0.0.0/8 by default")
 	}
 	testsize.LongOnly(t, "it starts four processes")
-	if _, err := exec.LookPath("curl"); err != nil && os.Getenv("CI") == "" {
-		t.Skip(err)
-	}
+	_, noCurl := exec.LookPath("curl")
+	testkit.Need(t, noCurl)
 	t.Parallel()
 	host := ownNet + "7:"
 	here := strings.NewReplacer("127.0.0.1:", host).Replace

@@ -3,6 +3,7 @@
 package testkit
 
 import (
+	"os"
 	"testing"
 	"time"
 )
@@ -13,6 +14,16 @@ func Must(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// Need skips a long test if err, which says what the machine lacks, is not nil.
+// Under CI it fails the test instead, so that no check passes by skipping.
+func Need(t testing.TB, err error) {
+	t.Helper()
+	if err != nil && os.Getenv("CI") == "" {
+		t.Skip("SKIPPED: ", err)
+	}
+	Must(t, err)
 }
 
 // Poll returns a function that waits for a condition. That function calls its

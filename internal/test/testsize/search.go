@@ -70,7 +70,7 @@ func searchFresh(t *testing.T, try func(t *testing.T, seed uint64)) (tried int) 
 		t.Fatal("ZK_TEST_SEED: ", err)
 	}
 	for seed, began := first, time.Now(); time.Since(began) < searchBudget; seed++ {
-		selected := false // -run may select another seed
+		selected := false // the command's pattern may select another seed
 		passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			selected = true
 			t.Cleanup(func() {

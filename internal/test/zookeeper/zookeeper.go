@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/internal/test/testsize"
 )
@@ -46,11 +47,7 @@ func Installed() error {
 func Require(t testing.TB) {
 	t.Helper()
 	testsize.LongOnly(t, "it starts Apache ZooKeeper")
-	if err := Installed(); err != nil && os.Getenv("CI") != "" {
-		t.Fatal(err)
-	} else if err != nil {
-		t.Skip(err)
-	}
+	testkit.Need(t, Installed())
 }
 
 // Options configures the server that Start runs. The zero value is valid.

@@ -62,9 +62,7 @@ func forBoth(t *testing.T, scenario func(*testing.T, *cluster)) {
 // newCluster returns a cluster with three nodes, each in a zone of its own.
 func newCluster(t *testing.T, kind string) *cluster {
 	testsize.LongOnly(t, "it runs Kubernetes and its pods in real time")
-	if plane == nil {
-		t.Skip(missing)
-	}
+	testkit.Need(t, missing)
 	t.Parallel()
 	c := &cluster{t: t, name: fmt.Sprint("test", clusters.Add(1)), kind: kind, dir: t.TempDir(), password: rand.Text()}
 	c.log = c.journal.logger("TEST")

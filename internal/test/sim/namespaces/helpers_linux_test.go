@@ -4,6 +4,7 @@ package namespaces
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/zk/zk/internal/test/sim/namespaces/netns"
+	"github.com/zk/zk/internal/test/testkit"
 	"github.com/zk/zk/internal/test/testproc"
 	"github.com/zk/zk/internal/test/testsize"
 	"github.com/zk/zk/transport"
@@ -30,7 +32,7 @@ type namespace struct {
 func newNamespace(t *testing.T) namespace {
 	made, err := netns.New()
 	if err != nil {
-		t.Skipf("cannot make a network namespace: %v", err)
+		testkit.Need(t, fmt.Errorf("cannot make a network namespace: %w", err))
 	}
 	t.Cleanup(made.Close)
 	ns := namespace{made, t}
@@ -57,11 +59,11 @@ type network struct {
 func newNetwork(t *testing.T) *network {
 	testsize.LongOnly(t, "it runs processes in real time")
 	if os.Geteuid() != 0 {
-		t.Skip("network namespaces need root")
+		testkit.Need(t, errors.New("network namespaces need root"))
 	}
 	for _, program := range []string{"ip", "ss", "nft", "nsenter"} {
 		if _, err := exec.LookPath(program); err != nil {
-			t.Skipf("%v: run internal/test/e2e/install", err)
+			testkit.Need(t, fmt.Errorf("%w: run internal/test/e2e/install", err))
 		}
 	}
 	t.Parallel()

@@ -14,8 +14,10 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-latest
-    container: golang:1.26-bookworm # the end-to-end tests install Debian 12's ZooKeeper and its clients
-    timeout-minutes: 180
+    container:
+      image: golang:1.26-bookworm # the end-to-end tests install Debian 12's ZooKeeper and its clients
+      options: --privileged --init # the long form makes network, mount and process namespaces
+    timeout-minutes: 90
     env:
       FORM: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'ci' }}
       GOCACHE: /var/cache/zk/build
@@ -25,14 +27,17 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the modules in integrations require a commit of the history
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # or the tests that read the history skip
-      - uses: actions/cache@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE" # some tests read the history
+      - uses: actions/cache@v6
         with:
           path: /var/cache/zk
           key: go-${{ env.FORM }}-${{ github.sha }} # a key is written only once, so each commit has its own
           restore-keys: |
             go-${{ env.FORM }}-
             go-
+      - uses: mamba-org/setup-micromamba@v3 # for the linter and Kubernetes
+        with:
+          init-shell: none
       - run: make "$FORM"
 
   newest: # the other jobs use the Go of go.mod

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package recipes provides distributed locks, leader election, job queues, cron
-// jobs, sharding, shared configuration and more, built on zk's replicated tree.
-// Each of these building blocks is called a recipe. A recipe coordinates
-// everyone who uses the same path in the tree, whether they are goroutines in
-// one process or instances on different machines.
+// Package recipes provides distributed locks, barriers, job queues, leader
+// election, cron jobs, sharding, shared configuration and more, built on zk's
+// replicated tree. Each of these building blocks is called a recipe. A recipe
+// coordinates everyone who uses the same path in the tree, whether they are
+// goroutines in one process or instances on different machines.
 //
 // The sections below introduce the recipes, followed by the rules and errors
 // that they have in common. In the examples, m is a *zk.Member, which zk.Open
@@ -28,15 +28,17 @@
 // holders. [LockAll] acquires several locks together. [KeyedLock] locks and
 // unlocks by name, and [TimedLease] is held for a fixed time.
 //
-// # Leader election
+// # Barriers
 //
-// [Election] chooses one leader among your instances, and lets the others find
-// out who it is.
+// [Barrier] makes other processes wait while some work, such as maintenance, is
+// in progress.
 //
-//	election := recipes.NewElection(m, "/scheduler")
-//	err := election.Run(ctx, []byte(addr), func(ctx context.Context, l *recipes.Leadership) error {
-//		return schedule(ctx) // ctx is canceled when the leadership ends
-//	})
+//	gate := recipes.NewBarrier(m, "/maintenance")
+//	err := gate.Do(ctx, maintain) // in one process
+//	err = gate.Wait(ctx)          // in the others
+//
+// [DoubleBarrier] lets a group of processes start and finish together. [Latch]
+// makes callers wait until it has been counted down a given number of times.
 //
 // # Job queues
 //
@@ -51,6 +53,16 @@
 // Use [Queue.EnqueueOps] to add jobs as part of a transaction, and
 // [Queue.Cancel] to cancel a job by its ID. A new program does not need any of
 // the Queue methods whose names begin with Put.
+//
+// # Leader election
+//
+// [Election] chooses one leader among your instances, and lets the others find
+// out who it is.
+//
+//	election := recipes.NewElection(m, "/scheduler")
+//	err := election.Run(ctx, []byte(addr), func(ctx context.Context, l *recipes.Leadership) error {
+//		return schedule(ctx) // ctx is canceled when the leadership ends
+//	})
 //
 // # Cron
 //
@@ -101,18 +113,6 @@
 //
 // [Group] lists the processes that have joined it. [Presence] and [TTLPresence]
 // each keep one znode alive.
-//
-// # Barriers
-//
-// [Barrier] makes other processes wait while some work, such as maintenance, is
-// in progress.
-//
-//	gate := recipes.NewBarrier(m, "/maintenance")
-//	err := gate.Do(ctx, maintain) // in one process
-//	err = gate.Wait(ctx)          // in the others
-//
-// [DoubleBarrier] lets a group of processes start and finish together. [Latch]
-// makes callers wait until it has been counted down a given number of times.
 //
 // # Rarely needed
 //

@@ -4,7 +4,6 @@ package recipes_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -13,7 +12,7 @@ import (
 	"github.com/zk/zk/recipes"
 )
 
-// A job stays in the queue until a consumer has acknowledged it.
+// A job stays in the queue until a handler has returned nil for it.
 func ExampleQueue() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -25,28 +24,27 @@ func ExampleQueue() {
 
 	type mail struct{ To, Text string }
 	outbox := recipes.NewQueue[mail](m, "/outbox")
-	err = errors.Join(
-		outbox.Put(ctx, mail{"ann", "hello"}),
-		outbox.PutPriority(ctx, mail{"bob", "urgent"}, 10),
-		outbox.Put(ctx, mail{"cat", "bye"}),
-	)
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	// A received job is delivered again unless it is acknowledged.
-	for msg, err := range outbox.Messages(ctx) {
-		if err != nil {
-			log.Print(err) // the loop ends by itself if the error is final
-			continue
-		}
-		fmt.Println(msg.Value.To, msg.Value.Text)
-		if err := msg.Ack(ctx); err != nil {
+	add := func(job mail, opt recipes.EnqueueOptions) {
+		if _, err := outbox.Enqueue(ctx, job, opt); err != nil {
 			log.Fatal(err)
 		}
-		if n, _ := outbox.Len(ctx); n == 0 {
-			break
+	}
+	add(mail{"ann", "hello"}, recipes.EnqueueOptions{})
+	add(mail{"bob", "urgent"}, recipes.EnqueueOptions{Priority: -1}) // lower values run first
+	add(mail{"cat", "bye"}, recipes.EnqueueOptions{})
+
+	// Work runs until its context is done. This example stops at the last job.
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	err = outbox.Work(working, 1, recipes.Retry[mail]{}, func(_ context.Context, job *recipes.Message[mail]) error {
+		fmt.Println(job.Value.To, job.Value.Text)
+		if job.Value.Text == "bye" {
+			stop()
 		}
+		return nil // an error would retry the job
+	})
+	if !recipes.Ended(working, err) {
+		log.Fatal(err)
 	}
 	// Output:
 	// bob urgent

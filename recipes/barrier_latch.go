@@ -70,8 +70,8 @@ type Latch struct {
 }
 
 // NewLatch returns a latch at path that opens after count calls of CountDown.
-func NewLatch(s zk.SessionSource, path string, count int) *Latch {
-	return &Latch{Session: s, Path: path, Count: count}
+func NewLatch(src zk.SessionSource, path string, count int) *Latch {
+	return &Latch{Session: src, Path: path, Count: count}
 }
 
 var errNoCount = errors.New("not a count")

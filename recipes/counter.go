@@ -74,7 +74,9 @@ type Counter struct {
 }
 
 // NewCounter returns a Counter at the given path.
-func NewCounter(s zk.SessionSource, path string) *Counter { return &Counter{Session: s, Path: path} }
+func NewCounter(src zk.SessionSource, path string) *Counter {
+	return &Counter{Session: src, Path: path}
+}
 
 // Encoding is the format in which a Counter stores its value in the znode.
 type Encoding uint8

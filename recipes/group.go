@@ -78,7 +78,7 @@ type quietTime struct {
 }
 
 // NewGroup returns a Group at the given path. It does not join the group.
-func NewGroup(s zk.SessionSource, path string) *Group { return &Group{Session: s, Path: path} }
+func NewGroup(src zk.SessionSource, path string) *Group { return &Group{Session: src, Path: path} }
 
 // Member describes a member of a [Group] at one moment. It is a copy, and is
 // not updated afterwards.

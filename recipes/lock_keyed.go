@@ -81,8 +81,8 @@ type keyHold struct {
 }
 
 // NewKeyedLock returns a KeyedLock that keeps its locks under path.
-func NewKeyedLock(s zk.SessionSource, path string) *KeyedLock {
-	return &KeyedLock{Session: s, Path: path}
+func NewKeyedLock(src zk.SessionSource, path string) *KeyedLock {
+	return &KeyedLock{Session: src, Path: path}
 }
 
 // Lock blocks until the caller holds the lock for key or ctx is done. If the

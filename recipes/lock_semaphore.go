@@ -107,8 +107,8 @@ type Semaphore struct {
 
 // NewSemaphore returns a Semaphore with limit units on the given path. Give all
 // users of the path the same limit, because each user applies its own.
-func NewSemaphore(s zk.SessionSource, path string, limit int) *Semaphore {
-	return &Semaphore{Session: s, Path: path, Limit: limit}
+func NewSemaphore(src zk.SessionSource, path string, limit int) *Semaphore {
+	return &Semaphore{Session: src, Path: path, Limit: limit}
 }
 
 func (m *Semaphore) locks() string { return zkpath.Join(m.Path, layout.SemaphoreWaiters) }

@@ -125,8 +125,8 @@ type TimedLease struct {
 
 // NewTimedLease returns a TimedLease on the given path for the named holder.
 // The lease lasts for d after each successful [TimedLease.Try].
-func NewTimedLease(s zk.SessionSource, path, holder string, d time.Duration) *TimedLease {
-	return &TimedLease{Session: s, Path: path, Holder: holder, For: d}
+func NewTimedLease(src zk.SessionSource, path, holder string, d time.Duration) *TimedLease {
+	return &TimedLease{Session: src, Path: path, Holder: holder, For: d}
 }
 
 const (

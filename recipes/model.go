@@ -47,8 +47,8 @@ type Model[T any] struct {
 }
 
 // NewModel returns a Model for the znodes whose paths match template.
-func NewModel[T any](s zk.SessionSource, template string) Model[T] {
-	return Model[T]{Session: s, Template: template}
+func NewModel[T any](src zk.SessionSource, template string) Model[T] {
+	return Model[T]{Session: src, Template: template}
 }
 
 var errSlots = errors.New("braces must enclose a whole path segment, and stars are not allowed")

@@ -85,8 +85,8 @@ type Presence struct {
 
 // NewPresence returns a Presence for an ephemeral znode at path. Call Start to
 // create the znode.
-func NewPresence(s zk.SessionSource, path string, data []byte) *Presence {
-	return &Presence{Session: s, Path: path, Data: data, Mode: zk.Ephemeral, made: true}
+func NewPresence(src zk.SessionSource, path string, data []byte) *Presence {
+	return &Presence{Session: src, Path: path, Data: data, Mode: zk.Ephemeral, made: true}
 }
 
 // Start creates the znode, and blocks until it exists. The Presence then keeps
@@ -241,8 +241,8 @@ type TTLPresence struct {
 
 // NewTTLPresence returns a TTLPresence for a znode at path that expires ttl
 // after its last renewal. Call Start to create the znode.
-func NewTTLPresence(s zk.SessionSource, path string, ttl time.Duration) *TTLPresence {
-	return &TTLPresence{Session: s, Path: path, TTL: ttl}
+func NewTTLPresence(src zk.SessionSource, path string, ttl time.Duration) *TTLPresence {
+	return &TTLPresence{Session: src, Path: path, TTL: ttl}
 }
 
 const minTTL = 100 * time.Millisecond

@@ -49,7 +49,7 @@ type Tree struct {
 
 // NewTree returns a Tree for the znodes below path. Pass "/" for the whole
 // tree.
-func NewTree(s zk.SessionSource, path string) *Tree { return &Tree{src: s, path: path} }
+func NewTree(src zk.SessionSource, path string) *Tree { return &Tree{src: src, path: path} }
 
 // WithACL returns a Tree for the same paths that gives acl to every znode
 // created through it, including the znodes that recipes create, as

@@ -111,7 +111,9 @@ type TwoPhase struct {
 }
 
 // NewTwoPhase returns a TwoPhase that keeps its proposals under the given path.
-func NewTwoPhase(s zk.SessionSource, path string) *TwoPhase { return &TwoPhase{Session: s, Path: path} }
+func NewTwoPhase(src zk.SessionSource, path string) *TwoPhase {
+	return &TwoPhase{Session: src, Path: path}
+}
 
 var (
 	// ErrDecided means that a vote came too late, because the proposal had

@@ -53,10 +53,10 @@ type Pool struct {
 
 // NewPool returns a pool whose queue is at the given path. It does not read or
 // write anything.
-func NewPool(s zk.SessionSource, path string) *Pool {
+func NewPool(src zk.SessionSource, path string) *Pool {
 	return &Pool{
-		Queue:  &recipes.Queue[Payload]{Session: s, Path: path, Codec: payloadCodec{}},
-		Failed: &recipes.Queue[Payload]{Session: s, Path: path + "-dead", Codec: payloadCodec{}},
+		Queue:  &recipes.Queue[Payload]{Session: src, Path: path, Codec: payloadCodec{}},
+		Failed: &recipes.Queue[Payload]{Session: src, Path: path + "-dead", Codec: payloadCodec{}},
 	}
 }
 

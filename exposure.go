@@ -21,9 +21,9 @@ type exposer interface{ Exposed() bool }
 
 // checkExposure rejects a member that other machines can reach, if it would
 // admit unauthenticated peers or lose its data when it stops. Open calls it
-// before it touches Dir, so that the previous release can start again as if
-// nothing had happened. The error lists both problems, so that a user does not
-// need a second failed rollout to discover the second problem.
+// before it touches Dir, so that a rollout can be rolled back as if nothing had
+// happened. The error lists both problems, so that a user does not need a
+// second failed rollout to discover the second problem.
 func (c *Config) checkExposure(ctx context.Context) error {
 	guarded, stored := c.Secret != nil || c.Insecure, c.hasDisk() || c.InMemory
 	if c.Standalone || guarded && stored {

@@ -85,7 +85,7 @@ type Provider[T any] struct {
 	// instance while it has had at least Threshold errors within the last
 	// Window. If you report results with Do or NoteResult, and Threshold is
 	// above 1, an instance that also has successful calls may be allowed more
-	// errors. See [Provider.NoteResult] for the rules.
+	// errors. See Provider.NoteResult for the rules.
 	//
 	// Zero values mean 2 errors and 30 s, as in Curator. Set both fields before
 	// the first call.

@@ -16,7 +16,7 @@ import (
 
 // This release never leads an ensemble in a format below state.OldestLiveFormat,
 // so only the replay of stored data has a reason to tell such formats apart. The
-// exception is FormatTenants, which a leader of the previous release may withhold.
+// exception is FormatTenants, which a member may lack until its leader's first entry.
 func TestOnlyTheStateKnowsOldFormats(t *testing.T) {
 	m := source(t)
 	isFormat := regexp.MustCompile(`(?i)format(\(\)|\.Load\(\))?$`).MatchString

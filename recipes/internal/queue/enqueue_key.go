@@ -33,7 +33,7 @@ import (
 //     suffix identifies.
 //   - perKind followed by WINDOW: each kind that uses the key has a znode of its
 //     own. WINDOW covers the windows of the kinds whose names the key contains.
-//     The previous release writes this form for the other kinds too.
+//     In stored keys, this form may also cover the other kinds.
 //
 // A kind whose name is not in the key never writes the shared znode. It could
 // not tell whether an earlier job in its transaction has stored a key there.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package mixed tests that the current code works together with the previous
-// release. It links both versions into one test program, which runs in
-// simulated time, and has five kinds of test:
+// Package mixed tests that the current code works together with the release that
+// the constant previous names. It links both versions into one test program,
+// which runs in simulated time, and has five kinds of test:
 //
 //   - Ensembles with members of both versions run under long-lasting faults,
 //     and go through a rollout and its rollback. Another rollout takes place
@@ -16,5 +16,5 @@
 //
 // Two further tests run real processes of each version. One adds a secret in two
 // rolling restarts. The other upgrades, rolls back and upgrades again, while a
-// worker of the previous release runs jobs.
+// worker of the older version runs jobs.
 package mixed

@@ -64,7 +64,7 @@ func (f *trio) queue(i int) (*recipes.Queue[string], io.Closer) {
 }
 
 // Real members are upgraded, rolled back and upgraded again, while a worker of the
-// previous release runs on a client.
+// older version runs on a client.
 func TestJobsRunThroughAnUpgradeAndItsRollback(t *testing.T) {
 	testsize.LongOnly(t, "it compiles an earlier zk")
 	released := filepath.Join(t.TempDir(), "released")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/zk/zk"
 	"github.com/zk/zk/internal/bridge/shardjson"
+	"github.com/zk/zk/internal/bridge/timings"
 )
 
 // shardMetrics returns a metric for each Partitioner in unserved, which maps its
@@ -27,16 +28,12 @@ func shardMetrics(unserved map[string]int) (list []metric) {
 	return list
 }
 
-// shardOutageLimit is how long a shard may be unserved before it is counted. A
-// running Partitioner applies the same limit.
-const shardOutageLimit = 30 * time.Second
-
 // shardOutages follows the Partitioners that do not run on this member, because
 // their instances are clients or have all stopped. The tree does not record
 // since when a shard has been unserved, so it compares successive scrapes.
 type shardOutages struct {
-	mu    sync.Mutex
-	since map[string]map[string]time.Time // by path and shard; the first of the scrapes that found it unserved
+	mu     sync.Mutex
+	byPath map[string]timings.Outages
 }
 
 // count reads the Partitioners at paths that unserved lacks, and adds to it how
@@ -44,32 +41,39 @@ type shardOutages struct {
 func (o *shardOutages) count(ctx context.Context, s *zk.Session, paths []string, unserved map[string]int) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	o.mu.Lock()
-	before := o.since // the maps are replaced, and never modified
-	o.mu.Unlock()
-	since, now := map[string]map[string]time.Time{}, time.Now()
-	for _, path := range paths[:min(len(paths), maxLabeled)] {
-		if _, running := unserved[path]; running {
-			continue
-		}
+	paths = slices.DeleteFunc(slices.Clone(paths[:min(len(paths), maxLabeled)]), func(path string) bool {
+		_, running := unserved[path]
+		return running
+	})
+	for _, path := range paths {
 		list, err := shardjson.List(ctx, s, path, shardjson.Filter{Unserved: true})
-		if err != nil && !errors.Is(err, zk.ErrNoNode) { // a group without shards has none unserved
-			since[path] = before[path] // one failed read must not restart the outages
-			continue
-		}
-		since[path], unserved[path] = map[string]time.Time{}, 0
-		for _, shard := range list.Shards {
-			began, known := before[path][shard.Name]
-			if !known {
-				began = now
-			}
-			since[path][shard.Name] = began
-			if now.Sub(began) >= shardOutageLimit {
-				unserved[path]++
-			}
+		if err == nil || errors.Is(err, zk.ErrNoNode) { // a group without shards has none unserved
+			unserved[path] = o.sample(path, list.Shards)
 		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.since = since
+	maps.DeleteFunc(o.byPath, func(path string, _ timings.Outages) bool { return !slices.Contains(paths, path) })
+}
+
+// sample records which shards of the Partitioner at path are unserved now, and
+// returns how many stay unserved.
+func (o *shardOutages) sample(path string, unserved []shardjson.Shard) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.byPath == nil {
+		o.byPath = map[string]timings.Outages{}
+	}
+	if o.byPath[path] == nil {
+		o.byPath[path] = timings.Outages{}
+	}
+	outages, found, now := o.byPath[path], map[string]bool{}, time.Now()
+	for _, shard := range unserved {
+		found[shard.Name] = true
+		outages.Sample(shard.Name, true, now)
+	}
+	for name := range outages {
+		outages.Sample(name, found[name], now)
+	}
+	return len(outages.Lasting(now))
 }

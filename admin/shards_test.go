@@ -134,6 +134,8 @@ func TestMetricCountsShardsThatStayUnserved(t *testing.T) {
 				p := troubledShards(src)
 				p.Planner, p.Load = recipes.Even(1), nil
 				defer runShards(ctx, p)()
+				wantSamples(t, h)
+				time.Sleep(31 * time.Second)
 				wantSamples(t, h, sample+"0")
 			})
 		})

@@ -59,9 +59,9 @@ import (
 //
 // # Cost
 //
-// Moving a shard costs three small writes, or four with Load, however many
-// shards there are. Starting and stopping an instance cost about three writes
-// each. An idle group makes no writes.
+// Moving a shard costs at most four small writes, however many shards there are,
+// and one more if the handover takes over a second. Starting and stopping an
+// instance cost about three writes each. An idle group makes no writes.
 //
 // Each running instance keeps a [Cache] of Path, so keep your own data
 // elsewhere. It sets three local watches, and two more for each shard that it

@@ -30,12 +30,12 @@ type Fleet struct {
 	Items   []string          // the shards that any instance has in its list, sorted
 	Hosts   map[string]Host   // the running instances, by ID; a Planner is not shown those that keep restarting
 	Plan    Plan              // the stored plan; empty before the first one
-	Serving map[string]string // for each shard that is locked and loaded, the ID of its owner
+	Serving map[string]string // for each shard that is served (see ShardStatus), the ID of its owner
 
 	// Failed lists, for each shard, the instances on which Load has failed
 	// recently. An instance is listed for 5 s after its first failure, and for
 	// twice as long after each further one, up to a minute. The backoff of Retry
-	// is added to that. Only instances that have a Planner report failures.
+	// is added to that.
 	Failed map[string][]string
 
 	// Retrying maps a shard to the ID of its planned owner, if the shard has
@@ -97,10 +97,13 @@ func (p *Partitioner) fleetChanged() {
 }
 
 // ShardStatus describes one shard of a [Partitioner] for an operator.
+//
+// A shard counts as served while [Partitioner.Do] admits its requests, and during
+// the first second of a handover, so that a quick move needs no further write.
 type ShardStatus struct {
 	Owner            // the shard, and the holder of its lock; Token is 0 if nobody holds the lock
 	Planned []string // the shard's instances in the Plan
-	Serving bool     // the holder has loaded the shard
+	Serving bool     // the holder serves the shard
 	LeftOut bool     // the plan gives the shard no owner on purpose
 	Failed  []string // the instances on which Load has failed recently
 }
@@ -120,8 +123,8 @@ func (p *Partitioner) Shards(ctx context.Context) (shards []ShardStatus, err err
 		all, err := shard.ReadStatus(ctx, s, p.layout())
 		for _, st := range all {
 			shards = append(shards, ShardStatus{
-				Owner: ownerOf(st.Holder), Planned: st.Planned, Serving: st.Token != 0 && !st.Loading,
-				LeftOut: st.LeftOut, Failed: st.Failed,
+				Owner: ownerOf(st.Holder), Planned: st.Planned, Serving: st.Serving, LeftOut: st.LeftOut,
+				Failed: st.Failed,
 			})
 		}
 		return err

@@ -51,11 +51,16 @@ func (p *Partitioner) addOwnership(item string, t *shardOwnership) {
 	p.owned[item] = t
 }
 
-// endOwnership begins the shard's handover if it has not begun yet, waits until
-// no call of Do uses the shard any more, and removes the shard from p.owned.
-func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
+// drain begins the shard's handover if it has not begun yet, and waits until no
+// call of Do uses the shard any more.
+func (t *shardOwnership) drain() {
 	t.end(errMoved)
 	<-t.stopped
+}
+
+// endOwnership drains the shard, and removes it from p.owned.
+func (p *Partitioner) endOwnership(item string, t *shardOwnership) {
+	t.drain()
 	t.unwatch()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 
 // These are the states of a shard.
 const (
-	Serving = "serving"  // the holder of its lock has loaded it
-	Loading = "loading"  // the holder of its lock has not loaded it yet
+	Serving = "serving"  // the holder of its lock serves it
+	Loading = "loading"  // the holder of its lock has not loaded it yet, or is slow to hand it over
 	Unowned = "unowned"  // nobody holds its lock, although somebody should
 	LeftOut = "left-out" // nobody holds its lock, and the plan wants it that way
 )

@@ -5,6 +5,7 @@ package timings
 import (
 	"maps"
 	"slices"
+	"time"
 )
 
 // shardGauge is one running Partitioner.
@@ -39,4 +40,52 @@ func (t *Table) UnservedShards() map[string]int {
 		delete(counts, path)
 	}
 	return counts
+}
+
+// outageLimit is the debt at which a shard is reported as staying unserved. A
+// failover takes less with the default session timeout.
+const outageLimit = 30 * time.Second
+
+// Outages decides which shards of one group stay unserved. Each shard has a debt
+// of time, which grows while the shard is unserved and shrinks while it is
+// served. A shard that fails soon after each start is therefore reported, and a
+// shard that often moves quickly is not. Outages is not safe for concurrent use.
+type Outages map[string]outage // only the shards that are unserved or have a debt
+
+type outage struct {
+	debt     time.Duration
+	asOf     time.Time
+	unserved bool
+}
+
+// Sample records a shard's current state. If the last sample found the other
+// state, nothing is known about the time in between, so the debt stays as it is.
+func (o Outages) Sample(shard string, unserved bool, now time.Time) {
+	last := o[shard]
+	switch {
+	case unserved && last.unserved:
+		last.debt = min(last.debt+now.Sub(last.asOf), 2*outageLimit)
+	case !unserved && !last.unserved:
+		last.debt -= min(now.Sub(last.asOf), last.debt)
+	}
+	if o[shard] = (outage{last.debt, now, unserved}); !unserved && last.debt == 0 {
+		delete(o, shard)
+	}
+}
+
+// Change is like Sample, for a caller that learns of every change when it happens.
+func (o Outages) Change(shard string, unserved bool, now time.Time) {
+	o.Sample(shard, o[shard].unserved, now)
+	o.Sample(shard, unserved, now)
+}
+
+// Lasting returns the shards that stay unserved. It assumes that no shard has
+// changed its state since its last sample.
+func (o Outages) Lasting(now time.Time) (shards []string) {
+	for shard, last := range o {
+		if o.Sample(shard, last.unserved, now); o[shard].debt >= outageLimit {
+			shards = append(shards, shard)
+		}
+	}
+	return shards
 }

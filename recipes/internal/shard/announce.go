@@ -182,7 +182,7 @@ type failureReport struct {
 	end    context.CancelFunc
 }
 
-// Failed tells the Planner that a shard has failed on this instance. It returns
+// Failed tells the group that a shard has failed on this instance. It returns
 // the backoff for the shard, which grows until Recovered is called. The report
 // lasts that long, plus the given time.
 func (in *Instance) Failed(item string, stage Stage, plus time.Duration) (backoff time.Duration) {

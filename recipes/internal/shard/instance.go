@@ -10,11 +10,13 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/zk/zk"
+	"github.com/zk/zk/internal/bridge/timings"
 	"github.com/zk/zk/internal/util/wait"
 	"github.com/zk/zk/recipes/internal/call"
 	"github.com/zk/zk/recipes/internal/fault"
@@ -62,7 +64,7 @@ type Instance struct {
 	entriesVersion int           // counts the changes to the stored plan and to the lists
 	changed        chan struct{} // closed at the next change; nil while nobody waits
 	roster         roster
-	outages        outages
+	outages        timings.Outages
 	list           *List
 	listed         time.Time // when the instance got list
 	seated         time.Time // when the instance first saw its seat; zero while it has none
@@ -79,8 +81,8 @@ func NewInstance(cfg Config, s *zk.Session, list *List) *Instance {
 	rand.Read(random[:])
 	in := &Instance{
 		Config: cfg, run: hex.EncodeToString(random[:]), first: s, log: s.Logger().With("path", cfg.Path),
-		timeout: s.Timeout(), listed: time.Now(), state: newState(cfg.Layout), outages: newOutages(), list: list,
-		mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
+		timeout: s.Timeout(), listed: time.Now(), state: newState(cfg.Layout), outages: timings.Outages{},
+		list: list, mine: map[string]bool{}, news: map[string]bool{}, reports: map[failure]*failureReport{},
 		panics: make(chan error, 1),
 	}
 	in.roster = roster{self: cfg.ID, quiet: cfg.Quiet, log: in.log}
@@ -120,14 +122,14 @@ func (in *Instance) Update(tree *subtree.Tree, zxid zk.Zxid) (changed bool) {
 	if s.regrouped {
 		if s.derive(in.list) {
 			in.entriesVersion++
-			touched = slices.Concat(touched, s.items, s.known[s.keys.list].all(), in.outages.items())
+			touched = slices.Concat(touched, s.items, s.known[s.keys.list].all(), slices.Collect(maps.Keys(in.outages)))
 		}
 		in.roster.update(s.members, now)
 		in.roster.elected = s.elected == in.run
 	}
 	for _, item := range touched {
 		in.followLocked(item)
-		in.outages.note(item, s.unserved(item), now)
+		in.outages.Change(item, s.unserved(item), now)
 	}
 	// Without a record, the last mapping stays valid for the locks that it
 	// covers, because a new record needs the acknowledgement of their holders.
@@ -254,8 +256,11 @@ func (in *Instance) Reassignments() map[string]bool {
 }
 
 // LockData returns the data for this instance's znode in a shard's lock.
-func (in *Instance) LockData(loading bool) []byte {
-	data, _ := json.Marshal(lockData{in.ID, in.Addr, in.run, loading}) // always encodes
+func (in *Instance) LockData(unserved bool) []byte {
+	data, _ := json.Marshal(lockData{in.ID, in.Addr, in.run, unserved}) // always encodes
+	if unserved {
+		data = append(data, ' ') // so that true takes as much room as false; see Layout
+	}
 	return data
 }
 

@@ -114,10 +114,10 @@ func (s seat) encode() []byte {
 
 // lockData is the data of a contender for a shard's lock.
 type lockData struct {
-	ID      string `json:"id"`
-	Addr    string `json:"addr,omitempty"`
-	Run     string `json:"run,omitempty"`
-	Loading bool   `json:"loading,omitempty"`
+	ID       string `json:"id"`
+	Addr     string `json:"addr,omitempty"`
+	Run      string `json:"run,omitempty"`
+	Unserved bool   `json:"loading"` // the holder is loading the shard, or is slow to hand it over
 }
 
 // entry is the part of the plan that concerns one shard.

@@ -37,7 +37,7 @@ func ReadStatus(ctx context.Context, session *zk.Session, l *Layout) ([]Status, 
 	}
 	s.derive(nil)
 	items := slices.Concat(s.items, slices.Collect(maps.Keys(s.queues)))
-	if len(s.seats) > 0 || !s.legacy { // otherwise the plan is left over from before a rollback
+	if len(s.seats) > 0 || !s.legacy { // otherwise only kazoo is left, which follows no plan
 		items = slices.Concat(items, s.known[s.keys.list].all(), slices.Collect(maps.Keys(s.entries)))
 	}
 	slices.Sort(items)
@@ -77,66 +77,17 @@ func (s *state) unserved(item string) bool {
 	return s.server(item) == 0 && s.entries[item].owner != nobody && (s.offers(item) || s.known[s.keys.list].has(item))
 }
 
+// reportInterval is how often the elected instance looks for shards that stay
+// unserved, and maxReported is how many of them it names in the log.
 const (
-	// outageLimit is how long a shard may be unserved before it is reported. A
-	// failover takes less with the default session timeout.
-	outageLimit = 30 * time.Second
-
-	// briefService is how long a shard must be served for its outage to be over.
-	// Otherwise a shard that fails after each start would never be reported.
-	briefService = time.Second
-
-	// reportInterval is how often the elected instance looks for such shards,
-	// and maxReported is how many of them it names in the log.
 	reportInterval = 5 * time.Second
 	maxReported    = 10
 )
 
-// outages tracks since when shards have been unserved.
-type outages struct {
-	since map[string]time.Time
-	ended map[string]time.Time // the beginning of each outage that has ended since swept
-	older map[string]time.Time // the same, for the period before
-	swept time.Time
-}
-
-func newOutages() outages { return outages{since: map[string]time.Time{}} }
-
-func (o *outages) note(item string, unserved bool, now time.Time) {
-	since, known := o.since[item]
-	if unserved == known {
-		return
-	}
-	if age := now.Sub(o.swept); age >= briefService || o.ended == nil {
-		o.older, o.ended, o.swept = o.ended, map[string]time.Time{}, now
-		if age >= 2*briefService {
-			o.older = nil
-		}
-	}
-	if !unserved {
-		delete(o.since, item)
-		o.ended[item] = since
-		return
-	}
-	o.since[item] = now
-	for _, recent := range []map[string]time.Time{o.older, o.ended} {
-		if since, ok := recent[item]; ok {
-			o.since[item] = since
-		}
-	}
-}
-
-func (o *outages) items() []string { return slices.Collect(maps.Keys(o.since)) }
-
-// lasting returns the shards that have been unserved for too long.
-func (o *outages) lasting(now time.Time) []string {
-	return slices.DeleteFunc(o.items(), func(item string) bool { return now.Sub(o.since[item]) < outageLimit })
-}
-
 func (in *Instance) countUnserved() int {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	return len(in.outages.lasting(time.Now()))
+	return len(in.outages.Lasting(time.Now()))
 }
 
 // watchdog logs the problems of a group that no write reports.
@@ -192,7 +143,7 @@ func (w *watchdog) step(context.Context) (again time.Time, _ error) {
 	if w.keys.fire(now) {
 		w.reportKeys()
 	}
-	if s.elected == w.run && len(w.outages.since) > 0 {
+	if s.elected == w.run && len(w.outages) > 0 {
 		if !now.Before(w.nextReport) {
 			w.nextReport = now.Add(reportInterval)
 			w.reportUnserved(now)
@@ -241,7 +192,7 @@ func (w *watchdog) reportKeys() {
 }
 
 func (w *watchdog) reportUnserved(now time.Time) {
-	items := w.outages.lasting(now)
+	items := slices.DeleteFunc(w.outages.Lasting(now), func(item string) bool { return !w.state.unserved(item) })
 	if len(items) == 0 || !w.unservedWarning.Allow() {
 		return
 	}

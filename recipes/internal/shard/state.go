@@ -221,8 +221,11 @@ type Holder struct {
 	Item, ID, Addr string
 	Token          zk.Token
 	Session        zk.SessionID
-	Loading        bool
 	Revoked        bool // Revoke has overwritten its address, so it is giving the shard up
+
+	// Serving says that its Do admits requests, as far as the tree shows. The
+	// listing, the metric and the Fleet all go by this field.
+	Serving bool
 }
 
 func (s *state) holder(item string) Holder {
@@ -231,11 +234,12 @@ func (s *state) holder(item string) Holder {
 		return Holder{Item: item}
 	}
 	c := queue[0]
-	h := Holder{Item: item, ID: c.ID, Addr: c.Addr, Token: c.token, Session: c.session, Loading: c.Loading}
+	h := Holder{Item: item, ID: c.ID, Addr: c.Addr, Token: c.token, Session: c.session}
 	if h.ID == "" {
 		h.ID = s.idOf(c.session)
 		h.Revoked = slices.ContainsFunc(s.members, func(m member) bool { return m.session == c.session && m.run != "" })
 	}
+	h.Serving = !c.Unserved && !h.Revoked
 	return h
 }
 
@@ -253,10 +257,10 @@ func (s *state) idOf(session zk.SessionID) (id string) {
 	return id
 }
 
-// server returns the token of the holder that has loaded a shard, or 0.
+// server returns the token of the holder that serves a shard, or 0.
 func (s *state) server(item string) zk.Token {
-	if queue := s.queues[item]; len(queue) > 0 && queue[0].session != 0 && !queue[0].Loading {
-		return queue[0].token
+	if h := s.holder(item); h.Serving {
+		return h.Token
 	}
 	return 0
 }
@@ -336,7 +340,7 @@ func (s *state) fleet(members []member) Fleet {
 	}
 	for _, item := range s.items {
 		h := s.holder(item)
-		if h.Token != 0 && !h.Loading {
+		if h.Serving {
 			f.Serving[item] = h.ID
 		}
 		if ids := s.planned(item); ids != nil {

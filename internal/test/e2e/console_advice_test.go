@@ -224,3 +224,27 @@ func TestConsoleNavigationFits320Pixels(t *testing.T) {
 	b.screenshot("navigation-320-large")
 	b.until(`[...document.querySelectorAll("#nav a")].every((a) => a.lastChild.offsetWidth < a.offsetWidth)`)
 }
+
+// An operator backs up both sides of a split brain, and is told which side this is.
+func TestConsoleOffersTheCopyOfAMemberThatHasYielded(t *testing.T) {
+	t.Parallel()
+	m := must(zk.Open(t.Context(), zk.Config{Logger: slog.New(slog.DiscardHandler)}))(t)
+	t.Cleanup(func() { m.Close() })
+	handler := &admin.Handler{Member: m, Auth: admin.Local(admin.Operate)}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RequestURI() == "/api/v1/backup" {
+			http.Error(w, `{"status": 409, "code": "ClusterMismatch", "title": "another ensemble"}`, http.StatusConflict)
+			return
+		}
+		handler.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	b := browse(t, server.URL+"/")
+	b.expects("409")
+	b.do(cdpbrowser.SetDownloadBehavior(cdpbrowser.SetDownloadBehaviorBehaviorDeny))
+	b.open("#/members")
+	b.click("[data-backup]")
+	b.shows("dialog", "has yielded to a separate ensemble")
+	b.confirm()
+	b.shows(".toast.bad", "maybe-stale.backup")
+}
